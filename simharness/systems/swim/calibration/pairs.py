@@ -1,6 +1,7 @@
 """Runs a scenario and compares it with the published figures of the captured run that it reproduces (§11.1, §11.2)."""
 
 import re
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -8,6 +9,7 @@ import msgspec
 from simharness.bundle.reader import Bundle
 from simharness.contracts.host import KindRegistry
 from simharness.core.errors import InputError
+from simharness.core.units import U64_MAX
 from simharness.engine.engine import Engine
 from simharness.runner import Drive, defects_of, run_to_bundle
 from simharness.scenario.loader import Loaded
@@ -22,15 +24,25 @@ if TYPE_CHECKING:
 
 _PAIRED: Final = re.compile(r"^# pairs with: (\S+)$", re.MULTILINE)
 
+SEEDS_WITH_FAILING_DIALS: Final = 21
+"""A few failed dials decide such a run, so one seed says little. The medians of so many successive seeds are judged."""
+
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """A pair that was run."""
 
     name: str
     seed: int
+    seeds: int = 1
+    """Each number of `metrics` is the median of so many seeds, from `seed` on. All else is from the first one."""
     defects: tuple[str, ...]
     comparison: Comparison
     metrics: Metrics
+
+    @property
+    def seeds_text(self) -> str:
+        """The seeds, for reports."""
+        return f"seed {self.seed}" + (f" and the next {self.seeds - 1}, medians" if self.seeds > 1 else "")
 
 
 def paired_run(text: str) -> str | None:
@@ -58,16 +70,32 @@ def calibrate(
     defects = _checked_defects(loaded, reference)
     rows, causes = tolerances_for(reference, tolerances), tolerances.known.get(reference.run_id)
     fitted = tolerances.fitted.get(reference.run_id)
-    parts = DelayParts()
-    done = run_to_bundle(loaded, out, kinds, drive=drive, observer=parts)
-    metrics = extract(Simulated(Bundle(done.bundle)), parts.parts)
+
+    def measure(seed: int) -> Metrics:
+        parts, scenario = DelayParts(), msgspec.structs.replace(loaded.scenario, seed=seed & U64_MAX)
+        done = run_to_bundle(loaded._replace(scenario=scenario), out, kinds, drive=drive, observer=parts)
+        return extract(Simulated(Bundle(done.bundle)), parts.parts)
+
+    seeds = SEEDS_WITH_FAILING_DIALS if loaded.scenario.dials_can_fail else 1
+    runs = [measure(loaded.scenario.seed + step) for step in reversed(range(seeds))]  # the last bundle stays
+    metrics = msgspec.structs.replace(runs[-1], numbers=median_numbers(runs))
     return Outcome(
         name=name,
         seed=loaded.scenario.seed,
+        seeds=seeds,
         defects=defects,
         comparison=against_figures(name, metrics, reference, rows, causes, fitted),
         metrics=metrics,
     )
+
+
+def median_numbers(runs: Sequence[Metrics]) -> dict[str, float]:
+    """Return the median of each number that most runs have."""
+    values: dict[str, list[float]] = {}
+    for run in runs:
+        for metric, value in run.numbers.items():
+            values.setdefault(metric, []).append(value)
+    return {metric: sorted(some)[(len(some) - 1) // 2] for metric, some in values.items() if 2 * len(some) > len(runs)}
 
 
 def _checked_defects(loaded: Loaded, reference: Reference) -> tuple[str, ...]:

@@ -168,10 +168,10 @@ def _captured_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
             ours=(done.metrics,),
             reference=reference,
             tolerances=rows,
-            facts=(f"seed {done.seed}; defects switched on: {', '.join(done.defects) or 'none'}",),
+            facts=(f"{done.seeds_text}; defects switched on: {', '.join(done.defects) or 'none'}",),
         )
-        head = f"pair         {name} against {reference.run_id}  seed {done.seed}"
-        facts = {"seed": done.seed, "defects": done.defects}
+        head = f"pair         {name} against {reference.run_id}  {done.seeds_text}"
+        facts = {"seed": done.seed, "median_of": done.seeds, "defects": done.defects}
         text = [head, *report.table(done.comparison)]
         yield _Result(part, done.comparison.verdict, text, facts, done.metrics, (str(place),))
 
