@@ -7,7 +7,8 @@ import pytest
 
 from simharness.core.errors import InputError
 from simharness.scenario.loader import load, loads
-from simharness.systems.swim.calibration.pairs import calibrate, paired_run
+from simharness.systems.swim.calibration.metrics import Metrics
+from simharness.systems.swim.calibration.pairs import calibrate, median_numbers, paired_run
 from tests.systems.swim.calibration.shipped import KINDS, PAIRS, file_of, outcome, reference, tolerances
 
 COUNTS = frozenset({"message.sent", "cache.hit", "cache.miss", "cache.hit_ratio", "dial.started", "swim.transitions"})
@@ -20,10 +21,10 @@ PASSES = {
         "swim.dead_peers.end.orchestrator",
     },
     "n3_canary_relay_real_worker": COUNTS
-    | {"swim.transitions_per_message", "message.size_max.Ack", "relay.burst_after_stall"},
+    | {"swim.transitions_per_message", "message.size_max.Ack", "message.size_max.Ping", "relay.burst_after_stall"},
     "n3_own_relay_real_worker": COUNTS
     | {"swim.transitions_per_message", "swim.transition_reasons.gossip_share", "swim.first_dead.reason"},
-    "n3_1779720002": {"dial.started", "swim.first_dead.reason", "swim.first_dead.at_s"},
+    "n3_1779720002": {"dial.started", "swim.transitions", "swim.first_dead.reason", "swim.first_dead.at_s"},
     "n3_1779733878": {"swim.transitions", "swim.first_dead.reason", "gossip.bytes_per_item"},
 }
 """What is in tolerance. Taking a metric out is a relaxation (§14)."""
@@ -48,6 +49,13 @@ def test_every_failure_has_a_cause(pair: str) -> None:
     assert metrics_that(pair, "fail") == set(known)
     for row in outcome(pair).comparison.rows:
         assert bool(row.cause) == (row.verdict == "fail")
+
+
+def test_medians_are_of_what_most_runs_have() -> None:
+    """A number that one run of three has is missing, and so cannot pass."""
+    numbers = ({"a": 9, "b": 1, "c": 1}, {"a": 1, "b": 2}, {"a": 2})
+    runs = [Metrics(numbers=one, distributions={}, counts={}, labels={}, paths={}) for one in numbers]
+    assert median_numbers(runs) == {"a": 2, "b": 1}
 
 
 @pytest.mark.slow

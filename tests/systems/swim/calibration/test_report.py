@@ -96,11 +96,11 @@ def test_it_says_what_was_compared() -> None:
 @pytest.mark.slow
 def test_the_table_has_every_metric_and_the_coverage() -> None:
     """Failures come first, then what passes; causes and coverage below."""
-    lines = table(outcome("n3_canary_relay_real_worker").comparison)
+    lines = table(outcome("n3_1779733878").comparison)
     verdicts = [line.rsplit(maxsplit=1)[-1] for line in lines if line.endswith((" pass", " fail"))]
     assert verdicts == sorted(verdicts)
-    assert [line.split(":")[0] for line in lines if line.startswith("cause")] == ["cause        figure"]
-    assert lines[-1].startswith("coverage     9 of 10 judged in tolerance")
+    assert [line.split(":")[0] for line in lines if line.startswith("cause")] == ["cause        scenario"]
+    assert lines[-1].startswith("coverage     3 of 4 judged in tolerance")
 
 
 @pytest.mark.slow
