@@ -1,18 +1,27 @@
 """Each benchmark runs at its smallest size; nothing is said here about time."""
 
 import pytest
+from msgspec.structs import replace
 
 from simharness.systems.swim.config import Defect
 from tests.benchmarks.__main__ import BENCHMARKS
-from tests.benchmarks.false_deaths import disturbed, false_deaths
+from tests.benchmarks.false_deaths import disturbed, mistakes
 from tests.benchmarks.measuring import Scale
 
 
 @pytest.mark.slow
 def test_false_deaths_are_counted() -> None:
     """A node that does not ping a suspect before it declares it Dead has some. The current one has none under the same faults."""
-    assert false_deaths(disturbed(3, (Defect.DEAD_WITHOUT_ASKING,)))
-    assert false_deaths(disturbed(3)) == []
+    assert mistakes(disturbed(1, (Defect.DEAD_WITHOUT_ASKING,))).false_deaths
+    assert mistakes(disturbed(1)) == ([], [])
+
+
+def test_missed_deaths_are_counted() -> None:
+    """No peer knows of the death if the run ends with the last fault."""
+    scenario = disturbed(1, episodes=1)
+    assert mistakes(scenario) == ([], [])
+    cut_short = replace(scenario, duration_ns=scenario.mutations[-1].at_ns)
+    assert len(mistakes(cut_short).missed_deaths) == len(scenario.peers) - 1
 
 
 @pytest.mark.parametrize("name", BENCHMARKS)

@@ -1,11 +1,11 @@
-"""Healthy members declared Dead, over many node-hours of mixed faults that are shorter than a suspicion.
+"""False and missed deaths, over many node-hours of mixed faults that are shorter than a suspicion.
 
-`python -m tests.benchmarks.false_deaths NODE_HOURS [FIRST_SEED]` prints the number. Each run that has one becomes a scenario file,
-and the exit code is 1.
+`python -m tests.benchmarks.false_deaths NODE_HOURS [FIRST_SEED]` prints both numbers for each timing. Each run that has one becomes
+a scenario file, and the exit code is 1.
 """
 
 import sys
-import time
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random
@@ -16,6 +16,7 @@ import msgspec
 from simharness.contracts.mutations import Mutation, PeerKill, PeerResurrect
 from simharness.contracts.records import EventRecord, MutationRecord, Record
 from simharness.contracts.scenario import Scenario
+from simharness.core.units import NS_PER_MS
 from simharness.properties.session_options import KINDS
 from simharness.properties.topologies import peer_ids
 from simharness.runner import engine_for
@@ -37,21 +38,38 @@ class Timing(NamedTuple):
     timeout: int
     suspicion: int
 
+    def detection_ms(self, peers: int) -> int:
+        """Return the bound of docs/operations.md: how long after the last fault each peer holds a dead one Dead."""
+        spreading = (2 + (peers - 1).bit_length()) * (self.interval + self.timeout // 2)
+        return peers * self.interval + 2 * self.timeout + self.suspicion + spreading
 
-TIMINGS: Final = (Timing(100, 1_000, 500, 5_000), Timing(50, 500, 200, 3_000))
+
+TIMINGS: Final = (
+    Timing(50, 500, 200, 3_000),
+    Timing(100, 1_000, 500, 5_000),
+    Timing(200, 2_000, 3_000, 12_000),  # the orchestrator of the captured runs
+    Timing(500, 5_000, 3_000, 30_000),  # memberlist's settings for wide-area networks
+)
 
 
-def disturbed(seed: int, defects: Sequence[Defect] = ()) -> Scenario:
+def timing_of(seed: int) -> Timing:
+    """Return the timing of a run. All timings get the same number of runs."""
+    return TIMINGS[seed % len(TIMINGS)]
+
+
+def disturbed(seed: int, defects: Sequence[Defect] = (), episodes: int = EPISODES) -> Scenario:
     """Return a cluster with episodes of one to four faults at once, which often hit the same peer.
 
-    An episode is as long as a suspicion, and at least two probe intervals pass before the next one.
+    An episode is as long as a suspicion, and at least two probe intervals pass before the next one. In the last one a peer dies
+    and does not return. The run ends when all others must know.
     """
     random = Random(seed)  # noqa: S311  # the run itself draws from its own seed
-    timing = random.choice(TIMINGS)
+    timing = timing_of(seed)
     ids = peer_ids(random.randint(3, MOST_PEERS))
     script: list[Mutation] = []
-    begin_ms = timing.interval
-    for _ in range(EPISODES):
+    next_ms = begin_ms = timing.interval
+    for _ in range(episodes):
+        begin_ms = next_ms
         favourite = random.randrange(len(ids))
         for _ in range(random.randint(1, MOST_AT_ONCE)):
             at_ms, end_ms = sorted(random.sample(range(0, timing.suspicion, 10), 2))
@@ -59,10 +77,12 @@ def disturbed(seed: int, defects: Sequence[Defect] = ()) -> Scenario:
             victims = (ids + ids)[first : first + random.randint(1, max(1, len(ids) // 5))]
             others = tuple(peer for peer in ids if peer not in victims)
             script += short_fault(random.choice(FAULT_KINDS), begin_ms + at_ms, end_ms - at_ms, victims, others)
-        begin_ms += timing.suspicion + random.randint(2 * timing.interval, 2 * timing.suspicion)
+        next_ms += timing.suspicion + random.randint(2 * timing.interval, 2 * timing.suspicion)
+    death = PeerKill(at_ns=(begin_ms + random.randrange(timing.suspicion)) * NS_PER_MS, peer=random.choice(ids))
+    script = [one for one in script if one.at_ns < death.at_ns or getattr(one, "peer", None) != death.peer] + [death]
     cluster = swim_cluster(
         {"peers": len(ids), "latency_ms": random.randint(1, 60), "loss_ppm": random.choice((0, 10_000, 30_000))},
-        duration_ms=begin_ms,
+        duration_ms=begin_ms + timing.suspicion + timing.detection_ms(len(ids)),
         occupancy="wire",
         tick_ms=timing.tick,
         interval_ms=timing.interval,
@@ -74,54 +94,70 @@ def disturbed(seed: int, defects: Sequence[Defect] = ()) -> Scenario:
     return msgspec.structs.replace(cluster, seed=seed)
 
 
-class FalseDeaths:
-    """A sink that keeps each declaration that a peer is Dead while its process runs."""
+class Opinions:
+    """A sink that compares which peers are held Dead with which ones are down."""
 
     def __init__(self) -> None:
-        self.found: list[EventRecord] = []
-        self._down: set[str] = set()
+        self.false_deaths: list[str] = []
+        self.down: set[str] = set()
+        self.held_dead: set[tuple[str | None, str]] = set()
 
     def write_record(self, record: Record) -> None:
         """Follow one record."""
-        if isinstance(record, MutationRecord):
+        if isinstance(record, EventRecord):
+            if record.event["kind"] == "SwimTransition":
+                self._change(record, record.event["peer"])
+        elif isinstance(record, MutationRecord):
             if isinstance(record.mutation, PeerKill):
-                self._down.add(record.mutation.peer)
+                self.down.add(record.mutation.peer)
+                self.held_dead = {pair for pair in self.held_dead if pair[0] != record.mutation.peer}
             elif isinstance(record.mutation, PeerResurrect):
-                self._down.discard(record.mutation.peer)
-        elif isinstance(record, EventRecord) and _declares_dead(record) and record.event["peer"] not in self._down:
-            self.found.append(record)
+                self.down.discard(record.mutation.peer)
+
+    def _change(self, record: EventRecord, peer: str) -> None:
+        if record.event["to"] != "Dead":
+            self.held_dead.discard((record.host_id, peer))
+            return
+        self.held_dead.add((record.host_id, peer))
+        if peer not in self.down:
+            self.false_deaths.append(f"{record.host_id} holds {peer} Dead at {record.virtual_time_ns / 1e9:.1f} s")
 
 
-def _declares_dead(record: EventRecord) -> bool:
-    return record.event["kind"] == "SwimTransition" and record.event["to"] == "Dead"
+class Mistakes(NamedTuple):
+    """The wrong opinions of a run, each as a sentence."""
+
+    false_deaths: list[str]
+    missed_deaths: list[str]
 
 
-def false_deaths(scenario: Scenario) -> list[EventRecord]:
-    """Run a cluster and return each declaration that a healthy peer is Dead."""
-    sink = FalseDeaths()
+def mistakes(scenario: Scenario) -> Mistakes:
+    """Run a cluster. Return where a running peer was declared Dead, and where the dead one is not held Dead at the end."""
+    sink = Opinions()
     engine_for(scenario, KINDS, sink).run()
-    return sink.found
+    (dead,) = sink.down
+    unaware = [peer.id for peer in scenario.peers if peer.id != dead and (peer.id, dead) not in sink.held_dead]
+    return Mistakes(sink.false_deaths, [f"{peer} misses the death of {dead}" for peer in unaware])
 
 
 def main(node_hours: float, seed: int) -> int:
-    """Run one cluster after another until they have lived for `node_hours`. Return the number of false deaths."""
-    lived_h, deaths, began_s = 0.0, 0, time.monotonic()
-    while lived_h < node_hours:
+    """Run one cluster after another until they have lived for `node_hours`. Return the number of mistakes."""
+    totals = {timing: Counter() for timing in TIMINGS}
+    while sum(total["hours"] for total in totals.values()) < node_hours:
         scenario = disturbed(seed)
-        found = false_deaths(scenario)
-        lived_h += len(scenario.peers) * scenario.duration_ns / 3.6e12
-        if found:
-            deaths += len(found)
-            file = Path(f"false_death_{seed}.toml")
+        false, missed = mistakes(scenario)
+        hours = len(scenario.peers) * scenario.duration_ns / 3.6e12
+        totals[timing_of(seed)].update(runs=1, hours=hours, false=len(false), missed=len(missed))
+        if false or missed:
+            file = Path(f"wrong_opinion_{seed}.toml")
             file.write_text(emit(scenario), "utf-8")
-            when = f"{found[0].host_id} holds {found[0].event['peer']} Dead at {found[0].virtual_time_ns / 1e9:.1f} s"
-            sys.stdout.write(f"seed {seed}: {len(found)} false deaths; {when}; {file}\n")
+            sys.stdout.write(f"seed {seed}: {(false + missed)[0]}; {file}\n")
             sys.stdout.flush()
         seed += 1
-    minutes = (time.monotonic() - began_s) / 60
-    total = f"{deaths} false deaths in {lived_h:.1f} node-hours, {lived_h / minutes:.0f} a minute"
-    sys.stdout.write(f"{total}; next seed {seed}\n")
-    return deaths
+    for timing, total in totals.items():
+        counts = f"{total['false']} false deaths, {total['missed']} missed"
+        sys.stdout.write(f"{timing}: {total['runs']} runs, {total['hours']:.1f} node-hours, {counts}\n")
+    sys.stdout.write(f"next seed {seed}\n")
+    return sum(total["false"] + total["missed"] for total in totals.values())
 
 
 if __name__ == "__main__":
