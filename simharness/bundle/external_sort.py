@@ -10,6 +10,8 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Iterator
 from heapq import merge
+from itertools import chain
+from operator import itemgetter
 from pathlib import Path
 from struct import Struct
 from typing import Final
@@ -21,6 +23,9 @@ _KEY: Final = Struct("=QQ")
 Keyed = tuple[int, int, bytes]
 """Virtual time, sequence, line."""
 
+_key: Final = itemgetter(0, 1)
+_line: Final = itemgetter(2)
+
 
 class _SortedFile:
     """A file of sorted lines. A second file has their keys."""
@@ -30,8 +35,8 @@ class _SortedFile:
         self._file, self._keys = path.open("wb"), keys.open("wb")
 
     def write(self, block: list[Keyed]) -> None:
-        self._file.write(b"".join([line for _, _, line in block]))
-        self._keys.write(array("Q", [number for keyed in block for number in keyed[:2]]).tobytes())
+        self._file.write(b"".join(map(_line, block)))
+        self._keys.write(array("Q", chain.from_iterable(map(_key, block))).tobytes())
 
     def close(self) -> None:
         self._file.close()
@@ -108,7 +113,3 @@ class LineFile:
         run.close()
         self._runs.append(run)
         self._late = []
-
-
-def _key(keyed: Keyed) -> tuple[int, int]:
-    return keyed[:2]

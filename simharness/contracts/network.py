@@ -2,6 +2,8 @@
 
 from typing import Any, Literal, NamedTuple, Protocol
 
+import msgspec
+
 from simharness.contracts.mutations import Mutation
 
 DropReason = Literal[
@@ -44,7 +46,7 @@ class Delay(NamedTuple):
     relay_cold_start: int = 0
 
 
-class Notice(NamedTuple):
+class Notice(msgspec.Struct, frozen=True, gc=False):
     """A network event that hosts do not see (§4.7): one future or past record of the bundle.
 
     If `at_ns` is in the future, the engine queues the notice and writes it at that time unless it was cancelled (ruling E3). Only
@@ -61,7 +63,7 @@ class Notice(NamedTuple):
     relay_delta: int = 0
 
 
-class Arrive(NamedTuple):
+class Arrive(msgspec.Struct, frozen=True, gc=False):
     """The message is on its way. `message_id` rises with every send accepted for routing.
 
     `duplicate` is the result for the second copy of the message, if there was one (`DuplicateBurst`). The copy has a separate id,
@@ -76,7 +78,7 @@ class Arrive(NamedTuple):
     is_copy: bool = False
 
 
-class Drop(NamedTuple):
+class Drop(msgspec.Struct, frozen=True, gc=False):
     """The message was refused. If a relay has seen it, `message_id` can cancel the relay's notices; else it is -1."""
 
     reason: DropReason

@@ -1,7 +1,7 @@
 """The engine: takes entries from the queue, dispatches them, and processes actions (§4). Only a new entry advances the clock."""
 
 import sys
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Mapping
 from contextlib import chdir, redirect_stdout, suppress
 from heapq import heappop, heappush
@@ -40,6 +40,7 @@ from simharness.contracts.records import MutationRecord, SnapshotRecord, Termina
 from simharness.contracts.scenario import Scenario, SnapshotDecl
 from simharness.contracts.triggers import Triggered
 from simharness.core.errors import EngineAbort, SimharnessError
+from simharness.core.garbage_collection import rare_collections
 from simharness.core.rng import Root
 from simharness.engine.disk_faults import DiskFaults
 from simharness.engine.host_runtime import HostCalls, host_raised
@@ -129,6 +130,8 @@ class Engine(HostCalls):
         self._dispatches = 0
         self._before_this_instant = 0  # the number of dispatches before the current instant
         self._termination: Termination | None = None
+        self._ticks: deque[Entry] = deque()
+        """Ticks that were enqueued in the order of their keys, as nearly all are. They need no heap."""
         start_seq = band(STARTS)
         for slot in [slot for slot in self._slots.values() if slot.starts]:
             slot.held.append(slot.first_call(0))
@@ -216,6 +219,10 @@ class Engine(HostCalls):
         self._triggers = [one for one, after in afters if after.nth <= number(after.event, after.peers)]
         return tuple([triggered for triggered, _ in self._triggers])
 
+    def applied_triggers(self) -> tuple[Triggered, ...]:
+        """Return the mutations that have followed their event so far."""
+        return tuple([triggered for triggered, mutation in self._aimed if mutation.at_ns <= self._now_ns])
+
     def not_applied(self) -> tuple[str, ...]:
         """Return a sentence for each mutation that was to follow an event and was not applied."""
         reasons = [(one, "the peers on its two sides are the same") for one in self._without_target]
@@ -261,7 +268,7 @@ class Engine(HostCalls):
     def _recorded_loop(self, before_ns: int | None) -> None:
         try:
             # Host output must not mix with command output (ruling C9), and a host may change the working directory.
-            with redirect_stdout(sys.stderr), chdir("."):
+            with redirect_stdout(sys.stderr), chdir("."), rare_collections():
                 while not self._loop_until_crash(before_ns):
                     pass
             if self._termination is not None:
@@ -290,19 +297,22 @@ class Engine(HostCalls):
         return True
 
     def _loop(self, before_ns: int | None) -> None:  # noqa: C901, PLR0912, PLR0915  # the hot loop: calls cost more than branches
-        heap, runtime_seq, lost = self._heap, self._runtime_seq, self._lost
-        limit_ns = NEVER if before_ns is None else before_ns
+        heap, ticks, runtime_seq, lost = self._heap, self._ticks, self._runtime_seq, self._lost
         evaluator = self._evaluator if self._early else None
         now_ns, dispatches = self._now_ns, self._dispatches
         # The dispatch at which the run is aborted if the clock has not advanced by then (ruling E20).
         most, look_at = self._max_same_instant + 1, self._next_look()
         stop_at = self._before_this_instant + most
-        while heap:
-            entry = heap[0]
-            at_ns = entry[0]
-            if at_ns >= limit_ns:
+        while heap or ticks:
+            is_tick = not heap or (ticks[0] < heap[0] if ticks else False)
+            entry = ticks[0] if is_tick else heap[0]
+            at_ns: int = entry[0]
+            if before_ns is not None and at_ns >= before_ns:
                 return
-            heappop(heap)
+            if is_tick:
+                ticks.popleft()
+            else:
+                heappop(heap)
             if at_ns != now_ns:
                 self._now_ns = now_ns = at_ns
                 self._before_this_instant = dispatches
@@ -311,12 +321,12 @@ class Engine(HostCalls):
             if dispatches >= stop_at or dispatches == look_at:
                 self._abort_if_over_limits(entry)
                 look_at = self._next_look()
-            operation = entry[2]
+            operation: int = entry[2]
             if operation == DELIVER:
                 if not lost or entry[6].message_id not in lost:
                     self._deliver(entry)
             elif operation == TICK:
-                slot = entry[3]
+                slot: PeerState = entry[3]
                 if slot.life == entry[4]:
                     if at_ns >= slot.no_ticks_before_ns:
                         self._current = slot
@@ -325,7 +335,11 @@ class Engine(HostCalls):
                             self._perform(slot, actions, in_recv=False)
                     elif not slot.halted:
                         self._suppressed(slot)
-                    heappush(heap, (at_ns + slot.period_ns, next(runtime_seq), TICK, slot, slot.life))
+                    entry = (at_ns + slot.period_ns, next(runtime_seq), TICK, slot, slot.life)
+                    if ticks and entry[0] < ticks[-1][0]:  # peers have different periods
+                        heappush(heap, entry)
+                    else:
+                        ticks.append(entry)
             elif operation == TIMER:
                 slot = entry[3]
                 if slot.instance == entry[4]:
@@ -361,7 +375,7 @@ class Engine(HostCalls):
                 "dispatch-budget",
                 f"{self._max_dispatches} dispatches used up{self._crowd('max-dispatches')}",
             )
-        elif self._max_pending is not None and len(self._heap) > self._max_pending:
+        elif self._max_pending is not None and len(self._heap) + len(self._ticks) > self._max_pending:
             rule, detail = (
                 "pending-budget",
                 f"over {self._max_pending} entries are queued{self._crowd('max-pending')}",

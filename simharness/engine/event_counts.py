@@ -3,31 +3,47 @@
 from collections.abc import Container
 
 
+class _PeerCount:
+    """The events of one kind that one peer has recorded."""
+
+    def __init__(self) -> None:
+        self.number = 0
+        self.latest_ns = 0
+        self.latest_place = 0
+        """The place of its latest event among all events of this kind."""
+
+
 class EventCounts:
     """How often each peer has recorded each kind of event, and when last."""
 
     def __init__(self) -> None:
         self._totals: dict[str, int] = {}
-        self._by_peer: dict[str, dict[str, tuple[int, int]]] = {}
-        """For each kind of event, the peers that have recorded it. The latest one is the last."""
+        self._by_kind: dict[str, dict[str, _PeerCount]] = {}
 
     def add(self, kind: str, peer: str, at_ns: int) -> None:
         """Count one event."""
-        self._totals[kind] = self._totals.get(kind, 0) + 1
-        peers = self._by_peer.setdefault(kind, {})
-        peers[peer] = peers.pop(peer, (0, 0))[0] + 1, at_ns
+        try:
+            count = self._by_kind[kind][peer]
+        except KeyError:
+            count = self._by_kind.setdefault(kind, {})[peer] = _PeerCount()
+        count.number += 1
+        count.latest_ns = at_ns
+        count.latest_place = self._totals[kind] = self._totals.get(kind, 0) + 1
 
     def kinds(self) -> tuple[str, ...]:
         """Return the kinds of events that have occurred."""
-        return tuple(self._totals)
+        return tuple(self._by_kind)
 
     def number(self, kind: str, peers: Container[str] | None = None) -> int:
         """Return how many events of a kind these peers have recorded, or all."""
         if peers is None:
             return self._totals.get(kind, 0)
-        return sum(number for peer, (number, _) in self._by_peer.get(kind, {}).items() if peer in peers)
+        return sum(count.number for _, count in self._counts(kind, peers))
 
     def latest(self, kind: str, peers: Container[str] | None = None) -> tuple[int, str]:
         """Return time and peer of the latest event of a kind that these peers have recorded, or any."""
-        recorded = reversed(self._by_peer[kind].items())
-        return next((at_ns, peer) for peer, (_, at_ns) in recorded if peers is None or peer in peers)
+        peer, count = max(self._counts(kind, peers), key=lambda pair: pair[1].latest_place)
+        return count.latest_ns, peer
+
+    def _counts(self, kind: str, peers: Container[str] | None) -> list[tuple[str, _PeerCount]]:
+        return [pair for pair in self._by_kind.get(kind, {}).items() if peers is None or pair[0] in peers]

@@ -99,7 +99,8 @@ class HostCalls:
         observer: DeliveryObserver | None,
         root: Root | None,
     ) -> None:
-        self._network, self._sink, self._evaluator, self._observer = network, sink, evaluator, observer
+        self._network, self._evaluator, self._observer = network, evaluator, observer
+        self._write_record = sink.write_record
         self._dial = network.dial if scenario.dials_can_fail else None
         root = root or Root(scenario.seed)
         self._slots: dict[str, PeerState] = {}
@@ -161,7 +162,7 @@ class HostCalls:
 
     def _write(self, record: Record) -> None:
         self._records += 1
-        self._sink.write_record(record)
+        self._write_record(record)
         if self._evaluator is not None:
             self._evaluator.observe(record)
 
@@ -287,7 +288,9 @@ class HostCalls:
                 if type(event) is not dict or "kind" not in event:
                     self._abort("unwritable-event", f"{shown(event)} is not an object with a kind", slot)
                 self._write(EventRecord(self._now_ns, self._records, slot.id, slot.tag, event))
-                self._count_event(slot.id, event["kind"])
+                self.event_counts.add(event["kind"], slot.id, self._now_ns)
+                if self._triggers:
+                    self._trigger(slot.id, event["kind"])
             elif kind is ScheduleTimer:
                 self._schedule(slot, action)  # type: ignore[arg-type]
             elif kind is Halt:
@@ -295,10 +298,9 @@ class HostCalls:
             else:
                 self._abort("unknown-action", f"{shown(action)} is not an action of §4.6", slot)
 
-    def _count_event(self, host_id: str, kind: str) -> None:
-        """Count an event of a host, and enqueue mutations that wait for it."""
+    def _trigger(self, host_id: str, kind: str) -> None:
+        """Enqueue the mutations that wait for the event which a host has just recorded."""
         counts = self.event_counts
-        counts.add(kind, host_id, self._now_ns)
         for triggered, numbers in self._triggers:
             after = triggered.after
             if (
@@ -345,17 +347,17 @@ class HostCalls:
             self._engine_event(slot.id, sent_event(target.id, wire))
         outcome = refused or self._network.send(slot.id, target.id, len(payload) + overhead, now_ns, tag)
         if type(outcome) is Arrive:
-            at_ns, message_id, notices, _, copy, _ = outcome
-            if notices:
-                self._take_notices(notices, message_id)
+            copy = outcome.duplicate
+            if outcome.notices:
+                self._take_notices(outcome.notices, outcome.message_id)
             if copy is not None:
                 self._take_notices(copy.notices, copy.message_id)
             sequence = next(self._runtime_seq)
-            heappush(self._heap, (at_ns, sequence, DELIVER, target, slot.id, wire, outcome, now_ns))
-            if isinstance(copy, Arrive):
+            heappush(self._heap, (outcome.at_ns, sequence, DELIVER, target, slot.id, wire, outcome, now_ns))
+            if type(copy) is Arrive:
                 sequence = next(self._runtime_seq)
                 heappush(self._heap, (copy.at_ns, sequence, DELIVER, target, slot.id, wire, copy, now_ns))
-            elif copy is not None:
+            elif type(copy) is Drop:
                 self._refuse(slot.id, target.id, copy.reason)  # the sender is not notified
         else:
             assert isinstance(outcome, Drop)

@@ -1,12 +1,14 @@
 """Messages in flight. Only mutations need them, so a send costs one append, plus a rare removal of old entries."""
 
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final
+
+from simharness.contracts.untracked import Untracked
 
 _FEW: Final = 64
 
 
-class InFlight(NamedTuple):
+class InFlight(Untracked):
     """A delivery that is scheduled but has not arrived."""
 
     at_ns: int

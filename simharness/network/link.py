@@ -1,12 +1,13 @@
 """One directed leg: policy, state, draws and the send algorithm of §5.4."""
 
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec.structs import replace
 
 from simharness.contracts.links import LinkPolicy
 from simharness.contracts.mutations import DuplicateBurst, LatencySpike, LinkMutation, PolicyMutation, RelayBuffer
 from simharness.contracts.network import Delay, Notice
+from simharness.contracts.untracked import Untracked
 from simharness.core.rng import Root, Stream
 from simharness.core.units import NS_PER_S, PPM, U64_MAX
 from simharness.network.jitter import sample_ns
@@ -22,7 +23,7 @@ _DRAWS: Final = 3
 _UNSPIKED: Final = 100
 
 
-class Crossing(NamedTuple):
+class Crossing(Untracked):
     """The result of one message on one leg: its arrival, the parts of its delay, and its notices."""
 
     at_ns: int
@@ -163,7 +164,7 @@ class Leg:
         notices = () if self._state == _WARM and not idle else self._cache_follows(sent_ns, arrival, now_ns, idle=idle)
         if quiet > 0:
             self._last_send_ns = sent_ns
-        return tuple.__new__(Crossing, (arrival, tuple.__new__(Delay, terms), notices))
+        return Crossing(arrival, tuple.__new__(Delay, terms), notices)
 
     def invalidate(self, at_ns: int) -> Notice | None:
         """Make the leg cold because one of its ends died; return the notice of this change, if there is one (ruling E13)."""
@@ -211,8 +212,7 @@ class Leg:
         if stream is None:
             stream = self._stream = self._root.link(self.source, self.target)
         if self._skipped:
-            for _ in range(self._skipped):
-                stream.u64()
+            stream.skip(self._skipped)
             self._skipped = 0
         return stream
 

@@ -4,6 +4,8 @@ from collections.abc import Callable
 from operator import add
 from typing import Final, assert_never
 
+from msgspec.structs import replace
+
 from simharness.contracts.mutations import (
     ClockDrift,
     ClockOffset,
@@ -107,20 +109,19 @@ class LinkNetwork:
         late_ns = self._late_ns(tag, sent_at_ns) if self._message_faults else 0
         if late_ns is None:
             return _MESSAGE_LOSS
-        if type(route) is Relayed:
+        if isinstance(route, Relayed):
             return self._forward(route, source, target, byte_len, sent_at_ns, tag, late_ns)
-        assert isinstance(route, Leg)
         message_id = self._next_id
         self._next_id = message_id + 1
         crossing = route.transmit(byte_len, sent_at_ns, sent_at_ns)
         if crossing is None:
             return _LOSSY
-        at_ns, delay, notices = crossing
+        at_ns, delay = crossing.at_ns, crossing.delay
         if late_ns:
             at_ns, delay = at_ns + late_ns, delay._replace(relay_buffer=delay.relay_buffer + late_ns)
-        flight = tuple.__new__(InFlight, (at_ns, message_id, source, target, sent_at_ns, None, 0))
+        flight = InFlight(at_ns, message_id, source, target, sent_at_ns, None, 0)
         self._inboxes[target].add(flight, sent_at_ns)
-        arrive = tuple.__new__(Arrive, (at_ns, message_id, notices, delay, None, False))
+        arrive = Arrive(at_ns, message_id, crossing.notices, delay)
         if sent_at_ns < self._copying_until_ns:
             return self._perhaps_twice(arrive, source, target, byte_len, sent_at_ns, ((route, sent_at_ns),), tag)
         return arrive
@@ -171,7 +172,8 @@ class LinkNetwork:
         flight = InFlight(at_ns, message_id, source, target, sent_at_ns, relay.id, until)
         self._inboxes[target].add(flight, sent_at_ns)
         delay = _composed(inbound.delay, outbound.delay, slot, arrival)
-        delay = delay._replace(relay_buffer=delay.relay_buffer + late_ns)
+        if late_ns:
+            delay = delay._replace(relay_buffer=delay.relay_buffer + late_ns)
         arrive = Arrive(at_ns, message_id, notices + outbound.notices, delay)
         if sent_at_ns < self._copying_until_ns:
             legs = ((route.inbound, sent_at_ns), (route.outbound, until))
@@ -207,7 +209,7 @@ class LinkNetwork:
         self._copying_until_ns = until_ns
         for leg, _ in legs:
             leg.take_back()
-        return arrive._replace(duplicate=copy._replace(is_copy=True) if isinstance(copy, Arrive) else copy)
+        return replace(arrive, duplicate=replace(copy, is_copy=True) if isinstance(copy, Arrive) else copy)
 
     def dial(self, source: str, target: str, now_ns: int, *, generation: int, is_gone: bool) -> Dial | Drop | None:
         """Connect two hosts before a message is sent, if the dials of the first leg can fail (ruling N27)."""
@@ -365,7 +367,10 @@ class LinkNetwork:
     def _lose(
         self, target: str, at_ns: int, reason: LostReason, wanted: Callable[[InFlight], bool]
     ) -> list[InvalidatedDelivery]:
-        return [InvalidatedDelivery(*flight[:5], reason) for flight in self._inboxes[target].take(at_ns, wanted)]
+        return [
+            InvalidatedDelivery(flight.at_ns, flight.message_id, flight.source, target, flight.sent_at_ns, reason)
+            for flight in self._inboxes[target].take(at_ns, wanted)
+        ]
 
     def _cool(self, vertex: str, at_ns: int) -> tuple[Notice, ...]:
         notices = (leg.invalidate(at_ns) for leg in self._touching(vertex))

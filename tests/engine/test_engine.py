@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from simharness.contracts.host import Action, App, Halt, RecordEvent, ScheduleTimer, Send, SendFailed, TimerFired
 from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessSignal, WorkerExit
@@ -494,13 +495,14 @@ def test_notices_are_written_when_they_come_to_pass() -> None:
     class Noticing(ConstantNetwork):
         def send(self, source: str, target: str, byte_len: int, sent_at_ns: int, tag: str = "") -> Any:
             arrive = super().send(source, target, byte_len, sent_at_ns)
-            return arrive._replace(
+            return replace(
+                arrive,
                 notices=(
                     _notice(sent_at_ns, "DialStart"),
                     _notice(sent_at_ns + MS, "RelayEnqueue", 5),
                     _notice(sent_at_ns + 2 * MS, "RelayDequeue", -5),
                     _notice(sent_at_ns + self.latency_ns, "DialOutcome"),
-                )
+                ),
             )
 
     log = run(scenario("a", "b", duration_ns=50 * MS), ScriptedKind(send_once), Noticing(latency_ns=15 * MS))
@@ -525,7 +527,7 @@ def test_a_message_through_an_infinitely_fast_relay_never_makes_its_total_negati
             arrive = super().send(source, target, byte_len, sent_at_ns)
             through = sent_at_ns + MS
             notices = (_notice(through, "RelayEnqueue", 5), _notice(through, "RelayDequeue", -5))
-            return arrive._replace(notices=notices)
+            return replace(arrive, notices=notices)
 
     log = run(scenario("a", "b", duration_ns=50 * MS), ScriptedKind(send_once), Instant(latency_ns=2 * MS))
     totals = [(e["kind"], e["enqueued_bytes"]) for _, _, _, e in log.lines() if "enqueued_bytes" in e]

@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from statistics import NormalDist
 from typing import Any
 
+from msgspec.structs import replace
+
 from simharness.contracts.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.contracts.mutations import Mutation, kind_of
 from simharness.contracts.network import Arrive, Delay, Drop, InvalidatedDelivery, MutationEffect, Notice, SendOutcome
@@ -230,8 +232,8 @@ class SlowNetwork:
             if dice.u32() % 1_000_000 < max(bursts):
                 draws = [(dice.u32(), dice.below(256), dice.u32()) for _ in spots]
                 copy = self.once(source, target, size, now, draws)
-                copy = copy._replace(is_copy=True) if isinstance(copy, Arrive) else copy
-                outcome = outcome._replace(duplicate=copy)
+                copy = replace(copy, is_copy=True) if isinstance(copy, Arrive) else copy
+                outcome = replace(outcome, duplicate=copy)
         return outcome
 
     def once(self, source: str, target: str, size: int, now: int, draws: list[tuple[int, int, int]]) -> SendOutcome:

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from simharness.contracts.mutations import LossBurst, RelayBoot, RelayKill, RelayPeerConnDown
 from simharness.contracts.network import Arrive, Drop, SendOutcome
@@ -38,7 +39,7 @@ def answers(drawn: Scenario, calls: Any, *pairs: str) -> list[Any]:
     """Play a script; return the outcomes of the pairs' sends without their message ids."""
     outcomes = zip(calls, play(LinkNetwork(drawn), calls), strict=True)
     return [
-        outcome._replace(message_id=0)
+        replace(outcome, message_id=0)
         for (_, call), (_, outcome) in outcomes
         if isinstance(call, tuple) and call[0] in pairs
     ]
@@ -116,7 +117,7 @@ def sends_from_a_to_b(drawn: Scenario) -> list[SendOutcome]:
     for at_ns in range(0, 4000, 100):
         network.send("c", "a", 5, at_ns)
         network.send("b", "a", 5, at_ns)
-        outcomes.append(network.send("a", "b", 5, at_ns + 50)._replace(message_id=0))
+        outcomes.append(replace(network.send("a", "b", 5, at_ns + 50), message_id=0))
     return outcomes
 
 

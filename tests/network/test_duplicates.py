@@ -7,6 +7,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from simharness.contracts.mutations import (
     DuplicateBurst,
@@ -86,7 +87,7 @@ def test_exactly_the_sends_of_its_links_and_its_time_are_doubled(named: set[str]
         for pair in ("a>b", "b>a", "a>c", "c>b", "b>c"):
             one, other = (arrive(network.send(pair[0], pair[2], 0, at_ns)) for network in (changed, twin))
             assert (one.duplicate is not None) == (pair in named and start <= at_ns < start + duration)
-            assert one._replace(duplicate=None, message_id=0) == other._replace(message_id=0)
+            assert replace(one, duplicate=None, message_id=0) == replace(other, message_id=0)
 
 
 def test_bursts_nest() -> None:

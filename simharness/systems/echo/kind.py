@@ -4,8 +4,6 @@ from collections.abc import Mapping, Sequence
 from struct import Struct
 from typing import Any, Final
 
-import msgspec
-
 from simharness.contracts.host import (
     Action,
     App,
@@ -20,6 +18,7 @@ from simharness.contracts.host import (
     Validated,
     Wire,
 )
+from simharness.contracts.untracked import Untracked
 from simharness.core import canonical_json
 from simharness.scenario.kind_config import ConfigReader
 
@@ -28,7 +27,7 @@ _HEADER: Final = Struct(">QB")
 _MAX_PAYLOAD: Final = 1 << 20
 
 
-class Echo(msgspec.Struct, frozen=True, gc=False):
+class Echo(Untracked):
     """A ping or its pong. It contains its sender, as real messages do. `size` is the payload length in bytes."""
 
     sender: str

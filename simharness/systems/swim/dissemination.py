@@ -7,7 +7,7 @@ from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.wire import nested_cost, update_json
 
-UNBOUNDED: Final = 1 << 62
+UNBOUNDED: Final = 1 << 60
 """Free bytes in a message without a byte limit."""
 
 

@@ -99,14 +99,13 @@ _EVENTS: Final[Mapping[type, Callable[[Any, Callable[[NodeId], str]], dict[str, 
 """Diagnostic event -> its record, with host names in place of node ids."""
 
 
-def _sender(message: Any) -> NodeId | None:
+def _sender(message: Message) -> NodeId | None:
     """Return the sender of a message. An IndirectAck names only its target. A JoinResponse names the seed in its last record."""
-    kind = type(message)
-    if kind is IndirectAck:
-        return NodeId(message.target)
-    if kind is JoinResponse:
-        return NodeId(message.members[-1].node) if message.members else None
-    return NodeId(message.sender)
+    if isinstance(message, IndirectAck):
+        return message.target
+    if isinstance(message, JoinResponse):
+        return message.members[-1].node if message.members else None
+    return message.sender
 
 
 class Backlog:

@@ -56,6 +56,8 @@ class IndirectProbes:
 
     def unanswered(self, tick: int) -> list[IndirectProbe]:
         """Return the probes whose nack is due, each once. A later ack is still forwarded."""
+        if not self._nacks:
+            return []
         late = [probe for probe, nack_at in self._nacks.items() if nack_at <= tick]
         for probe in late:
             del self._nacks[probe]
@@ -63,4 +65,4 @@ class IndirectProbes:
 
     def due(self) -> int | None:
         """Return the tick of the next nack, or None."""
-        return min(self._nacks.values(), default=None)
+        return min(self._nacks.values()) if self._nacks else None

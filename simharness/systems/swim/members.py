@@ -93,7 +93,10 @@ class MemberList:
         """Return the first id after `node` that is not Dead and not skipped. After the last id, continue with the first."""
         alive = self.alive_members()
         start = bisect_right(alive, node if self._key is None else self._key(node), key=self._key)
-        return next((peer for peer in alive[start:] + alive[:start] if peer not in skipped), None)
+        for place in range(start - len(alive), start):
+            if alive[place] not in skipped:
+                return alive[place]
+        return None
 
     def dead_members(self) -> list[NodeId]:
         """Return every Dead id, in order. The list is shared: do not change it."""

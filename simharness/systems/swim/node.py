@@ -10,13 +10,13 @@ from simharness.systems.swim.diagnostics import (
     Fault,
     GossipReceived,
     IncarnationBumped,
-    Introspector,
     ProbeSent,
     Reason,
     Transition,
 )
 from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.indirect_probes import IndirectProbe, IndirectProbes, nack_after
+from simharness.systems.swim.introspector import Introspector
 from simharness.systems.swim.lifeguard import Accusations, Health
 from simharness.systems.swim.members import STATE_NAMES, Member, MemberList, MemberState
 from simharness.systems.swim.messages import (
@@ -48,8 +48,9 @@ from simharness.systems.swim.probe import (
 from simharness.systems.swim.unverified_suspicions import UnverifiedSuspicions
 from simharness.systems.swim.wire import WireError, malformed_claim, unpack
 
-ALIVE, SUSPECT, DEAD = MemberState
-
+ALIVE: Final = MemberState.ALIVE
+SUSPECT: Final = MemberState.SUSPECT
+DEAD: Final = MemberState.DEAD
 
 _NOTHING: Final[tuple[Output, ...]] = ()
 
@@ -118,6 +119,7 @@ class SwimNode:
         self._left = False
         self._tick = 0
         self._now_ns = 0
+        self._longest_gap_ns = 2 * config.tick_period_ns  # a longer time between two ticks is a pause
         self._ticked_ns: int | None = None
         self._due = 0
 
@@ -130,7 +132,7 @@ class SwimNode:
         self._now_ns = self._ticked_ns = now_ns
         if before is None:
             self._forget_past_leave(now_ns)
-        if before is not None and now_ns - before > 2 * self._config.tick_period_ns:
+        elif now_ns - before > self._longest_gap_ns:
             self._resume()
         if tick < self._due:
             return _NOTHING
@@ -235,11 +237,10 @@ class SwimNode:
     def _next_due(self) -> int:
         if self._seeds or self._answers_wanted or self._leaves_at_ns is not None:
             return self._tick + 1  # these wait for a time, not for a number of ticks
-        due = self._probe.due()
-        due = min(due, self._unverified.due() or NEVER, self._indirect_probes.due() or NEVER)
+        due = min(self._unverified.due() or NEVER, self._indirect_probes.due() or NEVER)
         if self._names.registry:
             due = min(due, self._tick - self._tick % COLLECT_EVERY_TICKS + COLLECT_EVERY_TICKS)
-        return min(due, NEVER)
+        return min(due, self._probe.due())
 
     def _forget_past_leave(self, now_ns: int) -> None:
         """Ignore a leave time from before this process started, because the earlier process has already left at it."""

@@ -1,13 +1,15 @@
 """Builds outgoing messages: each one with the gossip that fits, followed by messages with names and metadata."""
 
-from collections import deque
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
-from simharness.systems.swim.config import SwimConfig
-from simharness.systems.swim.diagnostics import Event, Introspector
+from msgspec.structs import replace
+
+from simharness.systems.swim.config import SwimConfig, Untracked
+from simharness.systems.swim.diagnostics import Event
 from simharness.systems.swim.dissemination import UNBOUNDED, GossipQueue, Update
 from simharness.systems.swim.ids import NodeId
+from simharness.systems.swim.introspector import Introspector
 from simharness.systems.swim.members import MemberList, MemberState
 from simharness.systems.swim.messages import (
     Ack,
@@ -28,7 +30,7 @@ from simharness.systems.swim.wire import GOSSIP_BASE, encode, nested_cost, pack_
 _EMPTY_ARRAY: Final = 2
 
 
-class Outgoing(NamedTuple):
+class Outgoing(Untracked):
     """A message to send."""
 
     to: NodeId
@@ -76,7 +78,7 @@ class Outbox:
         self._unverified = unverified
         self._introspector = introspector
         self._queue = GossipQueue(config.gossip_lambda)
-        self._latest: dict[NodeId, deque[_Carried]] = {}
+        self._latest: dict[NodeId, list[_Carried]] = {}
         self._leaving = False
 
     def spread(self, peer: NodeId, state: MemberState, incarnation: int, accuser: NodeId | None = None) -> None:
@@ -102,9 +104,8 @@ class Outbox:
     def ping(self, to: NodeId, sequence: int, now_ns: int, out: list[Output]) -> None:
         """Send a Ping to `to`."""
         claims = self._claims_against(to, in_ping=True)
-        piggyback = self._piggyback(to, Ping(sender=self._id, sequence=sequence), claims)
         self._introspector.ping_sent(to, now_ns)
-        out.append(Outgoing(to, Ping(sender=self._id, sequence=sequence, piggyback=piggyback)))
+        out.append(self._with_gossip(to, Ping(sender=self._id, sequence=sequence), claims))
         if not self._wasted_on(to):
             self._follow(to, out)
 
@@ -113,21 +114,17 @@ class Outbox:
         claims = self._claims_against(to, in_ping=False)
         if self._leaving:
             claims = [Record(self._id, MemberState.DEAD, self._members.self_incarnation)]
-        piggyback = self._piggyback(to, Ack(sender=self._id, sequence=sequence), claims)
-        out.append(Outgoing(to, Ack(sender=self._id, sequence=sequence, piggyback=piggyback)))
+        out.append(self._with_gossip(to, Ack(sender=self._id, sequence=sequence), claims))
         self._follow(to, out)
 
     def ping_req(self, relay: NodeId, target: NodeId, sequence: int, out: list[Output]) -> None:
         """Ask `relay` to ping `target`."""
         nack = self._config.lifeguard is not None
-        piggyback = self._piggyback(relay, PingReq(sender=self._id, target=target, sequence=sequence, nack=nack))
-        message = PingReq(sender=self._id, target=target, sequence=sequence, piggyback=piggyback, nack=nack)
-        out.append(Outgoing(relay, message))
+        out.append(self._with_gossip(relay, PingReq(sender=self._id, target=target, sequence=sequence, nack=nack)))
 
     def forward_ack(self, to: NodeId, target: NodeId, sequence: int, out: list[Output]) -> None:
         """Tell `to` that `target` answered the requested probe."""
-        piggyback = self._piggyback(to, IndirectAck(target=target, sequence=sequence))
-        out.append(Outgoing(to, IndirectAck(target=target, sequence=sequence, piggyback=piggyback)))
+        out.append(self._with_gossip(to, IndirectAck(target=target, sequence=sequence)))
 
     def join_response(self, to: NodeId, out: list[Output]) -> None:
         """Send the whole membership, in parts that fit the byte limit, then all names and metadata.
@@ -159,8 +156,8 @@ class Outbox:
             return []
         return [Record(to, member.state, member.incarnation)]
 
-    def _piggyback(self, to: NodeId, empty: Message, claims: Sequence[Record] = ()) -> bytes:
-        """Return the gossip for a message to `to` whose other fields are those of `empty`.
+    def _with_gossip(self, to: NodeId, empty: Message, claims: Sequence[Record] = ()) -> Outgoing:
+        """Add gossip to a message for `to` that has none yet.
 
         `claims` come first. Updates about the receiver follow, because only the receiver can refute them. Updates about this node
         are next, so that a refutation always fits (case A19). The rest follows.
@@ -175,7 +172,8 @@ class Outbox:
             texts += self._queue.take(max(0, self._config.max_piggyback - len(texts)), room, (to, self._id), without)
             taken = self._queue.taken
         self._remember(to, taken)
-        return self._names.wrap(pack_updates(texts))
+        gossip = self._names.wrap(pack_updates(texts))
+        return Outgoing(to, replace(empty, piggyback=gossip) if gossip else empty)
 
     def _wasted_on(self, to: NodeId) -> bool:
         """Return whether `to` is held Dead. Gossip for other nodes is then not used up on it."""
@@ -189,6 +187,7 @@ class Outbox:
             out.append(Outgoing(to, frame))
 
     def _remember(self, to: NodeId, carried: _Carried) -> None:
-        if to not in self._latest:
-            self._latest[to] = deque(maxlen=_REMEMBERED)
-        self._latest[to].append(carried)
+        latest = self._latest.setdefault(to, [])
+        latest.append(carried)
+        if len(latest) > _REMEMBERED:
+            del latest[0]

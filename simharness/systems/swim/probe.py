@@ -17,7 +17,7 @@ from simharness.systems.swim.members import MemberList, MemberState
 from simharness.systems.swim.mypyc_attributes import mypyc_attr
 from simharness.systems.swim.unverified_suspicions import UnverifiedSuspicions
 
-NEVER: Final = 1 << 62
+NEVER: Final = 1 << 60
 """A tick that is never reached."""
 
 

@@ -80,10 +80,14 @@ class UnverifiedSuspicions:
 
     def expired(self, tick: int) -> list[NodeId]:
         """Return the suspected peers whose last ack is now older than the suspicion timeout."""
+        if not self._claims:
+            return []
         return [peer for peer in self._suspected() if tick - self._acked[peer] >= self._age_limit]
 
     def due(self) -> int | None:
         """Return the tick of the next expiry, or None."""
+        if not self._claims:
+            return None
         return min([self._acked[peer] + self._age_limit for peer in self._suspected()], default=None)
 
     def _suspected(self) -> list[NodeId]:

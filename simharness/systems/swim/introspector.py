@@ -1,0 +1,164 @@
+"""The tier-2 state in the snapshots of a node: its opinions, and its recent contacts and messages."""
+
+from collections import deque
+from functools import lru_cache
+from typing import Final
+
+import orjson
+
+from simharness.systems.swim.config import SwimConfig, Untracked
+from simharness.systems.swim.ids import Directory, NodeId
+from simharness.systems.swim.members import STATE_NAMES, MemberList, MemberState
+from simharness.systems.swim.names import Metadata
+
+RING: Final = 64
+"""Number of recent messages in the tier-2 state."""
+
+_NS_PER_MS: Final = 1_000_000
+
+
+class _Contact(Untracked):
+    """When a peer was last pinged and last heard, and since when it is suspected. In ns; None if never, or if not suspected."""
+
+    ping_sent_ns: int | None = None
+    ack_received_ns: int | None = None
+    ping_received_ns: int | None = None
+    suspected_ns: int | None = None
+
+
+_CONTACT_FIELDS: Final = (
+    b"last_ping_sent_at_ms",
+    b"last_ack_received_at_ms",
+    b"last_ping_received_at_ms",
+    b"suspect_started_at_ms",
+)
+
+
+@lru_cache(maxsize=65_536)
+def _opinion_json(twin: bytes, state: str, incarnation: int) -> bytes:
+    # Cached: in a quiet cluster most nodes hold the same opinion of a peer, and have exchanged no message with it.
+    return b'{%b,"state":"%b","incarnation":%d' % (twin, state.encode(), incarnation)
+
+
+class Introspector:
+    """Keeps the part of the tier-2 state that the protocol does not need, and renders all of it.
+
+    A snapshot renders only the entries that changed since the last one. With many peers, rendering all would cost more than the
+    protocol.
+    """
+
+    __slots__ = ("_contacts", "_directory", "_fresh", "_members", "_metadata", "_ring", "_stale", "_texts")
+
+    def __init__(self, members: MemberList, metadata: Metadata, directory: Directory) -> None:
+        self._members = members
+        self._metadata = metadata
+        self._directory = directory
+        self._contacts: dict[NodeId, _Contact] = {}
+        self._texts: dict[NodeId, bytes] = {}  # in the order of ids
+        self._stale: dict[NodeId, None] = {}  # a dict, because it keeps the order
+        self._fresh: deque[tuple[str, NodeId, int, int | None]] = deque(maxlen=RING)
+        self._ring: deque[bytes] = deque(maxlen=RING)
+
+    def _contact(self, peer: NodeId) -> _Contact:
+        self._stale[peer] = None
+        found = self._contacts.get(peer)
+        if found is None:
+            self._contacts[peer] = found = _Contact()
+        return found
+
+    def ping_sent(self, peer: NodeId, now_ns: int) -> None:
+        """Record a Ping to `peer`."""
+        self._contact(peer).ping_sent_ns = now_ns
+
+    def ping_received(self, peer: NodeId, sequence: int, now_ns: int) -> None:
+        """Record a Ping from `peer`."""
+        self._contact(peer).ping_received_ns = now_ns
+        self._fresh.append(("ping", peer, now_ns, sequence))
+
+    def ack_received(self, peer: NodeId, sequence: int, now_ns: int) -> None:
+        """Record an Ack from `peer`."""
+        self._contact(peer).ack_received_ns = now_ns
+        self._fresh.append(("ack", peer, now_ns, sequence))
+
+    def received(self, kind: str, peer: NodeId, sequence: int | None, now_ns: int) -> None:
+        """Record another message. For a JoinResponse, `sequence` is its number of records, as in production."""
+        self._contact(peer)
+        self._fresh.append((kind, peer, now_ns, sequence))
+
+    def state_changed(self, peer: NodeId, state: MemberState, now_ns: int) -> None:
+        """Record a new opinion. The start of a suspicion is kept while the suspicion lasts."""
+        contact = self._contact(peer)
+        if state is not MemberState.SUSPECT:
+            contact.suspected_ns = None
+        elif contact.suspected_ns is None:
+            contact.suspected_ns = now_ns
+
+    def metadata_seen(self, peer: NodeId) -> None:
+        """Record that `peer` published new metadata."""
+        self._stale[peer] = None
+
+    def tier2(self, config: SwimConfig, now_ns: int) -> bytes:
+        """Return the fields of the tier-2 state as JSON, in production's order and without the outer braces.
+
+        Unknown values are left out. Each `*_node_id_hex` field is followed by a field with the host name of the same node.
+        """
+        members = self._members
+        parts = [
+            b'"config":' + _config_json(config),
+            b'"self_node_id_hex":"%b"' % members.self_id.hex().encode(),
+            b'"self_id":%b' % orjson.dumps(self._directory.name(members.self_id)),
+            b'"self_incarnation":%d' % members.self_incarnation,
+            b'"metadata_local_version":%d' % (self._metadata.version(members.self_id) or 0),
+        ]
+        peers = self._peers()
+        if peers:
+            parts.append(b'"peers":[%b]' % peers)
+        self._ring.extend([self._ring_json(*entry) for entry in self._fresh])
+        self._fresh.clear()
+        if self._ring:
+            parts.append(b'"recent_messages":[%b]' % b",".join(self._ring))
+        parts.append(b'"scraped_at_ms":%d' % (now_ns // _NS_PER_MS))
+        return b",".join(parts)
+
+    def _peers(self) -> bytes:
+        texts, known = self._texts, len(self._texts)
+        if not known:
+            self._stale.update(dict.fromkeys(node for node, _ in self._members))
+        self._stale.pop(self._members.self_id, None)
+        for node in self._stale:
+            member = self._members.get(node)
+            state, incarnation = ("Unknown", 0) if member is None else (STATE_NAMES[member.state], member.incarnation)
+            texts[node] = self._peer_json(node, state, incarnation, self._contacts.get(node))
+        self._stale.clear()
+        if len(texts) > known:
+            texts = self._texts = dict(sorted(texts.items()))
+        return b",".join(texts.values())
+
+    def _peer_json(self, node: NodeId, state: str, incarnation: int, contact: _Contact | None) -> bytes:
+        text = _opinion_json(self._directory.twin(node), state, incarnation)
+        if contact is not None:
+            times = (contact.ping_sent_ns, contact.ack_received_ns, contact.ping_received_ns, contact.suspected_ns)
+            for field, at_ns in zip(_CONTACT_FIELDS, times, strict=True):
+                if at_ns is not None:
+                    text += b',"%b":%d' % (field, at_ns // _NS_PER_MS)
+        version = self._metadata.version(node)
+        return text + (b"}" if version is None else b',"metadata_version_seen":%d}' % version)
+
+    def _ring_json(self, kind: str, peer: NodeId, at_ns: int, sequence: int | None) -> bytes:
+        text = b'{"kind":"%b",%b,"at_ms":%d' % (kind.encode(), self._directory.twin(peer), at_ns // _NS_PER_MS)
+        return text + (b"}" if sequence is None else b',"sequence":%d}' % sequence)
+
+
+def _config_json(config: SwimConfig) -> bytes:
+    return orjson.dumps(
+        {
+            "probe_interval_ticks": config.probe_interval,
+            "probe_timeout_ticks": config.probe_timeout,
+            "suspicion_timeout_ticks": config.suspicion_timeout,
+            "indirect_probes_k": config.indirect_probes,
+            "dead_reprobe_interval_ticks": config.dead_reprobe_interval,
+            "gossip_fanout_lambda": config.gossip_lambda,
+            "max_piggyback": config.max_piggyback,
+            "probe_mode": "periodic",
+        }
+    )
