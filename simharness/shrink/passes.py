@@ -5,7 +5,7 @@ capacities, the seed or the start times of faults. A `kind_config` only loses th
 candidates are allowed.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -59,11 +59,36 @@ _IMPAIRMENTS: Final = {
 
 def without_faults(scenario: Scenario) -> Iterator[Scenario]:
     """Remove successive faults with their ends: all, halves, quarters, down to single ones."""
-    injected = faults_of(scenario)
     for kept in sublists(faults_with_ends(scenario)):
-        yield with_mutations(
-            scenario, [injected[place] for place in sorted({place for fault in kept for place in fault})]
-        )
+        yield _with_faults(scenario, kept)
+
+
+def _with_faults(scenario: Scenario, faults: Iterable[tuple[int, ...]]) -> Scenario:
+    """Return the scenario with only these of its faults, as `faults_with_ends` gives them."""
+    injected = faults_of(scenario)
+    return with_mutations(
+        scenario, [injected[place] for place in sorted({place for fault in faults for place in fault})]
+    )
+
+
+def without_unused(scenario: Scenario, applied: Container[Triggered]) -> Iterator[Scenario]:
+    """Remove the faults that still waited for their event when the run ended."""
+    injected, faults = faults_of(scenario), faults_with_ends(scenario)
+    used = [fault for fault in faults if fault[0] < len(scenario.mutations) or injected[fault[0]] in applied]
+    if len(used) < len(faults):
+        yield _with_faults(scenario, used)
+
+
+def without_series(scenario: Scenario) -> Iterator[Scenario]:
+    """Keep one series of faults, or remove one, or keep only its first fault. A series is the same fault after several events."""
+    injected, faults = faults_of(scenario), faults_with_ends(scenario)
+    series: dict[Mutation | Triggered, list[tuple[int, ...]]] = {}
+    for fault in faults:
+        series.setdefault(_after_event(injected[fault[0]], 1), []).append(fault)
+    long = [one for one in series.values() if len(one) > 1]
+    yield from (_with_faults(scenario, one) for one in long if len(series) > 1)
+    for gone in (*long, *[one[1:] for one in long]):
+        yield _with_faults(scenario, [fault for fault in faults if fault not in gone])
 
 
 def joined_faults(scenario: Scenario) -> Iterator[Scenario]:

@@ -19,6 +19,7 @@ from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import kind_of
 from simharness.contracts.records import Record, Termination
 from simharness.contracts.scenario import Scenario
+from simharness.contracts.triggers import Triggered
 from simharness.core.errors import EngineAbort, InputError, ScenarioError
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.rng import Root
@@ -61,6 +62,8 @@ class Seen(NamedTuple):
     at_ns: int
     host: str | None = None
     """The host at which the run was aborted."""
+    applied: tuple[Triggered, ...] | None = None
+    """The faults that followed their event before the run ended; None if that is not known."""
 
 
 class Shrunk(NamedTuple):
@@ -121,13 +124,14 @@ def find_failure(
     """
     evaluator = StreamingEvaluator(scenario)
     try:
-        end = drive(engine_for(scenario, kinds, _Nowhere(), evaluator=evaluator, root=root, limits=limits))
+        engine = engine_for(scenario, kinds, _Nowhere(), evaluator=evaluator, root=root, limits=limits)
+        end = drive(engine)
     except EngineAbort as abort:
         same = abort_of(abort, scenario) == failure
         return Seen(abort.at_ns or 0, abort.host_id) if same else None
     verdicts = evaluator.close(end.at_ns, cut=end.reason == "early")
     fails = not failure.aborts and verdicts[0].outcome == "Fail"
-    return Seen(verdicts[0].failed_at_ns) if fails else None
+    return Seen(verdicts[0].failed_at_ns, applied=engine.applied_triggers()) if fails else None
 
 
 class _Nowhere:
@@ -300,12 +304,22 @@ class Shrinker:
         for end_ns in passes.ends_to_try(self.seen.at_ns):
             yield from passes.cut_at(scenario, end_ns)
 
+    def _without_unused(self, scenario: Scenario) -> Iterator[Scenario]:
+        if self.seen.applied is not None:
+            yield from passes.without_unused(scenario, self.seen.applied)
+
     def run(self) -> Shrunk:
         """Shrink until no pass finds a smaller scenario, or the limit of runs is reached.
 
         Faults come first, because a run with fewer faults is shorter and easier to read.
         """
-        steps: tuple[passes.Pass, ...] = (self._end_early, passes.without_faults, passes.joined_faults)
+        steps: tuple[passes.Pass, ...] = (
+            self._end_early,
+            self._without_unused,
+            passes.without_series,
+            passes.without_faults,
+            passes.joined_faults,
+        )
         self._minimise(steps)
         while len(passes.faults_of(self.best)) > _FEW:
             tries = self._runs_left // 2  # the other half is for the other passes
