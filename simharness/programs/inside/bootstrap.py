@@ -23,11 +23,15 @@ from simharness.programs.inside.scheduler import NoEngine, ThreadScheduler
 from simharness.programs.net.stack import Stack
 
 _TOO_EARLY: Final = ("threading", "queue", "logging", "asyncio", "signal", "socket", "select")
+_IMPORTED_BY_CTYPES: Final = ("sysconfig", "threading")
+"""Newer Pythons load these modules with `ctypes`. They have real locks, so programs must import them anew."""
 
 
 def main() -> None:
     """Run as a template. Arguments: the descriptor of the engine's socket, then the search path for modules."""
     assert real.kill is not None  # `real` must be imported first
+    for name in _IMPORTED_BY_CTYPES:
+        sys.modules.pop(name, None)
     early = [name for name in _TOO_EARLY if name in sys.modules]
     assert not early, f"imported before their stand-ins: {early}"
     control = _socket.socket(fileno=int(sys.argv[1]))
