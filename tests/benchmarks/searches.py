@@ -76,6 +76,11 @@ class FirstFailure:
 
 def processor_seconds() -> float:
     """Return the processor time of this process and its descendants. Programs run in processes that are still alive."""
+    return sum(process_family().values())
+
+
+def process_family() -> dict[int, float]:
+    """Return the ids of this process and its descendants, each with its processor time."""
     times: dict[int, tuple[int, float]] = {}
     for file in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError):  # the process has ended
@@ -84,7 +89,7 @@ def processor_seconds() -> float:
     family = {os.getpid()}
     while more := {process for process, (parent, _) in times.items() if parent in family} - family:
         family |= more
-    return sum(times[process][1] for process in family)
+    return {process: times[process][1] for process in family}
 
 
 def search(target: str, seed: int) -> Search | None:

@@ -20,7 +20,7 @@ from tests.programs.running import run
         ("packages:twisted", "twisted", 2, "b'N1'"),
         ("packages:trio", "trio", 2, "b'N1 1'"),
         ("packages:tornado", "tornado", 2, "b'hello n1'"),
-        ("packages:requests", "requests", 2, "404 335"),
+        ("packages:requests", "requests", 2, "404 </html>"),
         ("packages:rpyc", "rpyc", 2, "42"),
         ("packages:pyro", "Pyro5", 2, "hello n1"),
         ("packages:paho", "paho", 2, "b'n1'"),

@@ -27,6 +27,10 @@ def test_http_with_threads() -> None:
     assert [line.split()[:3] for line in ran.printed("b")] == [["200", "/one", "for"], ["200", "/two", "for"]]
 
 
+def test_xmlrpc() -> None:
+    assert run("talking:remote_calls", peers=("a", "b")).printed("b") == ["1024"]
+
+
 def test_blocking_https() -> None:
     ran = run("talking:secure_requests", peers=("a", "b"))
     assert ran.printed("b") == ["200 True", "SSLCertVerificationError"]

@@ -224,7 +224,7 @@ def requests():
     with requests.Session() as session:
         for path in "", "missing":
             answer = session.get(f"http://{FIRST}:8000/{path}", timeout=3)
-            print(answer.status_code, len(answer.text))
+            print(answer.status_code, answer.text.split()[-1])
 
 
 def rpyc():

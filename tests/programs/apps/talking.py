@@ -236,3 +236,16 @@ async def ipv6():
         reader, writer = await asyncio.open_connection(PEERS[0], 7000, family=family)
         own = socket.gethostbyname(os.environ["PEER"])
         print((await reader.read()).decode() == f"::ffff:{own}", len(writer.get_extra_info("sockname")))
+
+
+def remote_calls():
+    import xmlrpc.client
+    import xmlrpc.server
+
+    first = os.environ["PEERS"].split(",")[0]
+    if os.environ["PEER"] == first:
+        server = xmlrpc.server.SimpleXMLRPCServer(("", 8000))
+        server.register_function(pow)
+        server.serve_forever()
+    time.sleep(0.5)
+    print(xmlrpc.client.ServerProxy(f"http://{first}:8000").pow(2, 10))
