@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from hypothesis.internal.entropy import deterministic_PRNG
 
 from tests.chromium import browser  # noqa: F401  # a fixture
 from tests.cli.support import Terminal
@@ -26,7 +27,8 @@ def simharness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.C
 
 def pytest_collection_finish() -> None:
     """Exempt the collected tests from garbage collection, which would look at all of them again and again."""
-    gc.freeze()
+    with deterministic_PRNG():  # Hypothesis makes its generator; later it would warn that no object refers to it
+        gc.freeze()
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -39,7 +39,7 @@ def _strangers(machine: type, base: type) -> Iterator[str]:
             continue
         others = [other for other in machine.__mro__[1:] if owner is machine or other in base.__mro__]
         known = dict.fromkeys(name for other in others for name in (*other.__dict__, *get_annotations(other)))
-        for name, value in owner.__dict__.items():
+        for name, value in list(owner.__dict__.items()):  # from Python 3.14 on, reading annotations adds an entry
             if name.startswith("_") or name in known or not _is_plain(value):
                 continue
             where = f" of its mixin {owner.__qualname__}" if mixed_in else ""

@@ -6,9 +6,15 @@ import sys
 from pathlib import Path
 
 
+class _LineDebugger(pdb.Pdb):
+    """Stops at lines only. From Python 3.13 on, `set_trace` stops at the next instruction, also in a skipped module."""
+
+    set_stepinstr = pdb.Pdb.set_step
+
+
 def stop_in_program() -> None:
     """Stop at the next line of the program or of an installed package. The standard library is skipped."""
     terminal = Path(os.ctermid())
     skipped = [pattern for name in sorted(sys.stdlib_module_names) for pattern in (name, f"{name}.*")]
-    debugger = pdb.Pdb(stdin=terminal.open(), stdout=terminal.open("w"), skip=["simharness.*", *skipped])
+    debugger = _LineDebugger(stdin=terminal.open(), stdout=terminal.open("w"), skip=["simharness.*", *skipped])
     debugger.set_trace(sys._getframe(1))

@@ -144,7 +144,7 @@ class _Header(tarfile.TarInfo):
     """A tar header. A broken or missing header is an error here, whereas `tarfile` treats it as the end of the archive."""
 
     @classmethod
-    def frombuf(cls, buf: bytes | bytearray, encoding: str, errors: str) -> Self:
+    def fromtarfile(cls, archive: tarfile.TarFile) -> Self:
         """Read one header.
 
         Raises:
@@ -152,7 +152,7 @@ class _Header(tarfile.TarInfo):
             EOFHeaderError: If the archive ends here with a regular end marker.
         """
         try:
-            return super().frombuf(buf, encoding, errors)
+            return super().fromtarfile(archive)
         except tarfile.EOFHeaderError:  # type: ignore[attr-defined]  # a block of zeros; the stubs leave it out
             raise
         except tarfile.HeaderError as error:

@@ -94,8 +94,8 @@ def test_words_and_figures_that_mean_nothing_are_refused(place: tuple[str | int,
 
 def test_what_is_nested_too_deep_is_refused() -> None:
     """A parser that gives up is no traceback."""
-    with pytest.raises(InputError, match="recursion"):
-        reports.decode(b'{"other":' + b"[" * 100_000, "report.json")
+    with pytest.raises(InputError, match=r"recursion|Stack overflow"):
+        reports.decode(b'{"other":' + b"[" * 5_000_000, "report.json")
 
 
 def marked(value: Any) -> tuple[Any, int]:
