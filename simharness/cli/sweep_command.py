@@ -8,11 +8,14 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
 from simharness.bundle.output_paths import check_writable, put_file
 from simharness.cli import argument_types, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.core.errors import InputError
+from simharness.properties.example_id import ExampleId
 from simharness.properties.registry import SPACES
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
@@ -33,6 +36,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="a library property's space, a scenario file, or a property (tests/test_x.py::TestX)",
     )
     add_seed_options(parser)
+    parser.add_argument("--guided", action="store_true", help="vary the examples that reached rare event patterns")
     parser.add_argument("--shrink", action="store_true", help="shrink the first failing scenario")
     argument_types.add_swim_options(parser)
 
@@ -55,7 +59,7 @@ def add_seed_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run every seed that the row file does not hold yet; report over all of them."""
     first, last = chosen_seeds(args)
-    task = Task(args.target, args.swim_profile, tuple(dict.fromkeys(args.swim_defect)))
+    task = Task(args.target, args.swim_profile, tuple(dict.fromkeys(args.swim_defect)), args.guided)
     task.check()
     totals = Totals()
     check_writable(_SWEEPS.joinpath("x.toml"))
@@ -156,19 +160,25 @@ def _counts(counts: Any) -> str:
 
 def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str, str]:
     """Write the scenario of the first failing seed, shrunk on request; return the command that replays it, and the file."""
-    scenario = task.source().scenario(row["seed"])
+    example = msgspec.convert(row["example"], ExampleId) if task.is_guided else ExampleId(row["seed"])
+    scenario = task.source().example(example).scenario
     stem = f"{task.name if task.name in SPACES else default_name(task.target)}-{row['seed']}"
     shown_by_file = _shown_by_file(row)
     if args.shrink and shown_by_file:
         scenario, stem = Shrinker(scenario, KINDS).run().scenario, f"{stem}-shrunk"
     place = _SWEEPS.joinpath(f"{stem}.toml")
-    about = f"# Seed {row['seed']} of {task.name}.\n#\n# reproduces: {_what_failed(row)}\n"
+    origin = f"a guided sweep of {task.name}" if task.is_guided else task.name
+    about = f"# Seed {row['seed']} of {origin}.\n#\n# reproduces: {_what_failed(row)}\n"
     expected = "fail-until-fix" if shown_by_file else "pass-now"
     header = f"{about}# expected: {expected}\n# extends: none\n\n"
     put_file(place, (header + emit(scenario, brief=True)).encode())
     if shown_by_file:
         return shlex.join(["simharness", "run", str(place)]), str(place)
-    words = ["simharness", "sweep", task.target, "--seed", str(row["seed"])]
+    words = ["simharness", "sweep", task.target]
+    if task.is_guided:  # the example depends on all runs before it
+        words += ["--guided", "--seeds", f"{chosen_seeds(args)[0]}..{row['seed'] + 1}"]
+    else:
+        words += ["--seed", str(row["seed"])]
     words += [] if task.profile is None else ["--swim-profile", task.profile]
     words += [word for defect in task.defects for word in ("--swim-defect", defect)]
     return shlex.join(words) + ("  (not shrunk: no assertion of the file shows it)" if args.shrink else ""), str(place)

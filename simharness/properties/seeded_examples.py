@@ -5,16 +5,20 @@ from contextlib import suppress
 from functools import cached_property
 from hashlib import shake_256
 from types import FunctionType
-from typing import Any, ClassVar, Final, NoReturn
+from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
 from hypothesis import HealthCheck, settings
-from hypothesis.stateful import get_state_machine_test
+from hypothesis.control import current_build_context
+from hypothesis.stateful import get_state_machine_test, invariant
 
 from simharness.contracts.scenario import Scenario
 from simharness.core.code_reference import load_reference, reference_of
 from simharness.core.errors import InputError
+from simharness.properties.effects import Effects
+from simharness.properties.example_id import ExampleId
 from simharness.properties.judge_run import Conclusion
 from simharness.properties.machine import SimulationMachine, machine_settings
+from simharness.properties.run_in_memory import Played
 from simharness.properties.space_property import SpaceMachine
 from simharness.properties.spaces import Space
 
@@ -24,8 +28,34 @@ SEPARATOR: Final = "::"
 
 _ATTEMPTS: Final = 100
 """So many examples of a seed may be abandoned, because a strategy rejects a draw."""
-_BYTES: Final = 1 << 16
-"""More than the draws of one example need."""
+_BYTES: Final = 1 << 13
+"""More than the draws of one step need."""
+
+
+class Example(NamedTuple):
+    """A scenario of a sweep."""
+
+    scenario: Scenario
+    steps_ns: tuple[int, ...] = (0,)
+    """The virtual time at which each step begins."""
+    run: tuple[Played, Effects] | None = None
+    """Its run, if it had to run to be drawn."""
+
+
+class SpaceExamples:
+    """The examples of a space."""
+
+    def __init__(self, space: Space) -> None:
+        self.name, self._space = space.name, space
+
+    def example(self, example: ExampleId) -> Example:
+        """Return an example. All its numbers are drawn before the run."""
+        return Example(self._space.variant(example), (0,) * max(1, len(self._space.numbers)))
+
+
+def _draws(example: ExampleId, attempt: int, step: int) -> bytes:
+    """Return the random bytes of one step."""
+    return shake_256(f"{example.seed_of(step)} {attempt} {step}".encode()).digest(_BYTES)
 
 
 class _ExampleEndedError(Exception):
@@ -33,13 +63,13 @@ class _ExampleEndedError(Exception):
 
 
 class SeededExamples:
-    """The examples of a property, by seed. A row judges the scenario file of the example, like any other file."""
+    """The examples of a property, by seed."""
 
     def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
         self.name, self._machine = name, machine
 
-    def scenario(self, seed: int) -> Scenario:
-        """Return the example of a seed, with the faults that the rules of the property have injected.
+    def example(self, example: ExampleId) -> Example:
+        """Run an example and return it, with the faults that the rules of the property have injected.
 
         Raises:
             InputError: If the strategies of the property reject everything.
@@ -47,8 +77,9 @@ class SeededExamples:
         found = self._recorder.found
         found.clear()
         for attempt in range(_ATTEMPTS):
+            self._recorder.drawing = example, attempt
             with suppress(_ExampleEndedError):
-                self._run(shake_256(f"{seed} {attempt}".encode()).digest(_BYTES))
+                self._run(_draws(example, attempt, 0))
             if found:
                 return found.pop()  # type: ignore[no-any-return]
         raise InputError(file=self.name, field="scenarios", rule=f"gave no example in {_ATTEMPTS} attempts")
@@ -71,25 +102,36 @@ class SeededExamples:
 class _Recorder(SimulationMachine):
     """Keeps the scenario of each example."""
 
-    found: ClassVar[list[Scenario]]
+    found: ClassVar[list[Example]]
+    drawing: ClassVar[tuple[ExampleId, int]]
+    """The current example, and the number of the attempt."""
+    _step = 0
+    _steps_ns: tuple[int, ...] = (0,)
 
+    @invariant()
     def assertions_hold(self) -> None:
-        """Judge nothing. Without a marker of Hypothesis, this is no invariant."""
+        """Judge nothing. Give the next step its own bytes, so that a change of one step does not shift the draws of the others."""
+        provider: Any = current_build_context().data.provider
+        self._step += 1
+        provider.bytestring, provider.index = _draws(*self.drawing, self._step), 0
+        if self.now_ns < self._last_ns:  # later steps inject no faults
+            self._steps_ns += (self.now_ns,)
 
-    def _conclude(self, *, in_time: bool) -> None:
+    def _judge(self, *, in_time: bool) -> None:
         del in_time
+        played = self.run.finish(self.name)
         self._concluded = True
-        self.found.append(self.run.scenario(self.name))
+        self.found.append(Example(played.scenario, self._steps_ns, (played, self._delays)))
 
     def _report(self, conclusion: Conclusion) -> NoReturn:
         """End an example whose run was aborted."""
         self._concluded = True
         assert conclusion.failure is not None, "only aborts are reported before the end"
-        self.found.append(conclusion.failure.scenario)
+        self.found.append(Example(conclusion.failure.scenario, self._steps_ns))
         raise _ExampleEndedError
 
 
-def examples_of(target: str) -> SeededExamples | Space:
+def examples_of(target: str) -> SeededExamples | SpaceExamples:
     """Return the examples of a test id such as `tests/test_store.py::TestStore`.
 
     Raises:
@@ -107,4 +149,9 @@ def examples_of(target: str) -> SeededExamples | Space:
                 reference_of(claim)
             except TypeError as error:
                 raise InputError(file=target, field="assertions", rule=str(error)) from None
-    return machine.space if issubclass(machine, SpaceMachine) else SeededExamples(target, machine)
+    return examples_of_machine(target, machine)
+
+
+def examples_of_machine(name: str, machine: type[SimulationMachine]) -> SeededExamples | SpaceExamples:
+    """Return the examples of a property."""
+    return SpaceExamples(machine.space) if issubclass(machine, SpaceMachine) else SeededExamples(name, machine)

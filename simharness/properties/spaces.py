@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from simharness.contracts.scenario import Scenario
 from simharness.core.rng import Root
 from simharness.properties.assertion_templates import Declared, Facts, bound
+from simharness.properties.example_id import ExampleId
 from simharness.properties.number_strategies import ints, seeds
 
 Numbers = Mapping[str, int]
@@ -35,9 +36,16 @@ class Space(msgspec.Struct, frozen=True, kw_only=True):
 
         The numbers come from the stream ("mutation", 0) under the seed, one draw each; the scenario's own seed is the same.
         """
+        return self.variant(ExampleId(seed))
+
+    def variant(self, example: ExampleId) -> Scenario:
+        """Return the scenario of an example. Each number is one step, and the scenario's own seed is the last one."""
+        drawn = {name: self._numbers_of(example.seed_of(step))[name] for step, name in enumerate(self.numbers)}
+        return self.with_assertions(self.base(drawn, example.seed_of(len(drawn))))
+
+    def _numbers_of(self, seed: int) -> Numbers:
         stream = Root(seed).mutation(0)
-        drawn = {name: values[stream.below(len(values))] for name, values in self.numbers.items()}
-        return self.with_assertions(self.base(drawn, seed))
+        return {name: values[stream.below(len(values))] for name, values in self.numbers.items()}
 
     def base(self, numbers: Numbers, seed: int) -> Scenario:
         """Return the scenario of these numbers, without assertions."""

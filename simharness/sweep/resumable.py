@@ -23,7 +23,7 @@ def rows(
     """Yield the row of each item, in order. Take the first ones from the file, and add the others to it.
 
     Args:
-        items: What to run.
+        items: What to run. An iterator that is exhausted is asked again after each row, so items may depend on rows.
         run: Returns the row of an item, in any process.
         jobs: The number of processes.
         file: The results of an earlier sweep, if there is a file.
@@ -58,9 +58,8 @@ def _held(
             break
         wanted = fields(item)
         if {name: row.get(name) for name in wanted} != wanted:
-            raise file.foreign(
-                place, f"it does not hold {', '.join(f'{name} {value}' for name, value in wanted.items())}"
-            )
+            words = [f"{name} {value}" for name, value in wanted.items()]
+            raise file.foreign(place, f"it does not hold {', '.join(words)}")
         last = place, item, row
         yield row
     if last is not None and run(last[1]) != last[2]:

@@ -1,24 +1,29 @@
 """Runs the seeds of a sweep on several processes and returns their rows in the order of seeds."""
 
 from collections.abc import Iterator
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import printable
 from simharness.properties import session_options
+from simharness.properties.example_id import ExampleId
 from simharness.properties.registry import SPACES, space_named
-from simharness.properties.seeded_examples import SEPARATOR, examples_of
+from simharness.properties.seeded_examples import SEPARATOR, SpaceExamples, examples_of
 from simharness.properties.session_options import KINDS, Options
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
 from simharness.sweep import resumable
+from simharness.sweep.guided_search import Guide
 from simharness.sweep.row_file import RowFile
-from simharness.sweep.seed_run import FileSource, Row, Source, row_of
+from simharness.sweep.seed_run import FileSource, Row, Source, id_fields, row_of
 
 _FEW: Final = 4
 """So many seeds are finished before another process has started."""
+
+_Item = tuple[int, ExampleId | None]
+"""A seed, and the example that a guided sweep has chosen for it."""
 
 
 class Task(NamedTuple):
@@ -27,6 +32,7 @@ class Task(NamedTuple):
     target: str
     profile: str | None
     defects: tuple[str, ...]
+    is_guided: bool = False
 
     @property
     def name(self) -> str:
@@ -41,7 +47,9 @@ class Task(NamedTuple):
         """
         self.options.check(KINDS)
         _source.cache_clear()  # the file may have changed since an earlier sweep in this process
-        self.source()
+        if isinstance(self.source(), FileSource) and self.is_guided:
+            rule = "a scenario file has fixed faults; name a property, such as tests/test_x.py::TestX, or a space"
+            raise InputError(file="(command line)", field="--guided", rule=rule)
 
     def source(self) -> Source:
         """Return the source of the scenarios. Each process reads it once."""
@@ -57,7 +65,7 @@ class Task(NamedTuple):
 def _source(task: Task) -> Source:
     session_options.start(session_options.Session(Options(swim_profile=task.profile, swim_defects=task.defects)))
     if task.target in SPACES:
-        return space_named(task.target)
+        return SpaceExamples(space_named(task.target))
     if SEPARATOR in task.target:
         return examples_of(task.target)
     if not Path(task.target).exists() and not task.target.endswith(".toml"):
@@ -72,19 +80,21 @@ def rows(
     task: Task, first: int, last: int, jobs: int, file: RowFile | None = None, dask: str | None = None
 ) -> Iterator[Row]:
     """Yield the rows of the seeds `first` to `last` (excluded), in that order, on `jobs` processes or on a Dask cluster."""
-    items = ((task, seed) for seed in range(first, last))
+    guide = Guide(first, last) if task.is_guided else None
+    items: Iterator[_Item] = guide or ((seed, None) for seed in range(first, last))
     jobs = 1 if last - first <= _FEW and dask is None else jobs
-    return resumable.rows(
-        items,
-        _row,
-        jobs,
-        file=file,
-        fields=lambda item: {"space": task.name, "seed": item[1]},
-        start=task.source,
-        dask=dask,
-    )
+    run, fields = partial(_row, task), partial(_fields, task)
+    for row in resumable.rows(items, run, jobs, file=file, fields=fields, start=task.source, dask=dask):
+        if guide is not None:
+            guide.learn(row)
+        yield row
 
 
-def _row(item: tuple[Task, int]) -> Row:
-    task, seed = item
-    return row_of(task.source(), seed, KINDS)
+def _fields(task: Task, item: _Item) -> Row:
+    seed, guided = item
+    return {"space": task.source().name, "seed": seed} | (id_fields(guided) if guided else {})
+
+
+def _row(task: Task, item: _Item) -> Row:
+    seed, guided = item
+    return row_of(task.source(), seed, KINDS, guided)

@@ -1,6 +1,7 @@
 """One seed of a sweep: its scenario, its run, its row. The row does not depend on the process that computes it."""
 
 import hashlib
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final, Literal, Protocol
@@ -14,8 +15,11 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.errors import EngineAbort
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
-from simharness.properties.run_in_memory import play
+from simharness.properties.example_id import TO_THE_END, ExampleId
+from simharness.properties.run_in_memory import Played, play
+from simharness.properties.seeded_examples import Example
 from simharness.scenario.emit import emit
+from simharness.sweep.event_patterns import event_patterns
 
 TWICE_EVERY: Final = 20
 """One seed in twenty runs twice, and both runs must have the same digest."""
@@ -47,6 +51,7 @@ class RowForm(msgspec.Struct):
     faults: dict[str, int] = {}
     failed: list[FailedCheck] = []
     error: Abort | None = None
+    patterns: dict[str, Annotated[int, msgspec.Meta(ge=0, lt=TO_THE_END)]] = {}
 
 
 class Source(Protocol):
@@ -57,8 +62,8 @@ class Source(Protocol):
         """Its name in rows."""
         ...
 
-    def scenario(self, seed: int) -> Scenario:
-        """Return the scenario of a seed; a pure function of the seed."""
+    def example(self, example: ExampleId) -> Example:
+        """Return an example; a pure function of its id."""
         ...
 
 
@@ -68,44 +73,56 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     base: Scenario
 
-    def scenario(self, seed: int) -> Scenario:
+    def example(self, example: ExampleId) -> Example:
         """Return the file's scenario with another seed."""
-        return msgspec.structs.replace(self.base, seed=seed)
+        return Example(msgspec.structs.replace(self.base, seed=example.seed))
 
 
-def row_of(source: Source, seed: int, kinds: KindRegistry) -> Row:
-    """Run one seed and return its row."""
-    scenario = source.scenario(seed)
+def id_fields(guided: ExampleId) -> Row:
+    """Return the fields of a row that identify its example in a guided sweep."""
+    return {"example": [guided.seed, [list(redraw) for redraw in guided.redraws]]}
+
+
+def row_of(source: Source, seed: int, kinds: KindRegistry, guided: ExampleId | None = None) -> Row:
+    """Run one seed and return its row. A guided sweep chooses the example, and gets the step of each event pattern."""
+    scenario, steps_ns, run = source.example(guided or ExampleId(seed))
     head: Row = {
         "space": source.name,
         "seed": seed,
+        **(id_fields(guided) if guided else {}),
         "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
     }
     try:
-        result, digest = _judged(scenario, kinds)
-        if seed % TWICE_EVERY == 0 and _judged(scenario, kinds)[1] != digest:
+        played, effects = run or _run(scenario, kinds)
+        result = _judged(played, effects)
+        if seed % TWICE_EVERY == 0 and play(scenario, kinds).digest() != result["events_sha256"]:
             result["outcome"] = "Diverged"
     except EngineAbort as abort:
         return head | {"outcome": "Abort", "error": {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}}
+    if guided:
+        patterns = event_patterns(played.records, {peer.id for peer in scenario.peers})
+        result["patterns"] = {name: bisect_right(steps_ns, at_ns) - 1 for name, at_ns in patterns.items()}
     return head | result
 
 
-def _judged(scenario: Scenario, kinds: KindRegistry) -> tuple[Row, str]:
+def _run(scenario: Scenario, kinds: KindRegistry) -> tuple[Played, Effects]:
     effects = Effects()
+    return play(scenario, kinds, observer=effects if scenario.mutations or scenario.triggered else None), effects
+
+
+def _judged(played: Played, effects: Effects) -> Row:
+    scenario = played.scenario
     declared = (*scenario.mutations, *(one.mutation for one in scenario.triggered))
-    played = play(scenario, kinds, observer=effects if declared else None)
     verdicts = played.verdicts()
     effect = count(played.records, scenario, verdicts, effects)
     faults = dict.fromkeys(sorted(kind_of(mutation) for mutation in declared), 0)
-    digest = played.digest()
-    row = {
+    return {
         "outcome": _worst(verdicts),
-        "events_sha256": digest,
+        "events_sha256": played.digest(),
         "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in verdicts).items())),
         "failed": [_about(verdict) for verdict in verdicts if verdict.outcome == "Fail"],
         "faults": {kind: effect[kind] for kind in faults},
     }
-    return row, digest
 
 
 def _worst(verdicts: Sequence[Verdict]) -> str:

@@ -6,6 +6,7 @@ import pytest
 
 from simharness.core.errors import InputError
 from simharness.properties import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
+from simharness.properties.example_id import ExampleId
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.scenario.emit import emit
 from tests.cli.support import Terminal
@@ -87,7 +88,7 @@ class Idle(SimulationMachine):
 def test_a_seed_runs_one_example() -> None:
     """The search of Hypothesis runs the simplest example before each random one, which doubled the time of a sweep."""
     examples = SeededExamples("idle", Idle)
-    one, other, again = (examples.scenario(seed) for seed in (1, 2, 1))
+    one, other, again = (examples.example(ExampleId(seed)).scenario for seed in (1, 2, 1))
     assert len(Idle._begun) == 3
     assert emit(one) == emit(again) != emit(other)
 
@@ -96,4 +97,4 @@ def test_a_property_without_examples_is_refused() -> None:
     """A filter that nothing passes ends in one structured error."""
     none = type("NoExample", (Idle,), {"__doc__": "Has none.", "scenarios": meshes(peers=2).filter(lambda _: False)})
     with pytest.raises(InputError, match="gave no example"):
-        SeededExamples("none", none).scenario(0)
+        SeededExamples("none", none).example(ExampleId(0))

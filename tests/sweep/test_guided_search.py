@@ -1,0 +1,165 @@
+"""A guided sweep varies the examples that reached rare event patterns."""
+
+from hashlib import sha256
+from statistics import median
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import simharness as sim
+from simharness.contracts.records import EventRecord
+from simharness.core.rng import Root
+from simharness.properties.example_id import TO_THE_END, ExampleId, Redraw
+from simharness.properties.run_in_memory import play
+from simharness.properties.seeded_examples import SeededExamples
+from simharness.properties.session_options import KINDS
+from simharness.sweep.event_patterns import event_patterns
+from simharness.sweep.guided_search import Guide
+from simharness.sweep.seed_run import row_of
+from tests.cli.support import Terminal
+from tests.documents import ROOT
+
+ORDER = (2, 1, 2)
+STAGES = ("one", "two", "three")
+
+
+class Node:
+    """The first peer breaks if the others restart in one particular order. It records how far the order was kept."""
+
+    def __init__(self, context) -> None:
+        ids = [peer.id for peer in context.peers]
+        self.first, self.place, self.is_restarted = ids[0], ids.index(context.host_id), context.instance > 0
+        self.heard: tuple[int, ...] = ()
+
+    def start(self, now_ns):
+        return [sim.Send(self.first, {"kind": "back", "place": self.place})] if self.place and self.is_restarted else []
+
+    def recv(self, message, now_ns):
+        if not isinstance(message, sim.App):
+            return []
+        self.heard += (message.message["place"],)
+        if self.heard != ORDER[: len(self.heard)]:
+            return []
+        kind = "Broken" if self.heard == ORDER else "Reached"
+        return [sim.RecordEvent({"kind": kind, "stage": STAGES[len(self.heard) - 1]})]
+
+
+NODE = sim.JsonKind("tests.sweep.test_guided_search:NODE", Node)
+
+
+class NeverBroken(sim.SimulationMachine):
+    """No order of restarts breaks the first peer."""
+
+    scenarios = sim.meshes(NODE, peers=3)
+    faults = sim.swarm(sim.RESTART)
+    assertions = (sim.EventCount(event_kind="Broken", max=0),)
+    max_steps = 20
+
+
+EXAMPLES = SeededExamples("never_broken", NeverBroken)
+TARGET = "tests.sweep.test_guided_search::NeverBroken"
+
+
+def test_patterns_of_a_run() -> None:
+    """Words count; peers, data and events of the engine do not."""
+    events = [
+        ("a", {"kind": "Role", "now": "leader", "term": 2, "by": "b", "key": "x1"}),
+        ("a", {"kind": "DropOnSend"}),
+        ("b", {"kind": "Voted"}),
+        ("a", {"kind": "Role", "now": "leader", "term": 1}),
+    ]
+    records = [EventRecord(at, at, host, "x", event) for at, (host, event) in enumerate(events)]
+    assert event_patterns(records, ("a", "b")) == {
+        "start, then Role leader": 0,
+        "1 times Role leader": 0,
+        "start, then Voted": 2,
+        "1 times Voted": 2,
+        "Role leader, then Role leader": 3,
+        "Role leader: term fell": 3,
+        "2 times Role leader": 3,
+    }
+
+
+@given(st.lists(st.builds(Redraw, st.integers(0, 6), st.integers(0, 6), st.integers(1, 9))))
+def test_the_latest_redraw_of_a_step_wins(redraws: list[Redraw]) -> None:
+    """The oracle keeps one seed for each step."""
+    example, seeds = ExampleId(0), [0] * 7
+    for redraw in redraws:
+        example = example.redrawn(redraw)
+        for step in range(redraw.first, redraw.last):
+            seeds[step] = redraw.seed
+    assert [example.seed_of(step) for step in range(7)] == seeds
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_variant_repeats_the_earlier_steps(seed: int) -> None:
+    """Its records are the same until the redrawn step, and its scenario file gives the digest of its row."""
+    changed = ExampleId(seed, (Redraw(10, TO_THE_END, 99),))
+    parent, variant = EXAMPLES.example(ExampleId(seed)), EXAMPLES.example(changed)
+    early = [
+        [one for one in each.run[0].records if one.virtual_time_ns < parent.steps_ns[10]] for each in (parent, variant)
+    ]
+    assert early[0] == early[1]
+    assert parent.scenario != variant.scenario
+    assert row_of(EXAMPLES, 1, KINDS, changed)["events_sha256"] == play(variant.scenario, KINDS).digest()
+
+
+def test_choices_do_not_depend_on_when_rows_arrive() -> None:
+    """One worker returns each row at once. Many workers take all examples that the guide gives."""
+    one, many, singly, in_batches = Guide(0, 200), Guide(0, 200), [], []
+    for item in one:
+        singly.append(item)
+        one.learn({"patterns": {str(item[0] % 37): item[0] % 5}})
+    while batch := list(many):
+        in_batches += batch
+        for seed, _ in batch:
+            many.learn({"patterns": {str(seed % 37): seed % 5}})
+    assert singly == in_batches
+    assert [seed for seed, _ in singly] == list(range(200))
+    assert sum(bool(example.redraws) for _, example in singly) == 98
+
+
+def test_a_bug_behind_several_stages_is_found_sooner() -> None:
+    """Six steps must each draw one of four values. A blind sweep needs 4,096 runs on average."""
+
+    def runs(first: int) -> int:
+        guide = Guide(first, first + 4_096)
+        for seed, example in guide:
+            is_right = [Root(example.seed_of(step)).mutation(step).below(4) == 0 for step in range(6)]
+            if all(is_right):
+                return seed - first
+            guide.learn({"patterns": {f"stage {step}": step for step in range(is_right.index(False))}})
+        return 4_096
+
+    assert median(runs(first) for first in range(0, 50_000, 10_000)) < 410
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [("--jobs", "3"), ("--jobs", "2", "--dask")])
+def test_rows_are_the_same_with_more_workers_and_after_a_stop(simharness: Terminal, workers: tuple[str, ...]) -> None:
+    """A sweep without `--guided` refuses the file."""
+    if "--dask" in workers:
+        pytest.importorskip("distributed")
+    sweep = ("sweep", TARGET, "--guided", "--seeds")
+    simharness(*sweep, "0..30", "--jobs", "1", "--out", "whole")
+    simharness(*sweep, "0..11", "--jobs", "1", "--out", "parts")
+    simharness(*sweep, "0..30", "--out", "parts", *workers)
+    whole, parts = (simharness.directory.joinpath(name).read_bytes() for name in ("whole", "parts"))
+    assert (parts, parts.count(b"\n")) == (whole, 30)
+    assert simharness("sweep", TARGET, "--seeds", "0..30", "--out", "whole").code == 2
+
+
+@pytest.mark.slow
+def test_the_failing_variant_is_written(simharness: Terminal) -> None:
+    """Its file fails without the sweep."""
+    first = simharness("sweep", TARGET, "--guided", "--seeds", "0..400", "--jobs", "1", "--json").json["first_failing"]
+    said = simharness("run", first["replay"].split()[-1], "--json", "--out", "bundle")
+    events = simharness.directory.joinpath("bundle", "events.ndjson").read_bytes()
+    assert (said.code, sha256(events).hexdigest()) == (1, first["events_sha256"])
+
+
+def test_a_scenario_file_cannot_be_guided(simharness: Terminal) -> None:
+    """It has no steps to draw anew."""
+    said = simharness("sweep", str(ROOT / "scenarios/parity/reference.toml"), "--guided", "--seeds", "0..5")
+    assert (said.code, "a scenario file has fixed faults" in said.err) == (2, True)
