@@ -38,6 +38,10 @@ class OpenFile:
         self.references = 0
         self.is_blocking = True
 
+    def is_quiet(self) -> bool:
+        """Tell quickly that a reader has nothing to learn from `readiness`. False if in doubt."""
+        return False
+
     def readiness(self) -> int:
         """Return the readiness flags of the file."""
         raise NotImplementedError

@@ -222,7 +222,7 @@ class Epoll(OpenFile):
     def _ready(self) -> Ready:
         ready = []
         for number, (file, events) in self._wanted.items():
-            if events and file.references:
+            if events and file.references and not (events == READABLE and file.is_quiet()):
                 flags = file.readiness() & (events | _ALWAYS_TOLD)
                 if flags:
                     ready.append((number, flags))

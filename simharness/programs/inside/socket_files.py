@@ -105,6 +105,10 @@ class StreamSocket(InternetSocket):
             raise failure(errno.ENOTCONN)
         return self.connection.remote
 
+    def is_quiet(self) -> bool:
+        """Tell whether the connection is idle, as most connections of a server are."""
+        return self.connection is not None and not self._reads_no_more and self.connection.is_quiet()
+
     def readiness(self) -> int:
         """Return the readiness flags, as Linux reports them."""
         if self.listener is not None:

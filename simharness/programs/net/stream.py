@@ -46,6 +46,9 @@ class Phase(Enum):
     CLOSED = "closed"
 
 
+_OPEN: Final = Phase.OPEN  # a lookup in an enum is slow
+
+
 class Connection:
     """One end of a connection. The program reads and writes data; the stack passes received segments and takes outgoing ones."""
 
@@ -111,6 +114,10 @@ class Connection:
     def can_write(self) -> bool:
         """Whether the connection is open for writing."""
         return self.phase is Phase.OPEN and not self._finishing
+
+    def is_quiet(self) -> bool:
+        """Tell whether the connection is open, and has neither data nor its end to read."""
+        return self.phase is _OPEN and not self._incoming and not self.ended
 
     def read(self, size: int) -> bytes:
         """Return and remove up to `size` received bytes."""
