@@ -14,7 +14,7 @@ from simharness.bundle.output_paths import check_writable, put_file
 from simharness.cli import argument_types, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
-from simharness.core.errors import InputError
+from simharness.cli.seed_options import add_seed_options, chosen_seeds
 from simharness.properties.example_id import ExampleId
 from simharness.properties.registry import SPACES
 from simharness.properties.session_options import KINDS
@@ -41,21 +41,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     argument_types.add_swim_options(parser)
 
 
-def add_seed_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options that every sweep has: seeds, processes and the row file."""
-    parser.add_argument("--seeds", metavar="A..B", help="seeds from A to B, B excluded")
-    parser.add_argument("--seed", type=argument_types.unsigned, help="this one seed")
-    parser.add_argument("--jobs", type=argument_types.small_count, metavar="N", help="processes (one a core)")
-    parser.add_argument(
-        "--dask",
-        nargs="?",
-        const="",
-        metavar="ADDRESS",
-        help="run on the Dask cluster of this scheduler; without ADDRESS on a local one (extra `dask`)",
-    )
-    parser.add_argument("--out", metavar="FILE", help="row file, NDJSON; a sweep that was stopped goes on from it")
-
-
 def run(args: argparse.Namespace) -> int:
     """Run every seed that the row file does not hold yet; report over all of them."""
     first, last = chosen_seeds(args)
@@ -72,35 +57,6 @@ def run(args: argparse.Namespace) -> int:
             show(totals.seeds, f"{totals.seeds} of {last - first}{failure}")
     _report(args, task, totals)
     return exit_code(totals.outcomes, inconclusive=bool(totals.silent or totals.verdicts["Inconclusive"]))
-
-
-def chosen_seeds(args: argparse.Namespace) -> tuple[int, int]:
-    """Return the first seed of a sweep, and the one after its last.
-
-    Raises:
-        InputError: If not exactly one of `--seeds` and `--seed` was given.
-    """
-    if (args.seeds is None) == (args.seed is None):
-        raise InputError(file="(command line)", field="--seeds", rule="give either --seeds A..B or --seed S")
-    return seeds(args.seeds) if args.seeds is not None else (args.seed, args.seed + 1)
-
-
-def seeds(text: str) -> tuple[int, int]:
-    """Read `A..B`, half-open, or `A` for one seed.
-
-    Raises:
-        InputError: If it is neither, or empty.
-    """
-    low, dots, high = text.partition("..")
-    try:
-        first = int(low, 0)
-        last = int(high, 0) if dots else first + 1
-    except ValueError:
-        first, last = 0, 0
-    if not 0 <= first < last <= 1 << 64:
-        rule = f"{text!r} is no range of seeds; write A..B with 0 <= A < B <= 2**64, B excluded, or one seed"
-        raise InputError(file="(command line)", field="--seeds", rule=rule)
-    return first, last
 
 
 def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:

@@ -31,7 +31,7 @@ def engine_ratios(scale: Scale) -> list[Row]:
     )
     rates = {name: [counts[name] / max(seconds, 1e-9) for seconds in times[name]] for name in times}
     return [
-        Row.at_least("engine / bare heap loop, events a second", ratio(rates["engine"], rates["heap"]), 0.25, 0.4),
+        Row.at_least("engine / bare heap loop, events a second", ratio(rates["engine"], rates["heap"]), 0.35, 1.0),
         Row.at_least("engine / SimPy, events a second", ratio(rates["engine"], rates["simpy"]), 1.0, 1.5),
         *(Row(f"{name}: events a second", Spread.over(rates[name]).shown("")) for name in rates),
     ]

@@ -39,7 +39,7 @@ def check(scale: Scale) -> list[Row]:
         spent = _alternate(commands, scale.of(15, 1), Path(directory))
     times = {name: _seconds(items) for name, items in spent.items()}
     return [
-        Row.at_most("check / python -c 'import tomllib, orjson'", ratio(times["check"], times["parsers"]), 2.0),
+        Row.at_most("check / python -c 'import tomllib, orjson'", ratio(times["check"], times["parsers"]), 1.8),
         *(Row(f"{name}: processor seconds", Spread.over(times[name]).shown(" s")) for name in times),
     ]
 
@@ -57,12 +57,13 @@ def run(scale: Scale) -> list[Row]:
         commands = {
             "nothing": _NOTHING,
             "flap": (*base, "flap.toml", "--out", "flap"),
+            "flap without its page": (*base, "flap.toml", "--out", "flap", "--json"),
             "N3 deployed": (*base, "n3.toml", "--out", "deployed"),
             "N3 current": (*base, "n3.toml", "--out", "current", "--swim-profile", "current"),
         }
         spent = _alternate(commands, scale.of(5, 1), root)
         events = root.joinpath("flap", "events.ndjson").read_bytes().count(b"\n")
-    for name, most in (("flap", 1.0), ("N3 deployed", 8.0), ("N3 current", 4.0)):
+    for name, most in (("flap", 0.6), ("flap without its page", 0.6), ("N3 deployed", 8.0), ("N3 current", 4.0)):
         rows.append(Row.at_most(f"run, {name}: processor seconds", Spread.over(_seconds(spent[name])), most, " s"))
     memory = max(one.memory_mib for one in spent["N3 deployed"])
     rows.append(Row("run, flap: events", f"{events:,}"))

@@ -12,7 +12,7 @@ import msgspec
 from simharness.cli import argument_types, formatting, progress
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.parser import add_actions, refuse_with
-from simharness.cli.sweep_command import seeds
+from simharness.cli.seed_options import seeds
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_S
 from simharness.properties.registry import choose_defects

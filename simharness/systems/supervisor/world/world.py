@@ -126,21 +126,21 @@ class World:
         if not move:
             move = self.chooser.move_ns()
             if self.chooser.drawn:  # if no process can continue then, jump to the next due time
-                at_ns = self.now + move
+                at_ns = self.state.now + move
                 # The process of the last step is often still ready: a short cut.
                 if self.ready.get(self.last_target, NEVER) > at_ns:
                     earliest = min(self.ready.values(), default=NEVER)
                     if at_ns < earliest < NEVER:
-                        move = earliest - self.now
+                        move = earliest - self.state.now
         if self.truth.late:
             bound = self.truth.earliest_bound_ns()
-            if bound is not None and self.now + move > bound:
-                move = bound - self.now
+            if bound is not None and self.state.now + move > bound:
+                move = bound - self.state.now
         return move
 
     def advance(self, at_ns: int) -> None:
         """Set the clock and let timed ground truth happen."""
-        move = at_ns - self.now
+        move = at_ns - self.state.now
         self._moved_ns = move
         if not move:
             return
@@ -159,7 +159,7 @@ class World:
 
     def step(self) -> None:
         """Move the clock and perform one step."""
-        self.advance(self.now + self.next_dt())
+        self.advance(self.state.now + self.next_dt())
         self.act()
 
     def act(self) -> list[dict[str, Any]]:
@@ -178,11 +178,13 @@ class World:
         elif self.jump_ns:
             entry = _IDLE
         else:
-            now = self.now
+            now = self.state.now
             landing = self.truth.landing() if self.truth.late else []
             runnable = [pid for pid, ready_ns in self.ready.items() if ready_ns <= now]
             entry = self.chooser.entry(landing, runnable) or _IDLE
-        if self.schedule is not None and not self.quiet:  # first, so that a step that breaks an invariant is there too
+        if (
+            self.schedule is not None and not self.state.quiet
+        ):  # first, so that a step that breaks an invariant is there too
             self.schedule.append(entry._replace(dt_ns=self._moved_ns))
         self.last_target = entry.target
         if late is not None:
@@ -191,9 +193,9 @@ class World:
             actor, op, reply = self._run(entry.target, entry.arg or None)
         else:
             actor, op, reply = self._perform(entry)
-        self._hash.add(f"{self.steps} {self.now} {actor} {op} {reply}")
+        self._hash.add(f"{self.steps} {self.state.now} {actor} {op} {reply}")
         if self.lines is not None:
-            self.lines.append(readable(self.steps, self.now, actor, op, reply))
+            self.lines.append(readable(self.steps, self.state.now, actor, op, reply))
         self._after_step()
         recorded = self._recorded
         if recorded is None:
@@ -201,7 +203,7 @@ class World:
         recorded.note("Step", step=self.steps, actor=actor, op=op, reply=reply)
         records = recorded.take()
         if self.state.causes is not None:
-            self.state.causes.add(self.steps, self.now, actor, records)
+            self.state.causes.add(self.steps, self.state.now, actor, records)
         return records
 
     def trace_hash(self) -> str:
@@ -214,8 +216,8 @@ class World:
         parked = {pid: describe(seat.call) for pid, seat in self.seats.items() if seat.call is not None}
         return {
             "step": self.steps,
-            "world_ns": self.now,
-            "quiet": self.quiet,
+            "world_ns": self.state.now,
+            "quiet": self.state.quiet,
             "record": msgspec.to_builtins(self.ledger.state),
             "objects": objects,
             "parked": parked,
@@ -231,7 +233,7 @@ class World:
 
     def _after_step(self) -> None:
         """Go over to the quiet phase, or end."""
-        if self.quiet:
+        if self.state.quiet:
             self.quiet_steps += 1
             lacking = "the clock's jump" if self.jump_ns else settling_phase.missing(self.state)
             if lacking is None:
@@ -274,7 +276,7 @@ class World:
     def _run(self, pid: str, mode: str | None) -> tuple[str, str, str]:
         """Let a process execute its parked call and go on to its next yield."""
         seat = self.seats.get(pid)
-        if seat is None or self.ready[pid] > self.now or seat.ending is not None:
+        if seat is None or self.ready[pid] > self.state.now or seat.ending is not None:
             return pid, "", "skipped"
         if seat.body is None:
             self.processes.start(seat)
@@ -290,11 +292,11 @@ class World:
             reply, seat.reply = seat.reply, None
             self.seen.add("find_reply_late")
         else:
-            self.state.waits.executed(seat.name, call, self.now)
+            self.state.waits.executed(seat.name, call, self.state.now)
             reply = self.calls.execute(seat, mode)
             if type(call) is effects.Find and (delay_ns := self.calls.delay_ns(seat, reply, mode)):
                 seat.reply = reply
-                seat.sleep_until(self.now + delay_ns)
+                seat.sleep_until(self.state.now + delay_ns)
                 return pid, describe(call), "late reply"
             if seat.crash_after and isinstance(call, _TAKES_EFFECT):
                 self.faults.crash(pid, "crash_at_call_commit")
@@ -302,7 +304,7 @@ class World:
         if type(call) is effects.Find and type(reply) is effects.Found:
             self._found(seat, call, reply)
         elif type(call) is effects.Find and self.state.may_use(seat, call):
-            self.state.waits.unanswered(self.ledger.state, self.now)
+            self.state.waits.unanswered(self.ledger.state, self.state.now)
         self.processes.resume(seat, reply)
         return pid, describe(call), type(reply).__name__
 
@@ -311,7 +313,7 @@ class World:
         listed = [view.obj for view in reply.views]
         self.checks.found(seat.name, listed)
         if self.state.may_use(seat, call):
-            self.state.waits.answered(seat.name, listed, self.ledger.state, self.now)
+            self.state.waits.answered(seat.name, listed, self.ledger.state, self.state.now)
 
 
 def describe(call: Any) -> str:

@@ -11,7 +11,8 @@ from simharness.bundle.output_paths import check_own, put_file, structured_io
 from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import INCONCLUSIVE
 from simharness.cli.parser import refuse_with
-from simharness.cli.sweep_command import chosen_seeds, exit_code, what_is_wrong
+from simharness.cli.seed_options import chosen_seeds
+from simharness.cli.sweep_command import exit_code, what_is_wrong
 from simharness.contracts.records import EventRecord, MutationRecord
 from simharness.contracts.scenario import Scenario
 from simharness.core.errors import InputError

@@ -13,7 +13,7 @@ from simharness.cli import formatting, progress
 from simharness.cli.argument_types import small_count
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.parser import add_actions, refuse_with
-from simharness.cli.sweep_command import add_seed_options
+from simharness.cli.seed_options import add_seed_options
 from simharness.core.errors import InputError
 from simharness.properties.registry import choose_defects
 from simharness.registry import Kinds
