@@ -27,7 +27,7 @@ from simharness.systems.supervisor.world.params import SHAPES, Profile, draw, ta
 from simharness.systems.supervisor.world.processes import NEVER
 from simharness.systems.supervisor.world.runner import run
 from simharness.systems.supervisor.world.schedule import DISKS, ENV, PERSON, Entry, read, written
-from simharness.systems.supervisor.world.schedule_source import Draws, HypothesisChooser
+from simharness.systems.supervisor.world.schedule_source import Draws, HypothesisSchedule
 from simharness.systems.supervisor.world.world import World
 
 BUDGET = 100
@@ -51,7 +51,7 @@ class ScheduleMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.chooser = HypothesisChooser()
+        self.schedule_source = HypothesisSchedule()
         self.world: World | None = None
         self.profile: Profile | None = None
 
@@ -79,7 +79,7 @@ class ScheduleMachine(RuleBasedStateMachine):
         }
         draws = Draws.of_seed(SEED)
         self.profile = draw(draws, drawn["shape"], given)
-        self.world = World(draws, self.profile, schedule=self.chooser, defects=self.defects)
+        self.world = World(draws, self.profile, schedule=self.schedule_source, defects=self.defects)
 
     @property
     def going(self) -> World:
@@ -90,8 +90,8 @@ class ScheduleMachine(RuleBasedStateMachine):
     def play(self, *entries: Entry) -> None:
         """Append entries and play them; a move that is cut at a bound takes several steps."""
         for entry in entries:
-            self.chooser.choose(entry)
-            while not self.chooser.over:
+            self.schedule_source.choose(entry)
+            while not self.schedule_source.over:
                 self.going.step()
 
     @rule(i=_supervisors, calls=_calls)
@@ -120,17 +120,17 @@ class ScheduleMachine(RuleBasedStateMachine):
     def advance(self, seconds: int) -> None:
         """Time passes; trainers that are due publish."""
         self.play(Entry(seconds * NS_PER_S, "idle"))
-        for pid in [pid for pid in self.going.seats if pid.startswith("trainer")]:
+        for pid in [pid for pid in self.going.by_pid if pid.startswith("trainer")]:
             for _ in range(_MOST_CALLS):
                 if not self._ready(pid):
                     break
                 self.play(Entry(0, "run", pid))
 
-    @precondition(lambda self: bool(self.going.truth.late))
+    @precondition(lambda self: bool(self.going.scheduler.late))
     @rule(i=st.integers(0, 3), fate=st.sampled_from(("land", "lose")))
     def settle_late(self, i: int, fate: str) -> None:
         """A late call lands or is lost; one without a bound always lands in the end."""
-        late = self.going.truth.late[i % len(self.going.truth.late)]
+        late = self.going.scheduler.late[i % len(self.going.scheduler.late)]
         self.play(Entry(0, "late", late.late_id, "land" if late.bound_ns is None else fate))
 
     @rule(i=_supervisors)
@@ -148,11 +148,11 @@ class ScheduleMachine(RuleBasedStateMachine):
         """A frozen supervisor continues."""
         self.play(Entry(0, "thaw", f"sup{i}"))
 
-    @precondition(lambda self: bool(self.going.truth.objects()))
+    @precondition(lambda self: bool(self.going.scheduler.objects()))
     @rule(i=st.integers(0, _OBJECTS - 1), what=st.sampled_from(ENV))
     def env(self, i: int, what: str) -> None:
         """The environment acts on an object."""
-        objects = self.going.truth.objects()
+        objects = self.going.scheduler.objects()
         self.play(Entry(0, "env", objects[i % len(objects)].obj, what))
 
     @rule(command=st.sampled_from(PERSON[:-1]))
@@ -181,7 +181,7 @@ class ScheduleMachine(RuleBasedStateMachine):
         """End the schedule, and let the quiet phase bring the job to its end."""
         if self.world is None or self.world.checks.violated is not None:
             return
-        self.chooser.close()
+        self.schedule_source.close()
         settling_phase.begin(self.world)
         while not self.world.done:
             self.world.step()
@@ -189,7 +189,7 @@ class ScheduleMachine(RuleBasedStateMachine):
     def example(self) -> tuple[dict[str, Any], list[str]]:
         """Return the example as a scenario would spell it: profile fields and schedule."""
         assert self.profile is not None
-        return table(self.profile), written(self.chooser.entries)
+        return table(self.profile), written(self.schedule_source.entries)
 
 
 class Replayed(ScheduleMachine):

@@ -14,7 +14,7 @@ from simharness.systems.supervisor.effects import (
     View,
 )
 from simharness.systems.supervisor.events import Batch, CallKind
-from simharness.systems.supervisor.local_view import Obs, is_news
+from simharness.systems.supervisor.local_view import LocalView, is_news
 from simharness.systems.supervisor.state import (
     Attempt,
     Obj,
@@ -52,7 +52,7 @@ RESEND_AFTER_NS: Final = 20 * SECOND
 """Patience of the defect RESEND_START."""
 
 
-def next_step(s: State, ob: Obs, now: int, me: str, defects: Defects = NO_DEFECTS) -> Decision:
+def next_step(s: State, ob: LocalView, now: int, me: str, defects: Defects = NO_DEFECTS) -> Decision:
     """Return what incarnation `me` does next.
 
     Args:

@@ -27,7 +27,7 @@ from simharness.systems.supervisor.config import SupervisorDefect
 from simharness.systems.supervisor.world.invariants import Violation
 from simharness.systems.supervisor.world.params import FIELDS, complaints, draw
 from simharness.systems.supervisor.world.schedule import read
-from simharness.systems.supervisor.world.schedule_source import JOB, Draws, ReplayChooser
+from simharness.systems.supervisor.world.schedule_source import JOB, Draws, ReplayedSchedule
 from simharness.systems.supervisor.world.trace import Recorded
 from simharness.systems.supervisor.world.world import World
 
@@ -67,7 +67,7 @@ class SupervisorHost:
         schedule, defects = config.pop("schedule", None), config.pop("defects", ())
         draws = Draws(context.rng)
         self._draws, self._profile = draws, draw(draws, None, config)
-        self._replay = None if schedule is None else ReplayChooser(read(schedule))
+        self._replay = None if schedule is None else ReplayedSchedule(read(schedule))
         self._defects = frozenset(map(SupervisorDefect, defects))
         self._world: World | None = None
         self._start_ns = 0

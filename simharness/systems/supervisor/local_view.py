@@ -44,7 +44,7 @@ class ResolvedCheckpoint(NamedTuple):
     step: int
 
 
-class Obs:
+class LocalView:
     """Memory of one incarnation.
 
     No wait that decides a question or an outcome begins here: a restart would begin it anew. Those are in the record.

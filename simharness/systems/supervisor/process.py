@@ -26,7 +26,7 @@ from simharness.systems.supervisor.effects import (
     Unknown,
 )
 from simharness.systems.supervisor.events import Batch
-from simharness.systems.supervisor.local_view import Obs, ResolvedCheckpoint
+from simharness.systems.supervisor.local_view import LocalView, ResolvedCheckpoint
 from simharness.systems.supervisor.record_transitions import extend
 from simharness.systems.supervisor.state import State
 from simharness.systems.supervisor.steps import Commit, Decision, Done, Resolve, Send, Wait
@@ -67,16 +67,16 @@ def supervisor(ctx: Context, store: Store, defects: Defects = NO_DEFECTS) -> Pro
 class _Incarnation:
     """State of the loop between two of its rounds."""
 
-    __slots__ = ("_commits", "_ctx", "_defects", "_obs", "_state", "_store")
+    __slots__ = ("_commits", "_ctx", "_defects", "_local_view", "_state", "_store")
 
     def __init__(self, ctx: Context, store: Store, defects: Defects) -> None:
         self._ctx, self._store, self._defects = ctx, store, defects
-        self._obs, self._state, self._commits = Obs(), State(), 0
+        self._local_view, self._state, self._commits = LocalView(), State(), 0
 
     def run(self) -> Process[Ending]:
         try:
             while True:
-                if self._ctx.draining and not self._obs.facts:  # nothing learnt is dropped
+                if self._ctx.draining and not self._local_view.facts:  # nothing learnt is dropped
                     return Ending.DRAINED
                 if not self._ctx.owns_lock():
                     yield from self._acquire()
@@ -88,9 +88,9 @@ class _Incarnation:
                     yield Sleep(until_ns=self._ctx.now() + STORE_RETRY_NS)
                     continue
                 self._state = extend(self._state, reply.batches, self._defects)
-                self._obs.drop_old_news(self._state)
-                step = next_step(self._state, self._obs, self._ctx.now(), self._ctx.incarnation, self._defects)
-                self._obs.unread = False
+                self._local_view.drop_old_news(self._state)
+                step = next_step(self._state, self._local_view, self._ctx.now(), self._ctx.incarnation, self._defects)
+                self._local_view.unread = False
                 ending = yield from self._perform(step)
                 if ending is not None:
                     return ending
@@ -113,7 +113,7 @@ class _Incarnation:
                 yield Sleep(until_ns=until)
             case Resolve():
                 found = yield from resolve(self._defects)
-                self._obs.ckpt = ResolvedCheckpoint(self._state.version, found)
+                self._local_view.ckpt = ResolvedCheckpoint(self._state.version, found)
             case Send(call=call, then=then):
                 yield from self._send(call)
                 return (yield from self._commit(then)) if then else None
@@ -123,21 +123,21 @@ class _Incarnation:
 
     def _send(self, call: BackendCall) -> Process[None]:
         sent_at = self._ctx.now()
-        self._obs.sending(call, sent_at)
+        self._local_view.sending(call, sent_at)
         reply = yield call
         assert isinstance(reply, Ok | Refused | Unknown | Created | Found | Ceased), "a reply of another call"
         # planted bug UNKNOWN_MEANS_REFUSED: what got no answer has failed (R8)
         if isinstance(reply, Unknown) and SupervisorDefect.UNKNOWN_MEANS_REFUSED in self._defects:
             reply = Refused()
-        self._obs.learn(call, reply, self._state, sent_at, self._ctx.now())
+        self._local_view.learn(call, reply, self._state, sent_at, self._ctx.now())
         if isinstance(call, Find) and not isinstance(reply, Found):
             last = len(FIND_RETRIES_NS) - 1
-            yield Sleep(until_ns=self._ctx.now() + FIND_RETRIES_NS[min(self._obs.unanswered - 1, last)])
+            yield Sleep(until_ns=self._ctx.now() + FIND_RETRIES_NS[min(self._local_view.unanswered - 1, last)])
 
     def _commit(self, batch: Batch) -> Process[Ending | None]:
         reply = yield from self._until_known(batch)
         if isinstance(reply, Committed):
-            self._obs.facts = [fact for fact in self._obs.facts if fact not in batch]
+            self._local_view.facts = [fact for fact in self._local_view.facts if fact not in batch]
         return Ending.TOMBSTONED if isinstance(reply, Tombstoned) else None
 
     def _until_known(self, batch: Batch) -> Process[CommitReply]:

@@ -9,7 +9,7 @@ from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import Defects, SupervisorDefect, Timing
 from simharness.systems.supervisor.effects import BackendCall, BoundedCall, Cessation, ClearBit, Find, Stop, View
 from simharness.systems.supervisor.events import Batch, EscalationKind, Event
-from simharness.systems.supervisor.local_view import Evidence, Obs
+from simharness.systems.supervisor.local_view import Evidence, LocalView
 from simharness.systems.supervisor.state import Call, Obj, State, condemned_at, requeue_in_flight
 
 STALE_POLLS: Final = 4
@@ -50,7 +50,7 @@ class Look(NamedTuple):
     """All that one decision looks at. `found`: the Find that counts, if any."""
 
     s: State
-    ob: Obs
+    ob: LocalView
     found: Evidence | None
     now: int
     me: str

@@ -62,7 +62,7 @@ class Calm:
         return self.processes
 
 
-class Seat:
+class SimProcess:
     """One incarnation: its context, its generator, and the call that it is parked at."""
 
     def __init__(self, rig: "Rig", incarnation: str) -> None:
@@ -109,7 +109,7 @@ class Rig:
         self.env = Env(self.backend)
         self.record = MemoryRecord(defects)
         self.disks = {"record": CrashDisk(), "checkpoint": CrashDisk()}
-        self.seats: list[Seat] = []
+        self.processes: list[SimProcess] = []
         self.sent: list[tuple[str, effects.BackendCall]] = []
         self.fault: Fault = lambda _call: None
         self.commit(operator_commands.declare(spec))
@@ -118,11 +118,11 @@ class Rig:
         """Return a store as a new process opens it."""
         return FileStore(self.spec.job, self.defects) if self.files else MemoryStore()
 
-    def spawn(self, incarnation: str = "sup0.0") -> Seat:
+    def spawn(self, incarnation: str = "sup0.0") -> SimProcess:
         """Start an incarnation."""
-        seat = Seat(self, incarnation)
-        self.seats.append(seat)
-        return seat
+        process = SimProcess(self, incarnation)
+        self.processes.append(process)
+        return process
 
     def answer(self, call: effects.SeamCall) -> effects.Reply:
         """Do a call at once."""
@@ -136,14 +136,14 @@ class Rig:
             return self.adapter.execute(call, self.now)
         return perform(self.disks[call.fs], call)
 
-    def step(self, seat: Seat) -> None:
+    def step(self, process: SimProcess) -> None:
         """Let one incarnation do its call and run to the next; the clock jumps to its wake."""
-        self.advance(max(self.now, seat.wake))
-        call = seat.parked
+        self.advance(max(self.now, process.wake))
+        call = process.parked
         if isinstance(call, BACKEND_CALLS):
-            self.sent.append((seat.incarnation, call))
+            self.sent.append((process.incarnation, call))
         reply = self.fault(call)
-        seat.send(self.answer(call) if reply is None else reply)
+        process.send(self.answer(call) if reply is None else reply)
 
     def advance(self, to: int) -> None:
         """Move the clock."""
@@ -155,9 +155,9 @@ class Rig:
         for _ in range(most):
             if until():
                 return
-            alive = [seat for seat in self.seats if seat.ending is None]
+            alive = [process for process in self.processes if process.ending is None]
             assert alive, "every supervisor has ended"
-            self.step(min(alive, key=lambda seat: seat.wake))
+            self.step(min(alive, key=lambda process: process.wake))
         raise AssertionError(f"not within {most} steps: {self.state()}")
 
     def batches(self) -> tuple[Batch, ...]:
@@ -190,7 +190,7 @@ class Rig:
             if incarnation in (None, sender) and not isinstance(call, effects.Find)
         ]
 
-    def truth(self, obj: str) -> BackendObject:
+    def object_of(self, obj: str) -> BackendObject:
         """Return an object."""
         o = self.backend.get(self.spec.job, obj)
         assert o is not None
@@ -238,7 +238,7 @@ def wander(seed: int, spec: JobSpec, *, files: bool, steps: int, on_batch: Calla
         return effects.Unknown()
 
     rig.fault = fault
-    seats = [rig.spawn("sup0.0"), rig.spawn("sup1.0")]
+    processes = [rig.spawn("sup0.0"), rig.spawn("sup1.0")]
     for number in range(steps):
         if draw.random() < 0.4:
             rig.advance(rig.now + draw.randrange(3 * SECOND))
@@ -251,11 +251,11 @@ def wander(seed: int, spec: JobSpec, *, files: bool, steps: int, on_batch: Calla
         if draw.random() < 0.02:
             _person(rig, draw, on_batch)
         chosen = draw.randrange(2)
-        if seats[chosen].ending is not None or draw.random() < 0.005:
-            seats[chosen].process.close()
-            seats[chosen] = rig.spawn(f"sup{chosen}.{number + 1}")
-        elif seats[chosen].wake <= rig.now:
-            rig.step(seats[chosen])
+        if processes[chosen].ending is not None or draw.random() < 0.005:
+            processes[chosen].process.close()
+            processes[chosen] = rig.spawn(f"sup{chosen}.{number + 1}")
+        elif processes[chosen].wake <= rig.now:
+            rig.step(processes[chosen])
     return rig
 
 

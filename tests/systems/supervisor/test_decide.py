@@ -13,7 +13,7 @@ from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import SECOND, JobSpec, Policy, SupervisorDefect, Timing
 from simharness.systems.supervisor.decide import next_step
 from simharness.systems.supervisor.events import Batch, Event
-from simharness.systems.supervisor.local_view import CessationAnswer, Evidence, Obs, ResolvedCheckpoint
+from simharness.systems.supervisor.local_view import CessationAnswer, Evidence, LocalView, ResolvedCheckpoint
 from simharness.systems.supervisor.record_transitions import extend
 from simharness.systems.supervisor.state import State
 from simharness.systems.supervisor.steps import Commit, Decision, Done, Send, Wait
@@ -116,15 +116,15 @@ def decide(
     """
     defects = frozenset() if defect is None else frozenset({defect})
     s = state(*history, defects=defects)
-    ob = Obs()
+    ob = LocalView()
     if age is not None:
         ob.find = Evidence(now - age, s.version - behind, {seen.obj: seen for seen in views})
     ob.last = {key: now - ago for key, ago in (last or {}).items()}
     for name, value in memory.items():
         setattr(ob, name, value)
-    before = {name: getattr(ob, name) for name in Obs.__slots__}
+    before = {name: getattr(ob, name) for name in LocalView.__slots__}
     step = next_step(s, ob, now, ME, defects)
-    assert {name: getattr(ob, name) for name in Obs.__slots__} == before  # pure
+    assert {name: getattr(ob, name) for name in LocalView.__slots__} == before  # pure
     return step
 
 

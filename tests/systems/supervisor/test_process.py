@@ -12,7 +12,7 @@ from simharness.systems.supervisor.config import SECOND, Defects, JobSpec, Polic
 from simharness.systems.supervisor.events import kind_of
 from simharness.systems.supervisor.process import Ending
 from simharness.systems.supervisor.store.codec import record_name
-from tests.systems.supervisor.rig import Rig, Seat
+from tests.systems.supervisor.rig import Rig, SimProcess
 
 SLURM, KUBEFLOW = JobSpec(job="job", shape="slurm"), JobSpec(job="job", shape="kubeflow")
 OBJ = "1/1/1"
@@ -28,7 +28,7 @@ def rig(spec: JobSpec = SLURM, *, files: bool = False, defects: Defects = frozen
 def until_opened(made: Rig, obj: str = OBJ) -> None:
     """Run until an object was opened, and place it."""
     made.run(lambda: any(o.obj == obj and o.opened for o in made.backend.objects))
-    made.env.do(made.truth(obj), "place", made.now)
+    made.env.do(made.object_of(obj), "place", made.now)
 
 
 def person(made: Rig, command: operator_commands.Command) -> None:
@@ -44,7 +44,7 @@ def kinds(made: Rig) -> list[str]:
 
 
 def settled(made: Rig) -> bool:
-    return made.seats[0].ending is not None
+    return made.processes[0].ending is not None
 
 
 @pytest.mark.parametrize("spec", [SLURM, KUBEFLOW])
@@ -53,9 +53,9 @@ def test_a_job_that_completes(spec: JobSpec, files: bool) -> None:
     """Undisturbed: one submission, one attempt, one Start, one Open, the outcome, the end verified, the record closed."""
     made = rig(spec, files=files)
     until_opened(made)
-    made.env.do(made.truth(OBJ), "complete", made.now)
+    made.env.do(made.object_of(OBJ), "complete", made.now)
     made.run(lambda: settled(made))
-    assert made.seats[0].ending is Ending.DONE
+    assert made.processes[0].ending is Ending.DONE
     assert kinds(made) == [
         *(
             "job_declared",
@@ -75,7 +75,7 @@ def test_d01_a_start_that_was_accepted_and_looked_lost(spec: JobSpec) -> None:
     """D01: the reply is lost, Finds omit the object for 24 s, another supervisor takes over: one object, one Start, one Open."""
     made = rig(spec)
     made.nature.lag_ns = 24 * SECOND
-    first = made.seats[0]
+    first = made.processes[0]
     while not isinstance(first.parked, effects.Start):
         made.step(first)
     made.step(first)  # the Start takes effect; its reply dies with its sender
@@ -83,8 +83,8 @@ def test_d01_a_start_that_was_accepted_and_looked_lost(spec: JobSpec) -> None:
     first.ending = Ending.DRAINED
     made.spawn("sup1.0")
     until_opened(made)
-    made.env.do(made.truth(OBJ), "complete", made.now)
-    made.run(lambda: made.seats[-1].ending is not None)
+    made.env.do(made.object_of(OBJ), "complete", made.now)
+    made.run(lambda: made.processes[-1].ending is not None)
     assert made.kinds().count("Start") == 1
     assert [o.obj for o in made.backend.objects] == [OBJ]
     state = made.state()
@@ -96,7 +96,7 @@ def test_d03a_nobody_saw_the_end() -> None:
     """D03 (a): preempted and running again under the same id between two polls: the same object completes."""
     made = rig()
     until_opened(made)
-    o = made.truth(OBJ)
+    o = made.object_of(OBJ)
     o.bit = True
     made.env.do(o, "preempt", made.now)
     made.env.do(o, "revive", made.now)
@@ -114,7 +114,7 @@ def test_d03b_a_poll_saw_the_end() -> None:
     """D03 (b): the submission ends, its revival is stopped, the next is opened only after that; one outcome, completed."""
     made = rig()
     until_opened(made)
-    o = made.truth(OBJ)
+    o = made.object_of(OBJ)
     o.bit = True
     made.env.do(o, "preempt", made.now)
     made.run(lambda: made.state().subs[0].ended is not None)
@@ -128,9 +128,9 @@ def test_d03b_a_poll_saw_the_end() -> None:
 
     made.backend.watch = watch
     until_opened(made, "2/1/2")
-    assert not made.truth(OBJ).alive
+    assert not made.object_of(OBJ).alive
     assert made.state().objs[OBJ].verified
-    made.env.do(made.truth("2/1/2"), "complete", made.now)
+    made.env.do(made.object_of("2/1/2"), "complete", made.now)
     made.run(lambda: settled(made))
     state = made.state()
     assert state.outcome is not None
@@ -154,16 +154,16 @@ def test_d03c_a_requeue_after_the_outcome() -> None:
     made.fault = late
     person(made, "requeue")
     made.run(lambda: bool(held_back))
-    made.env.do(made.truth(OBJ), "complete", made.now)
+    made.env.do(made.object_of(OBJ), "complete", made.now)
     made.run(lambda: made.state().outcome is not None)
     made.adapter.land(held_back[0], made.now)
-    made.env.do(made.truth(OBJ), "place", made.now)
-    assert made.truth(OBJ).alive
+    made.env.do(made.object_of(OBJ), "place", made.now)
+    assert made.object_of(OBJ).alive
     made.run(lambda: settled(made))
     state = made.state()
     assert state.outcome is not None
     assert state.outcome.state == "completed"
-    assert not made.truth(OBJ).alive
+    assert not made.object_of(OBJ).alive
     assert made.now > held_back[0].deadline_ns + SLURM.timing.call_bound_ns
     assert state.calls["c1"].closed == "fenced"
 
@@ -185,7 +185,7 @@ def test_d05_a_reused_id(spec: JobSpec, job: str) -> None:
     state = made.state()
     assert (state.outcome, list(state.objs)) == (None, ["1/1/42"])  # known from the Start's own reply
     until_opened(made, "1/1/42")
-    made.env.do(made.truth("1/1/42"), "fail", made.now)
+    made.env.do(made.object_of("1/1/42"), "fail", made.now)
     made.run(lambda: settled(made))
     outcome = made.state().outcome
     assert outcome is not None
@@ -236,24 +236,24 @@ def test_drain_keeps_what_was_learnt() -> None:
     made = rig()
     made.run(lambda: bool(made.sent))
     assert "object_seen" not in kinds(made)
-    made.seats[0].draining = True
+    made.processes[0].draining = True
     made.run(lambda: settled(made))
-    assert made.seats[0].ending is Ending.DRAINED
+    assert made.processes[0].ending is Ending.DRAINED
     assert kinds(made)[-1] == "object_seen"
 
 
 def test_without_the_lock_nothing_is_done() -> None:
     """It asks for the lock every three seconds and neither reads nor calls before it has it."""
     made = rig()
-    seat: Seat = made.seats[0]
-    seat.lock = False
+    process: SimProcess = made.processes[0]
+    process.lock = False
     made.fault = lambda call: effects.Refused() if isinstance(call, effects.AcquireLock) else None
-    made.step(seat)  # the read that it was parked at
+    made.step(process)  # the read that it was parked at
     version = len(made.batches())
     made.run(lambda: made.now > 30 * SECOND)
     assert len(made.batches()) == version + 1  # what it had decided on that read
-    assert isinstance(seat.parked, effects.AcquireLock | effects.Sleep)
-    seat.lock = True
+    assert isinstance(process.parked, effects.AcquireLock | effects.Sleep)
+    process.lock = True
     until_opened(made)
 
 
@@ -265,10 +265,10 @@ def test_a_tampered_record_is_refused(files: bool) -> None:
     disk = made.disks["record"]
     disk.write(record_name(2), disk.read(record_name(2)).replace(b'"why":"first"', b'"why":"later"'))
     before = len(made.sent)
-    made.step(made.seats[0])
-    while made.seats[0].ending is None:
-        made.step(made.seats[0])
-    assert made.seats[0].ending is Ending.REFUSED
+    made.step(made.processes[0])
+    while made.processes[0].ending is None:
+        made.step(made.processes[0])
+    assert made.processes[0].ending is Ending.REFUSED
     assert len(made.sent) - before <= 1  # the one it was parked at
 
 
@@ -277,7 +277,7 @@ def test_a_lost_node_is_fenced_before_it_is_stopped() -> None:
     made = rig(KUBEFLOW)
     until_opened(made)
     made.nature.lost_ns = 60 * SECOND
-    made.env.do(made.truth(OBJ), "lose", made.now)
+    made.env.do(made.object_of(OBJ), "lose", made.now)
     made.run(lambda: "Stop" in made.kinds())
     assert made.state().sub(1).fenced
     made.run(lambda: any(o.obj == "2/1/2" for o in made.backend.objects))
@@ -317,10 +317,10 @@ def test_holds_and_releases_reach_the_object() -> None:
     made = rig()
     made.run(lambda: any(o.opened for o in made.backend.objects))
     person(made, "hold")
-    made.run(lambda: made.truth(OBJ).held)
+    made.run(lambda: made.object_of(OBJ).held)
     made.run(lambda: not made.state().open_calls())
     person(made, "release")
-    made.run(lambda: not made.truth(OBJ).held)
+    made.run(lambda: not made.object_of(OBJ).held)
     calls = [call for _, call in made.sent if isinstance(call, effects.BoundedCall)]
     assert [call.kind for call in calls] == ["hold", "release"]
     for call in calls:
@@ -343,7 +343,7 @@ def test_shared_checkpoints_wait_for_the_old_run() -> None:
     until_opened(made)
     assert made.drive(publish(17, "1.1.1.0"))
     made.nature.processes = True
-    made.env.do(made.truth(OBJ), "preempt", made.now)
+    made.env.do(made.object_of(OBJ), "preempt", made.now)
     made.run(lambda: made.state().hold is not None)
     made.run(lambda: made.now > 60 * SECOND)
     assert made.state().hold is not None
@@ -358,7 +358,7 @@ def test_a_policy_hold_asks_at_once() -> None:
     """R21: a hold that no cessation answer can end raises its question in the same commit."""
     made = rig(JobSpec(job="job", shape="slurm", policy=Policy(node_lost="hold")))
     until_opened(made)
-    made.env.do(made.truth(OBJ), "lose", made.now)
+    made.env.do(made.object_of(OBJ), "lose", made.now)
     made.run(lambda: made.state().hold is not None)
     assert [kind_of(event) for event in made.batches()[-1]] == ["hold", "escalation_raised"]
 
@@ -369,7 +369,7 @@ def test_restarts_do_not_put_off_a_question(restart_s: int) -> None:
     made = rig()
     until_opened(made)
     made.nature.purge_ns = 1
-    made.env.do(made.truth(OBJ), "complete", made.now)
+    made.env.do(made.object_of(OBJ), "complete", made.now)
     made.advance(made.now + 1)
     gone_ns = made.now
     run_with_restarts(made, restart_s, lambda: bool(made.state().escalations))
@@ -390,8 +390,8 @@ def test_a_slow_backend_does_not_put_off_a_question() -> None:
     """R21: every answer takes longer than POLL and STOP_RETRY; a Find is still used, and the question comes first."""
     made = rig(JobSpec(job="job", shape="kubeflow"))
     until_opened(made)
-    made.env.do(made.truth(OBJ), "place", made.now)
-    made.env.do(made.truth(OBJ), "lose", made.now)
+    made.env.do(made.object_of(OBJ), "place", made.now)
+    made.env.do(made.object_of(OBJ), "lose", made.now)
 
     def slowly(call: effects.SeamCall) -> effects.Reply:
         made.advance(made.now + 7 * SECOND)
@@ -411,7 +411,7 @@ def run_with_restarts(made: Rig, every_s: int, until: Callable[[], bool]) -> Non
     while not until():
         restart_ns = made.now + every_s * SECOND
         made.run(lambda at_ns=restart_ns: made.now >= at_ns or until())
-        made.seats.clear()
+        made.processes.clear()
         made.spawn(f"sup0.{made.now}")
 
 
@@ -420,7 +420,7 @@ def test_an_object_that_vanished_is_asked_about() -> None:
     made = rig()
     until_opened(made)
     made.nature.purge_ns = 1
-    made.env.do(made.truth(OBJ), "complete", made.now)
+    made.env.do(made.object_of(OBJ), "complete", made.now)
     made.advance(made.now + 1)
     made.run(lambda: bool(made.state().escalations))
     assert made.now >= SLURM.timing.esc_age_ns
@@ -441,4 +441,4 @@ def test_the_record_is_tombstoned_under_a_supervisor() -> None:
     until_opened(made)
     made.fault = lambda call: effects.Tombstoned() if isinstance(call, effects.MemRead) else None
     made.run(lambda: settled(made))
-    assert made.seats[0].ending is Ending.TOMBSTONED
+    assert made.processes[0].ending is Ending.TOMBSTONED

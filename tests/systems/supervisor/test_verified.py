@@ -20,7 +20,7 @@ from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
 from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, JobSpec, SupervisorDefect
 from simharness.systems.supervisor.decide import next_step
 from simharness.systems.supervisor.events import Batch
-from simharness.systems.supervisor.local_view import Obs
+from simharness.systems.supervisor.local_view import LocalView
 from simharness.systems.supervisor.record_transitions import extend
 from simharness.systems.supervisor.steps import Commit, Decision, Send, Wait, bounded
 from tests.systems.supervisor.histories import OBJ, P1, state
@@ -41,7 +41,7 @@ class Verified(RuleBasedStateMachine):
         self.backend = MemoryBackend(shape="slurm", nature=Calm())
         self.adapter = Adapter(self.backend, job="job", timing=SPEC.timing, defects=self.defects)
         self.env = Env(self.backend)
-        self.obs = [Obs(), Obs()]
+        self.local_view = [LocalView(), LocalView()]
         self.out: list[effects.BackendCall] = []
         """Calls that were sent and may still land."""
         self.ready: list[tuple[int, Batch]] = []
@@ -81,12 +81,12 @@ class Verified(RuleBasedStateMachine):
             self.ready.append((self.record.version, step.batch))
 
     def _decide(self, who: int) -> Decision:
-        step = next_step(self.record, self.obs[who], self.now, f"sup{who}.0", self.defects)
+        step = next_step(self.record, self.local_view[who], self.now, f"sup{who}.0", self.defects)
         match step:
             case Send(call=effects.Find() as call):
-                self.obs[who].learn(call, self.adapter.execute(call, self.now), self.record, self.now, self.now)
+                self.local_view[who].learn(call, self.adapter.execute(call, self.now), self.record, self.now, self.now)
             case Send(call=call):
-                self.obs[who].sending(call, self.now)
+                self.local_view[who].sending(call, self.now)
                 if self.adapter.admit(call, self.now) is None:
                     self.out.append(call)
             case Wait(until_ns=until):
@@ -139,9 +139,9 @@ class Verified(RuleBasedStateMachine):
         """What the record calls verified has ended, by ground truth."""
         for o in self.record.objs.values():
             if o.verified:
-                truth = self.backend.get("job", o.obj)
-                assert truth is not None
-                assert not truth.alive, f"{o.obj} lives again"
+                scheduler = self.backend.get("job", o.obj)
+                assert scheduler is not None
+                assert not scheduler.alive, f"{o.obj} lives again"
 
 
 def machine(*defects: SupervisorDefect) -> type[Verified]:
@@ -184,12 +184,12 @@ def test_the_machine_has_teeth(defect: str) -> None:
 def test_ended_with_the_bit_set_is_not_verified() -> None:
     """D03: an object that ended with its requeue bit set is never verified: the bit is cleared, and seen clear, first (R22)."""
     s = extend(state(*P1), ((ev.SubmissionEnded(n=1, cause="preempted", at=0),),))
-    obs, now = Obs(), 100 * SECOND
+    local_view, now = LocalView(), 100 * SECOND
     view = effects.View(obj=OBJ, n=1, a=1, alive=False, gated=False, state="ended", cause="preempted", bit=True)
-    obs.learn(effects.Find(version=s.version), effects.Found(views=(view,)), s, now, now)
-    step = next_step(s, obs, now, "sup0.0")
+    local_view.learn(effects.Find(version=s.version), effects.Found(views=(view,)), s, now, now)
+    step = next_step(s, local_view, now, "sup0.0")
     assert step == Send(effects.ClearBit(obj=OBJ, version=s.version))
     assert isinstance(step, Send)
-    obs.sending(step.call, now)
-    later = next_step(s, obs, now + SECOND, "sup0.0")
+    local_view.sending(step.call, now)
+    later = next_step(s, local_view, now + SECOND, "sup0.0")
     assert not (isinstance(later, Commit) and any(isinstance(event, ev.StopVerified) for event in later.batch))

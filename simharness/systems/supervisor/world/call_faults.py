@@ -6,7 +6,7 @@ from simharness.core.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
-from simharness.systems.supervisor.world.processes import Seat
+from simharness.systems.supervisor.world.processes import SimProcess
 from simharness.systems.supervisor.world.world_state import WorldState
 
 _SHORT: Final = (5 * NS_PER_S, 60 * NS_PER_S)
@@ -44,36 +44,36 @@ class TargetedFaults:
         self._launch_storm = state.profile.seed_class == "launch_storm"
         self.on = True
 
-    def park(self, seat: Seat) -> None:
+    def park(self, process: SimProcess) -> None:
         """A supervisor or a trainer waits at a call."""
         if not self.on:
             return
-        call = seat.call
+        call = process.call
         kind = type(call)
-        if not seat.supervises:
+        if not process.supervises:
             if isinstance(call, effects.FsSyncDir) and call.fs == "checkpoint":
-                self._maybe_freeze(seat, "slow_publish", PUBLISH_PPM, _SHORT)
+                self._maybe_freeze(process, "slow_publish", PUBLISH_PPM, _SHORT)
             return
         if kind in _DISTURBED:
             if kind is effects.BoundedCall:
-                self._maybe_freeze(seat, "call_past_deadline", PAST_DEADLINE_PPM, _SHORT, counter="stall_call")
+                self._maybe_freeze(process, "call_past_deadline", PAST_DEADLINE_PPM, _SHORT, counter="stall_call")
             storm = self._launch_storm and kind is effects.Stop
-            self._maybe_freeze(seat, "stall_call", STORM_STOP_PPM if storm else STALL_PPM, _SHORT)
+            self._maybe_freeze(process, "stall_call", STORM_STOP_PPM if storm else STALL_PPM, _SHORT)
             return
-        batch = seat.watch.batch
+        batch = process.watch.batch
         if batch is None:
             return
         if kind in _FIRST_OF_COMMIT:
-            self._before_commit(seat, batch)
-        if "freeze_mid_commit" in self._kinds and seat.body is not None and kind in _DURING_COMMIT:
-            self._maybe_freeze(seat, "freeze_mid_commit", MID_COMMIT_PPM, _COMMIT)
+            self._before_commit(process, batch)
+        if "freeze_mid_commit" in self._kinds and process.body is not None and kind in _DURING_COMMIT:
+            self._maybe_freeze(process, "freeze_mid_commit", MID_COMMIT_PPM, _COMMIT)
 
-    def _before_commit(self, seat: Seat, batch: ev.Batch) -> None:
+    def _before_commit(self, process: SimProcess, batch: ev.Batch) -> None:
         kinds, draws = self._kinds, self._draws
-        address = f"{seat.name}/{seat.calls}"
+        address = f"{process.name}/{process.calls}"
         for event in batch:
             if isinstance(event, _SETTLING):
-                self._maybe_freeze(seat, "freeze_before_settle", SETTLE_PPM, _SETTLE)
+                self._maybe_freeze(process, "freeze_before_settle", SETTLE_PPM, _SETTLE)
             elif isinstance(event, ev.SubmissionAuthorised):
                 if event.n > 1 and "ckpt_cut_at_resolve" in kinds and draws.ppm(RESOLVE_PPM, f"resolve/{address}"):
                     self._faults.cut("checkpoint")
@@ -83,16 +83,16 @@ class TargetedFaults:
                 and draws.ppm(CALL_COMMIT_PPM, f"call_commit/{address}")
             ):
                 if draws.below(_HALF, f"call_commit_after/{address}"):
-                    seat.crash_after = True
+                    process.crash_after = True
                 else:
-                    self._faults.crash(seat.pid, "crash_at_call_commit")
+                    self._faults.crash(process.pid, "crash_at_call_commit")
 
     def _maybe_freeze(
-        self, seat: Seat, kind: str, ppm: int, span: tuple[int, int], *, counter: str | None = None
+        self, process: SimProcess, kind: str, ppm: int, span: tuple[int, int], *, counter: str | None = None
     ) -> None:
-        address = f"{seat.name}/{seat.calls}"
+        address = f"{process.name}/{process.calls}"
         if kind in self._kinds and self._draws.ppm(ppm, f"{kind}/{address}"):
             for_ns = self._draws.span_ns(*span, f"{kind}_ns/{address}")
-            if seat.supervises:
-                self._state.note("freeze", seat.pid, str(for_ns))
-            seat.freeze(self._state.now + for_ns, counter or kind)
+            if process.supervises:
+                self._state.note("freeze", process.pid, str(for_ns))
+            process.freeze(self._state.now + for_ns, counter or kind)

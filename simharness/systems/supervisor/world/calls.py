@@ -10,10 +10,10 @@ from simharness.systems.supervisor.world.fault_modes import OUTAGE_NS, POSSIBLE,
 from simharness.systems.supervisor.world.files import Files
 from simharness.systems.supervisor.world.invariants import Checks
 from simharness.systems.supervisor.world.lock_table import LockTable
-from simharness.systems.supervisor.world.processes import Seat
+from simharness.systems.supervisor.world.processes import SimProcess
 from simharness.systems.supervisor.world.record import Ledger
 from simharness.systems.supervisor.world.schedule_source import Draws
-from simharness.systems.supervisor.world.scheduler_model import Truth
+from simharness.systems.supervisor.world.scheduler_model import SchedulerModel
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,7 +35,7 @@ class Calls:
         self,
         *,
         draws: Draws,
-        truth: Truth,
+        scheduler: SchedulerModel,
         checks: Checks,
         ledger: Ledger,
         memory: MemoryRecord,
@@ -46,11 +46,11 @@ class Calls:
         faults: dict[str, CallFaults],
         note: "Callable[[str, str, str], None]",
     ) -> None:
-        self._draws, self._truth, self._checks, self._ledger = draws, truth, checks, ledger
+        self._draws, self._scheduler, self._checks, self._ledger = draws, scheduler, checks, ledger
         self._memory, self._record, self._checkpoints, self._lock = memory, record, checkpoints, lock
         self._seen, self._note = seen, note
         self.faults = faults
-        self._do: dict[type, Callable[[Seat, Any, str | None], Any]] = {
+        self._do: dict[type, Callable[[SimProcess, Any, str | None], Any]] = {
             effects.Sleep: self._sleep,
             effects.AcquireLock: self._acquire,
             effects.MemRead: self._mem_read,
@@ -64,78 +64,80 @@ class Calls:
         self.kinds: Final = frozenset(self._do)
         """Everything that is a seam call."""
 
-    def execute(self, seat: Seat, mode: str | None) -> Any:
+    def execute(self, process: SimProcess, mode: str | None) -> Any:
         """Execute the parked call now.
 
         Args:
-            seat: The process.
+            process: The process.
             mode: The fault mode, or None for a keyed draw.
 
         Returns:
             The reply.
         """
-        call = seat.call
-        return self._do[type(call)](seat, call, mode)
+        call = process.call
+        return self._do[type(call)](process, call, mode)
 
-    def delay_ns(self, seat: Seat, reply: Any, mode: str | None) -> int:
+    def delay_ns(self, process: SimProcess, reply: Any, mode: str | None) -> int:
         """Return how long the reply of a supervisor's Find is under way."""
         if (
-            not (seat.supervises and isinstance(reply, effects.Found))
-            or self.mode_of(seat, "Find", mode) != "reply_late"
+            not (process.supervises and isinstance(reply, effects.Found))
+            or self.mode_of(process, "Find", mode) != "reply_late"
         ):
             return 0
-        return self._draws.span_ns(*_REPLY_LATE, f"reply/{seat.name}/{seat.calls}")
+        return self._draws.span_ns(*_REPLY_LATE, f"reply/{process.name}/{process.calls}")
 
-    def mode_of(self, seat: Seat, operation: str, given: str | None) -> str:
+    def mode_of(self, process: SimProcess, operation: str, given: str | None) -> str:
         """Return the fault mode of a call: the given one if the call has a use for it, else the keyed draw."""
         if given is not None:
             return given if given in POSSIBLE.get(operation, ()) else "ok"
-        if not seat.supervises:
+        if not process.supervises:
             return "ok"
         faults = self.faults.get(operation)
         if faults is None:
             return "ok"
-        key = self._draws.key(f"mode/{seat.name}/{seat.calls}")
+        key = self._draws.key(f"mode/{process.name}/{process.calls}")
         if ((key >> 32) * PPM) >> 32 < PPM - faults.ppm:
             return "ok"
         mode = faults.modes[((key & 0xFFFFFFFF) * len(faults.modes)) >> 32]
-        self._note("run", seat.pid, mode)
+        self._note("run", process.pid, mode)
         return mode
 
-    def _sleep(self, _seat: Seat, _call: effects.Sleep, _mode: str | None) -> effects.Ok:
+    def _sleep(self, _process: SimProcess, _call: effects.Sleep, _mode: str | None) -> effects.Ok:
         return _OK
 
-    def _acquire(self, seat: Seat, _call: effects.AcquireLock, _mode: str | None) -> effects.Ok | effects.Refused:
-        return _OK if self._lock.acquire(seat.name) else effects.Refused()
+    def _acquire(
+        self, process: SimProcess, _call: effects.AcquireLock, _mode: str | None
+    ) -> effects.Ok | effects.Refused:
+        return _OK if self._lock.acquire(process.name) else effects.Refused()
 
-    def _backend(self, seat: Seat, call: effects.BackendCall, given: str | None) -> effects.BackendReply:
+    def _backend(self, process: SimProcess, call: effects.BackendCall, given: str | None) -> effects.BackendReply:
         operation = _BOUNDED[call.kind] if isinstance(call, effects.BoundedCall) else type(call).__name__
-        mode = self.mode_of(seat, operation, given)
+        mode = self.mode_of(process, operation, given)
         if mode == "crash" and not (isinstance(call, effects.BoundedCall) and call.kind == "requeue"):
             mode = "ok"
-        return self._truth.call(call, mode, f"{seat.name}/{seat.calls}")
+        return self._scheduler.call(call, mode, f"{process.name}/{process.calls}")
 
-    def _find(self, seat: Seat, call: effects.Find, given: str | None) -> effects.BackendReply:
-        if seat.supervises and self._is_out():
+    def _find(self, process: SimProcess, call: effects.Find, given: str | None) -> effects.BackendReply:
+        if process.supervises and self._is_out():
             self._seen.add("outage")
-            self._note("run", seat.pid, "fails")
+            self._note("run", process.pid, "fails")
             return effects.Unknown()
-        mode = self.mode_of(seat, "Find", given)
-        return self._truth.call(call, "fails" if mode == "fails" else "ok", "")
+        mode = self.mode_of(process, "Find", given)
+        return self._scheduler.call(call, "fails" if mode == "fails" else "ok", "")
 
     def _is_out(self) -> bool:
         """Return whether the scheduler answers no Find at this time."""
         outages = self.faults.get("outage")
-        return outages is not None and self._draws.ppm(outages.ppm, f"outage/{self._truth.now // OUTAGE_NS}")
+        return outages is not None and self._draws.ppm(outages.ppm, f"outage/{self._scheduler.now // OUTAGE_NS}")
 
     # --- the record --------------------------------------------------------------------------------------------------
 
-    def _mem_read(self, seat: Seat, call: effects.MemRead, _mode: str | None) -> effects.ReadReply:
-        self._checks.read_begins(seat.name)
+    def _mem_read(self, process: SimProcess, call: effects.MemRead, _mode: str | None) -> effects.ReadReply:
+        self._checks.read_begins(process.name)
         return self._memory.read(call)
 
-    def _mem_commit(self, seat: Seat, call: effects.MemCommit, given: str | None) -> effects.CommitReply:
-        mode = self.mode_of(seat, "MemCommit", given)
+    def _mem_commit(self, process: SimProcess, call: effects.MemCommit, given: str | None) -> effects.CommitReply:
+        mode = self.mode_of(process, "MemCommit", given)
         if mode == "fails":
             self._seen.add("commit_failed")
             return effects.Unknown()
@@ -146,30 +148,30 @@ class Calls:
                 self._seen.add("commit_reply_lost")
         return effects.Unknown() if mode == "reply_lost" else reply
 
-    def _file(self, seat: Seat, call: effects.FsCall, given: str | None) -> effects.FsReply:
+    def _file(self, process: SimProcess, call: effects.FsCall, given: str | None) -> effects.FsReply:
         if call.fs == "checkpoint":
-            return self._checkpoint(seat, call)
+            return self._checkpoint(process, call)
         if isinstance(call, effects.FsList):
-            self._checks.read_begins(seat.name)
+            self._checks.read_begins(process.name)
             return self._record.listing()
         reply = self._record.execute(call)
         if isinstance(call, effects.FsLink) and call.new == TOMBSTONE and isinstance(reply, effects.FsDone):
             self._seen.add("tombstoned")
-        watch = seat.watch
+        watch = process.watch
         if watch.batch is None or not isinstance(call, effects.FsLink | effects.FsSyncDir):
             return reply
         if isinstance(call, effects.FsLink):
             watch.linked = isinstance(reply, effects.FsDone)
-        if watch.linked and self.mode_of(seat, "FileCommit", given) == "reply_lost":
+        if watch.linked and self.mode_of(process, "FileCommit", given) == "reply_lost":
             self._seen.add("commit_reply_lost")
             return effects.FsStale()
         return reply
 
-    def _checkpoint(self, seat: Seat, call: effects.FsCall) -> effects.FsReply:
+    def _checkpoint(self, process: SimProcess, call: effects.FsCall) -> effects.FsReply:
         disk = self._checkpoints
         if isinstance(call, effects.FsList):
-            if seat.supervises:
-                self._checks.resolves(seat.name)
+            if process.supervises:
+                self._checks.resolves(process.name)
             return disk.listing()
         reply = disk.execute(call)
         if isinstance(call, effects.FsSync | effects.FsSyncDir) and isinstance(reply, effects.FsDone):

@@ -23,7 +23,7 @@ class ProcessFaults:
 
     def living_supervisors(self) -> list[str]:
         """Return the supervisors that have a process now."""
-        return [pid for pid, seat in self._state.seats.items() if seat.supervises and seat.body is not None]
+        return [pid for pid, process in self._state.by_pid.items() if process.supervises and process.body is not None]
 
     def _tell(self, fault: str, *entry: str) -> None:
         """Describe a fault in words, and as an entry of a schedule if there is one for it."""
@@ -34,62 +34,62 @@ class ProcessFaults:
 
     def crash(self, pid: str, counter: str = "crash") -> bool:
         """Kill a process: what it had sent may still take effect, what it was about to store does not happen."""
-        seat = self._state.seats.get(pid)
-        if seat is None or seat.body is None:
+        process = self._state.by_pid.get(pid)
+        if process is None or process.body is None:
             return False
-        call = seat.call
-        address = f"{seat.name}/{seat.calls}"
+        call = process.call
+        address = f"{process.name}/{process.calls}"
         if (
             isinstance(call, BACKEND_CALLS)
             and not isinstance(call, effects.Find)
             and self._state.draws.ppm(_HALF_PPM, f"crash_effect/{address}")
         ):
-            self._state.truth.call(call, "ok", address)
-        if isinstance(call, effects.Find) and self._state.may_use(seat, call):
+            self._state.scheduler.call(call, "ok", address)
+        if isinstance(call, effects.Find) and self._state.may_use(process, call):
             self._state.waits.unanswered(self._state.ledger.state, self._state.now)
         self._state.seen.update(("crash", counter))
-        self._tell(f"{seat.name} crashes", "crash", pid)
-        if seat.watch.batch is not None:
+        self._tell(f"{process.name} crashes", "crash", pid)
+        if process.watch.batch is not None:
             self._state.seen.add("crash_mid_commit")
-        self._state.lock.release(seat.name)
-        seat.stop(self._state.now + self._state.draws.span_ns(*_RESTART, f"restart/{address}"))
+        self._state.lock.release(process.name)
+        process.stop(self._state.now + self._state.draws.span_ns(*_RESTART, f"restart/{address}"))
         return True
 
     def drain(self, pid: str) -> bool:
         """Ask a supervisor to leave."""
-        seat = self._state.seats.get(pid)
-        if seat is None or seat.body is None:
+        process = self._state.by_pid.get(pid)
+        if process is None or process.body is None:
             return False
-        seat.draining = True
-        self._tell(f"{seat.name} is asked to leave", "drain", pid)
+        process.draining = True
+        self._tell(f"{process.name} is asked to leave", "drain", pid)
         return True
 
     def freeze(self, pid: str, for_ns: int) -> bool:
         """Stop a supervisor for a while, as if by SIGSTOP: it keeps its lock and the decision that it has made."""
-        seat = self._state.seats.get(pid)
-        if seat is None or seat.body is None:
+        process = self._state.by_pid.get(pid)
+        if process is None or process.body is None:
             return False
-        seat.freeze(self._state.now + for_ns, "freeze")
-        self._tell(f"{seat.name} is frozen for {for_ns // NS_PER_S} s", "freeze", pid, str(for_ns))
+        process.freeze(self._state.now + for_ns, "freeze")
+        self._tell(f"{process.name} is frozen for {for_ns // NS_PER_S} s", "freeze", pid, str(for_ns))
         return True
 
     def thaw(self, pid: str) -> bool:
         """Let a frozen supervisor go on."""
-        seat = self._state.seats.get(pid)
-        if seat is None or seat.frozen_ns <= self._state.now:
+        process = self._state.by_pid.get(pid)
+        if process is None or process.frozen_ns <= self._state.now:
             return False
-        seat.thaw()
-        self._tell(f"{seat.name} goes on", "thaw", pid)
+        process.thaw()
+        self._tell(f"{process.name} goes on", "thaw", pid)
         return True
 
     def revoke(self, pid: str) -> bool:
         """Let the lock table forget a live owner."""
-        seat = self._state.seats.get(pid)
-        if seat is None or seat.body is None or not self._state.lock.owns(seat.name):
+        process = self._state.by_pid.get(pid)
+        if process is None or process.body is None or not self._state.lock.owns(process.name):
             return False
-        self._state.lock.release(seat.name)
-        self._tell(f"{seat.name} loses its lock", "revoke", pid)
-        if not self._state.lock.owns(seat.name):
+        self._state.lock.release(process.name)
+        self._tell(f"{process.name} loses its lock", "revoke", pid)
+        if not self._state.lock.owns(process.name):
             self._state.seen.add("revoke")
         return True
 

@@ -10,14 +10,14 @@ from simharness.systems.supervisor.process import Ending, supervisor
 from simharness.systems.supervisor.record_transitions import Illegal
 from simharness.systems.supervisor.world.actors.fault_injector import chaos
 from simharness.systems.supervisor.world.actors.leftover_jobs import sweeper
-from simharness.systems.supervisor.world.actors.operator import Person
+from simharness.systems.supervisor.world.actors.operator import Operator
 from simharness.systems.supervisor.world.actors.record_pruner import pruner
 from simharness.systems.supervisor.world.actors.scheduler_events import env
 from simharness.systems.supervisor.world.actors.trainer import trainer
 from simharness.systems.supervisor.world.call_faults import TargetedFaults
 from simharness.systems.supervisor.world.calls import Calls, UnknownCallError
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
-from simharness.systems.supervisor.world.processes import Body, Seat, Surroundings
+from simharness.systems.supervisor.world.processes import Body, SimProcess, Surroundings
 from simharness.systems.supervisor.world.world_state import BACKEND_CALLS, WorldState
 
 _BACK: Final = (5 * NS_PER_S, 60 * NS_PER_S)
@@ -43,70 +43,70 @@ class ProcessTable:
         own_forms: Sequence[str] = (),
     ) -> None:
         self._state, self._faults, self._targeted, self._calls = state, faults, targeted, calls
-        self._person = Person(state)
-        state.truth.execution = self._execution
+        self._person = Operator(state)
+        state.scheduler.execution = self._execution
         self._declare()
         for number in range(state.profile.supervisors):
             self._spawn(f"sup{number}", self._supervisor)
         for pid, body in (("env", self._env), ("person", self._live), ("chaos", self._chaos)):
             if pid not in own_forms:
                 self._spawn(pid, body)
-        self._spawn("sweeper", lambda _seat: sweeper(state))
+        self._spawn("sweeper", lambda _process: sweeper(state))
         if state.profile.store == "file":
-            self._spawn("pruner", lambda _seat: pruner(state))
+            self._spawn("pruner", lambda _process: pruner(state))
 
     # --- spawning ----------------------------------------------------------------------------------------------------
 
-    def _spawn(self, pid: str, body: Callable[[Seat], Body]) -> None:
+    def _spawn(self, pid: str, body: Callable[[SimProcess], Body]) -> None:
         """Put a process into the world; its first incarnation begins at its first step."""
-        self._state.seats[pid] = Seat(pid, body, self._state.draws.process, self._state.ready)
+        self._state.by_pid[pid] = SimProcess(pid, body, self._state.draws.process, self._state.ready)
 
     def respawn(self, pid: str) -> None:
         """Let a process begin anew, as its next incarnation and the last in spawn order, whether it was there or not."""
-        seat = self._state.seats.pop(pid, None)
-        if seat is None:
+        process = self._state.by_pid.pop(pid, None)
+        if process is None:
             self._spawn(pid, self._env if pid == "env" else self._live)
         else:
             del self._state.ready[pid]
-            seat.stop(self._state.now)
-            seat.ending = None
-            self._state.seats[pid] = seat
+            process.stop(self._state.now)
+            process.ending = None
+            self._state.by_pid[pid] = process
 
     def finish(self, pid: str) -> None:
         """End a process for good, if there is one."""
-        seat = self._state.seats.pop(pid, None)
-        if seat is not None:
-            seat.finish("over")
+        process = self._state.by_pid.pop(pid, None)
+        if process is not None:
+            process.finish("over")
             del self._state.ready[pid]
 
-    def _supervisor(self, seat: Seat) -> Body:
-        context = Surroundings(seat, self._state.clock, self._state.lock)
-        return supervisor(context, self._state.store_of(seat), self._state.defects)
+    def _supervisor(self, process: SimProcess) -> Body:
+        context = Surroundings(process, self._state.clock, self._state.lock)
+        return supervisor(context, self._state.store_of(process), self._state.defects)
 
-    def _env(self, seat: Seat) -> Body:
-        return env(self._state, seat.stream, quiet=self._state.quiet)
+    def _env(self, process: SimProcess) -> Body:
+        return env(self._state, process.stream, quiet=self._state.quiet)
 
-    def _live(self, seat: Seat) -> Body:
-        return self._person.live(seat)
+    def _live(self, process: SimProcess) -> Body:
+        return self._person.live(process)
 
-    def _chaos(self, seat: Seat) -> Body:
-        return chaos(self._state, self._faults, seat.stream)
+    def _chaos(self, process: SimProcess) -> Body:
+        return chaos(self._state, self._faults, process.stream)
 
     def _declare(self) -> None:
         """Write the record's first batch, before any process starts."""
-        seat = self._visitor = Seat("visitor", lambda _seat: _nobody(), self._state.draws.process, {})
-        seat.begin()
-        store = self._state.store_of(seat)
-        reply = self.inline(seat, store.commit(0, declare(self._state.spec), f"{seat.name}#1"))
+        process = self._visitor = SimProcess("visitor", lambda _process: _nobody(), self._state.draws.process, {})
+        process.begin()
+        store = self._state.store_of(process)
+        reply = self.inline(process, store.commit(0, declare(self._state.spec), f"{process.name}#1"))
         assert isinstance(reply, effects.Committed)
 
     def at_once(self, what: str, escalation: str) -> bool:
         """Let the person act now, as an entry of a schedule asks."""
-        seat = self._visitor
-        seat.begin()
-        return bool(self.inline(seat, self._person.at_once(seat, what, escalation)))
+        process = self._visitor
+        process.begin()
+        return bool(self.inline(process, self._person.at_once(process, what, escalation)))
 
-    def inline(self, seat: Seat, body: Body) -> Any:
+    def inline(self, process: SimProcess, body: Body) -> Any:
         """Run a process to its end at this instant, undisturbed; return its result, or None if it wants to wait."""
         reply: Any = None
         while True:
@@ -117,8 +117,8 @@ class ProcessTable:
             if type(call) is effects.Sleep:
                 body.close()
                 return None
-            seat.call = call
-            reply = self._calls.execute(seat, "ok")
+            process.call = call
+            reply = self._calls.execute(process, "ok")
 
     # --- trainers ----------------------------------------------------------------------------------------------------
 
@@ -126,10 +126,10 @@ class ProcessTable:
         """An execution begins: its trainer is there at once. One ends: its trainer lingers for a drawn while."""
         pid = f"trainer:{obj}:{runs}"
         if begins:
-            self._spawn(pid, lambda seat: trainer(self._state, seat))
-            self._state.truth.living_trainers.add(pid)
+            self._spawn(pid, lambda process: trainer(self._state, process))
+            self._state.scheduler.living_trainers.add(pid)
             self._state.checks.trainer(pid, alive=True)
-        elif pid in self._state.truth.living_trainers:
+        elif pid in self._state.scheduler.living_trainers:
             self._state.exits[pid] = self._state.now + self._state.draws.span_ns(
                 0, self._state.profile.linger_ns, f"linger/{pid}"
             )
@@ -140,49 +140,49 @@ class ProcessTable:
         """A trainer exits."""
         del self._state.exits[pid]
         self.finish(pid)
-        self._state.truth.living_trainers.discard(pid)
+        self._state.scheduler.living_trainers.discard(pid)
         self._state.checks.trainer(pid, alive=False)
 
     # --- going on ----------------------------------------------------------------------------------------------------
 
-    def start(self, seat: Seat) -> None:
+    def start(self, process: SimProcess) -> None:
         """Begin the next incarnation of a process."""
-        seat.begin()
-        seat.sleep_until(self._state.now)
-        self.resume(seat, None)
+        process.begin()
+        process.sleep_until(self._state.now)
+        self.resume(process, None)
 
-    def resume(self, seat: Seat, reply: Any) -> None:
+    def resume(self, process: SimProcess, reply: Any) -> None:
         """Give a process the reply to its parked call; it runs to its next call or to its end."""
-        body = seat.body
+        body = process.body
         assert body is not None
         try:
             call = body.send(reply)
         except StopIteration as stop:
-            self._ended(seat, stop.value)
+            self._ended(process, stop.value)
             return
         except Illegal as illegal:
-            message = f"{seat.name} reads a record that does not fold: {illegal.rule}"
+            message = f"{process.name} reads a record that does not fold: {illegal.rule}"
             raise self._state.checks.broken("9", message) from None
-        seat.call = call
-        seat.calls += 1
+        process.call = call
+        process.calls += 1
         if type(call) is effects.Sleep:
-            seat.sleep_until(call.until_ns)
+            process.sleep_until(call.until_ns)
             return
         if type(call) not in self._calls.kinds:
-            raise UnknownCallError(f"{seat.name} yields {call!r}, which is no seam call")
-        seat.sleep_until(self._state.now)
-        if seat.supervises and isinstance(call, BACKEND_CALLS):
-            self._state.checks.issued(seat.name, call.version, type(call).__name__, subject_of(call))
-        self._targeted.park(seat)
+            raise UnknownCallError(f"{process.name} yields {call!r}, which is no seam call")
+        process.sleep_until(self._state.now)
+        if process.supervises and isinstance(call, BACKEND_CALLS):
+            self._state.checks.issued(process.name, call.version, type(call).__name__, subject_of(call))
+        self._targeted.park(process)
 
-    def _ended(self, seat: Seat, ending: object) -> None:
+    def _ended(self, process: SimProcess, ending: object) -> None:
         """A process has returned: a drained supervisor starts again, any other process has finished."""
-        self._state.lock.release(seat.name)
+        self._state.lock.release(process.name)
         if ending is Ending.DRAINED:
             self._state.seen.add("drain")
-            seat.stop(self._state.now + self._state.draws.span_ns(*_BACK, f"back/{seat.name}"))
+            process.stop(self._state.now + self._state.draws.span_ns(*_BACK, f"back/{process.name}"))
         else:
-            seat.finish(str(ending))
+            process.finish(str(ending))
 
 
 def subject_of(call: effects.BackendCall) -> str:

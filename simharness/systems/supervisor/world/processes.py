@@ -12,14 +12,14 @@ NEVER: Final = 1 << 62
 Body = Generator[effects.SeamCall, Any, Any]
 
 
-class Seat:
+class SimProcess:
     """A process of the world. It runs from one yield to the next, at one instant, and is parked in between.
 
     Args:
         pid: Its name; it outlives incarnations.
         spawn: Builds the generator of an incarnation.
         stream: Gives the process draws of an incarnation.
-        ready: Name -> when its process may go on: the seat keeps its own entry, whose place says when it was spawned.
+        ready: Name -> when its process may go on: a process keeps its own entry, whose place says when it was spawned.
     """
 
     __slots__ = (
@@ -46,7 +46,11 @@ class Seat:
     )
 
     def __init__(
-        self, pid: str, spawn: "Callable[[Seat], Body]", stream_of: Callable[[str, int], Stream], ready: dict[str, int]
+        self,
+        pid: str,
+        spawn: "Callable[[SimProcess], Body]",
+        stream_of: Callable[[str, int], Stream],
+        ready: dict[str, int],
     ) -> None:
         self.pid, self._spawn, self._stream_of = pid, spawn, stream_of
         self.supervises = pid.startswith("sup")
@@ -124,10 +128,10 @@ class Seat:
 class Surroundings:
     """The `Context` of a process: the facts that it can read without a call."""
 
-    __slots__ = ("_clock", "_lock", "_name", "_seat")
+    __slots__ = ("_clock", "_lock", "_name", "_process")
 
-    def __init__(self, seat: Seat, clock: Callable[[], int], lock: LockTable) -> None:
-        self._seat, self._name, self._clock, self._lock = seat, seat.name, clock, lock
+    def __init__(self, process: SimProcess, clock: Callable[[], int], lock: LockTable) -> None:
+        self._process, self._name, self._clock, self._lock = process, process.name, clock, lock
 
     @property
     def incarnation(self) -> str:
@@ -137,7 +141,7 @@ class Surroundings:
     @property
     def draining(self) -> bool:
         """Whether it was asked to leave."""
-        return self._seat.draining
+        return self._process.draining
 
     def now(self) -> int:
         """Return the instant, in ns."""

@@ -10,7 +10,7 @@ from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.invariants import Violation
 from simharness.systems.supervisor.world.params import Profile, Shape, draw
 from simharness.systems.supervisor.world.schedule import Entry
-from simharness.systems.supervisor.world.schedule_source import Draws, ReplayChooser
+from simharness.systems.supervisor.world.schedule_source import Draws, ReplayedSchedule
 from simharness.systems.supervisor.world.trace import Recorded, readable
 from simharness.systems.supervisor.world.world import World
 
@@ -64,7 +64,7 @@ def run(
     """
     draws = Draws.of_seed(seed)
     profile = draw(draws, shape, given)
-    replay = None if schedule is None else ReplayChooser(schedule)
+    replay = None if schedule is None else ReplayedSchedule(schedule)
     violated, message = None, ""
     world = World(draws, profile, schedule=replay, defects=defects, skip=skip, keep=keep, causes=causes)
     try:

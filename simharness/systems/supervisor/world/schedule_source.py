@@ -102,7 +102,7 @@ class Draws:
         return low_ns + NS_PER_MS * self.below((high_ns - low_ns) // NS_PER_MS + 1, address)
 
 
-class Chooser(Protocol):
+class ScheduleSource(Protocol):
     """Decides clock moves and actors. The world says what is possible and cuts a move at the next bound."""
 
     def move_ns(self) -> int:
@@ -131,7 +131,7 @@ class Chooser(Protocol):
         """Whether the clock jumps to the next due time when no process can continue."""
 
 
-class SeededChooser:
+class SeededSchedule:
     """Draws the schedule."""
 
     __slots__ = ("_on_time", "_runs", "_stream", "_words")
@@ -180,7 +180,7 @@ class SeededChooser:
         return self._words
 
 
-class ReplayChooser:
+class ReplayedSchedule:
     """Replays a written schedule. A clock move that is cut at a bound continues after it."""
 
     __slots__ = ("_left_ns", "_place", "entries")
@@ -236,7 +236,7 @@ class ReplayChooser:
         self._left_ns = 0 if self.over else self.entries[self._place].dt_ns
 
 
-class HypothesisChooser(ReplayChooser):
+class HypothesisSchedule(ReplayedSchedule):
     """A schedule that grows while it is played: the rules of a state machine append to it."""
 
     __slots__ = ("_closed",)

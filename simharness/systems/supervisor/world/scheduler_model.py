@@ -37,7 +37,7 @@ class LateCall:
         self.late_id, self.call, self.style, self.sent_ns, self.bound_ns = late_id, call, style, sent_ns, bound_ns
 
 
-class Truth:
+class SchedulerModel:
     """The true state of the scheduler.
 
     Args:

@@ -6,7 +6,7 @@ from simharness.core.units import NS_PER_S
 from simharness.systems.supervisor.world.call_faults import TargetedFaults
 from simharness.systems.supervisor.world.calls import Calls
 from simharness.systems.supervisor.world.process_table import ProcessTable
-from simharness.systems.supervisor.world.schedule_source import Chooser, SeededChooser
+from simharness.systems.supervisor.world.schedule_source import ScheduleSource, SeededSchedule
 from simharness.systems.supervisor.world.world_state import WorldState
 
 JUMP_NS: Final = 1_800 * NS_PER_S
@@ -21,7 +21,7 @@ class Run(Protocol):
     calls: Calls
     targeted: TargetedFaults
     processes: ProcessTable
-    chooser: Chooser
+    schedule_source: ScheduleSource
     jump_ns: int
 
 
@@ -31,16 +31,16 @@ def begin(world: Run) -> None:
     state.quiet = True
     world.calls.faults = {}
     world.targeted.on = False
-    state.truth.quiet = True
-    for seat in list(state.seats.values()):
-        seat.thaw()
-        if seat.supervises and seat.ending is None and seat.body is None:
-            seat.sleep_until(state.now)
+    state.scheduler.quiet = True
+    for process in list(state.by_pid.values()):
+        process.thaw()
+        if process.supervises and process.ending is None and process.body is None:
+            process.sleep_until(state.now)
     processes.finish("chaos")
     processes.respawn("env")
     processes.respawn("person")
     world.jump_ns = JUMP_NS
-    world.chooser = SeededChooser(state.draws.schedule(quiet=True), quiet=True)
+    world.schedule_source = SeededSchedule(state.draws.schedule(quiet=True), quiet=True)
 
 
 def bound(state: WorldState) -> int:
@@ -54,9 +54,9 @@ def missing(state: WorldState) -> str | None:
         return _waiting(state)
     if not state.checks.settled:
         return "the settlement"
-    if state.truth.late:
-        return f"the landing of {', '.join([late.late_id for late in state.truth.late])}"
-    alive = [o.obj for o in state.truth.objects() if o.alive]
+    if state.scheduler.late:
+        return f"the landing of {', '.join([late.late_id for late in state.scheduler.late])}"
+    alive = [o.obj for o in state.scheduler.objects() if o.alive]
     if alive:
         return f"the end of {', '.join(alive)}"
     if waiting := _waiting(state):
@@ -66,5 +66,5 @@ def missing(state: WorldState) -> str | None:
 
 def _waiting(state: WorldState) -> str | None:
     """Return which supervisors are still there, if any is."""
-    waiting = [seat.pid for seat in state.seats.values() if seat.supervises and seat.ending is None]
+    waiting = [process.pid for process in state.by_pid.values() if process.supervises and process.ending is None]
     return f"the end of {', '.join(waiting)}" if waiting else None

@@ -16,9 +16,15 @@ from simharness.systems.supervisor.world.fault_modes import CLASSES, call_faults
 from simharness.systems.supervisor.world.params import Profile
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
 from simharness.systems.supervisor.world.process_table import ProcessTable, subject_of
-from simharness.systems.supervisor.world.processes import NEVER, Seat
+from simharness.systems.supervisor.world.processes import NEVER, SimProcess
 from simharness.systems.supervisor.world.schedule import Entry
-from simharness.systems.supervisor.world.schedule_source import JOB, Chooser, Draws, ReplayChooser, SeededChooser
+from simharness.systems.supervisor.world.schedule_source import (
+    JOB,
+    Draws,
+    ReplayedSchedule,
+    ScheduleSource,
+    SeededSchedule,
+)
 from simharness.systems.supervisor.world.scheduler_model import LateCall
 from simharness.systems.supervisor.world.trace import Recorded, TraceHash, readable
 from simharness.systems.supervisor.world.world_state import WorldState
@@ -55,7 +61,7 @@ class World:
         draws: Draws,
         profile: Profile,
         *,
-        schedule: ReplayChooser | None = None,
+        schedule: ReplayedSchedule | None = None,
         defects: Defects = NO_DEFECTS,
         record: bool = False,
         keep: bool = False,
@@ -64,11 +70,11 @@ class World:
     ) -> None:
         own_forms = () if schedule is None else schedule.stands_in_for()
         state = self.state = WorldState(draws, profile, defects=defects, record=record, causes=causes, skip=skip)
-        self.checks, self.truth, self.ledger, self.seen = state.checks, state.truth, state.ledger, state.seen
-        self.seats, self.ready = state.seats, state.ready
+        self.checks, self.scheduler, self.ledger, self.seen = state.checks, state.scheduler, state.ledger, state.seen
+        self.by_pid, self.ready = state.by_pid, state.ready
         self.calls = Calls(
             draws=draws,
-            truth=state.truth,
+            scheduler=state.scheduler,
             checks=state.checks,
             ledger=state.ledger,
             memory=state.memory,
@@ -82,7 +88,7 @@ class World:
         faults = self.faults = ProcessFaults(state)
         self.targeted = TargetedFaults(state, faults)
         self.processes = ProcessTable(state, faults, self.targeted, self.calls, own_forms)
-        self.chooser: Chooser = SeededChooser(draws.schedule()) if schedule is None else schedule
+        self.schedule_source: ScheduleSource = SeededSchedule(draws.schedule()) if schedule is None else schedule
         self.steps = self.quiet_steps = 0
         self.done = False
         self.jump_ns = 0
@@ -96,7 +102,7 @@ class World:
         self._tamper_step = profile.tamper_step if profile.tamper != "none" else None
         self._settled_step: int | None = None
         self._verbs: dict[str, Callable[[str, str], bool]] = {
-            "env": lambda obj, act: self.truth.act(obj, cast("Act", act)),
+            "env": lambda obj, act: self.scheduler.act(obj, cast("Act", act)),
             "person": self.processes.at_once,
             "crash": lambda pid, _: faults.crash(pid),
             "drain": lambda pid, _: faults.drain(pid),
@@ -105,7 +111,7 @@ class World:
             "freeze": lambda pid, for_ns: faults.freeze(pid, int(for_ns)),
             "cut": lambda which, _: faults.cut(which),
         }
-        if self.chooser.ended:  # an empty schedule has no step that could end it
+        if self.schedule_source.ended:  # an empty schedule has no step that could end it
             settling_phase.begin(self)
 
     @property
@@ -124,16 +130,16 @@ class World:
         """Return how far the clock moves before the next step: never past the bound of a call that is still out."""
         move = self.jump_ns
         if not move:
-            move = self.chooser.move_ns()
-            if self.chooser.drawn:  # if no process can continue then, jump to the next due time
+            move = self.schedule_source.move_ns()
+            if self.schedule_source.drawn:  # if no process can continue then, jump to the next due time
                 at_ns = self.state.now + move
                 # The process of the last step is often still ready: a short cut.
                 if self.ready.get(self.last_target, NEVER) > at_ns:
                     earliest = min(self.ready.values(), default=NEVER)
                     if at_ns < earliest < NEVER:
                         move = earliest - self.state.now
-        if self.truth.late:
-            bound = self.truth.earliest_bound_ns()
+        if self.scheduler.late:
+            bound = self.scheduler.earliest_bound_ns()
             if bound is not None and self.state.now + move > bound:
                 move = bound - self.state.now
         return move
@@ -148,9 +154,9 @@ class World:
         self.state.now = at_ns
         if self.jump_ns:
             self.jump_ns = max(0, self.jump_ns - move)
-        elif not self.chooser.drawn:
-            self.chooser.moved(move)
-        self.truth.advance(at_ns)
+        elif not self.schedule_source.drawn:
+            self.schedule_source.moved(move)
+        self.scheduler.advance(at_ns)
         exits = self.state.exits
         if exits:
             for pid, exit_ns in list(exits.items()):
@@ -172,16 +178,16 @@ class World:
         self.steps += 1
         if self.steps == self._tamper_step:
             self.faults.tamper()
-        late = self.truth.at_bound() if self.truth.late else None
+        late = self.scheduler.at_bound() if self.scheduler.late else None
         if late is not None:
             entry = self._at_bound(late)
         elif self.jump_ns:
             entry = _IDLE
         else:
             now = self.state.now
-            landing = self.truth.landing() if self.truth.late else []
+            landing = self.scheduler.landing() if self.scheduler.late else []
             runnable = [pid for pid, ready_ns in self.ready.items() if ready_ns <= now]
-            entry = self.chooser.entry(landing, runnable) or _IDLE
+            entry = self.schedule_source.entry(landing, runnable) or _IDLE
         if (
             self.schedule is not None and not self.state.quiet
         ):  # first, so that a step that breaks an invariant is there too
@@ -212,8 +218,8 @@ class World:
 
     def snapshot(self) -> dict[str, Any]:
         """Return the fold of the record, the object table, the parked calls and the counters as plain JSON values."""
-        objects = [msgspec.to_builtins(o) for o in self.truth.backend.objects if o.job == JOB]
-        parked = {pid: describe(seat.call) for pid, seat in self.seats.items() if seat.call is not None}
+        objects = [msgspec.to_builtins(o) for o in self.scheduler.backend.objects if o.job == JOB]
+        parked = {pid: describe(process.call) for pid, process in self.by_pid.items() if process.call is not None}
         return {
             "step": self.steps,
             "world_ns": self.state.now,
@@ -221,12 +227,12 @@ class World:
             "record": msgspec.to_builtins(self.ledger.state),
             "objects": objects,
             "parked": parked,
-            "late": [late.late_id for late in self.truth.late],
+            "late": [late.late_id for late in self.scheduler.late],
             "counters": sorted(self.seen),
         }
 
     def _at_bound(self, late: LateCall) -> Entry:
-        fate = None if self.jump_ns else self.chooser.bound(late.late_id)
+        fate = None if self.jump_ns else self.schedule_source.bound(late.late_id)
         if fate is None:
             fate = "land" if self.state.draws.ppm(_LAND_AT_BOUND_PPM, f"bound/{late.late_id}") else "lose"
         return Entry(0, "late", late.late_id, fate)
@@ -245,11 +251,11 @@ class World:
         settled = self._settled_step
         if settled is None and self.checks.settled:
             settled = self._settled_step = self.steps
-        if not self.chooser.drawn:
-            over = self.chooser.ended
+        if not self.schedule_source.drawn:
+            over = self.schedule_source.ended
         else:
             over = self.steps >= self.state.profile.steps or (
-                settled is not None and self.steps - settled >= _AFTER_SETTLEMENT and not self.truth.late
+                settled is not None and self.steps - settled >= _AFTER_SETTLEMENT and not self.scheduler.late
             )
         if over:
             settling_phase.begin(self)
@@ -262,7 +268,7 @@ class World:
         if verb == "reply":
             return self._run(target, None)
         if verb == "late":
-            late = self.truth.find_late(target)
+            late = self.scheduler.find_late(target)
             if late is not None:
                 return self._settle_late(late, arg)
         do = self._verbs.get(verb)
@@ -270,50 +276,50 @@ class World:
         return verb, f"{target} {arg}".strip(), "done" if done else "skipped"
 
     def _settle_late(self, late: LateCall, fate: str) -> tuple[str, str, str]:
-        self.truth.settle_late(late, land=fate == "land")
+        self.scheduler.settle_late(late, land=fate == "land")
         return "late", late.late_id, fate
 
     def _run(self, pid: str, mode: str | None) -> tuple[str, str, str]:
         """Let a process execute its parked call and go on to its next yield."""
-        seat = self.seats.get(pid)
-        if seat is None or self.ready[pid] > self.state.now or seat.ending is not None:
+        process = self.by_pid.get(pid)
+        if process is None or self.ready[pid] > self.state.now or process.ending is not None:
             return pid, "", "skipped"
-        if seat.body is None:
-            self.processes.start(seat)
-            return pid, "begins", seat.name
-        if seat.stalled is not None:
-            self.seen.add(seat.stalled)
-            seat.stalled = None
-        call = seat.call
+        if process.body is None:
+            self.processes.start(process)
+            return pid, "begins", process.name
+        if process.stalled is not None:
+            self.seen.add(process.stalled)
+            process.stalled = None
+        call = process.call
         if type(call) is effects.Sleep:  # half of all steps: nothing can befall it
-            self.processes.resume(seat, _OK)
+            self.processes.resume(process, _OK)
             return pid, "Sleep", "Ok"
-        if seat.reply is not None:
-            reply, seat.reply = seat.reply, None
+        if process.reply is not None:
+            reply, process.reply = process.reply, None
             self.seen.add("find_reply_late")
         else:
-            self.state.waits.executed(seat.name, call, self.state.now)
-            reply = self.calls.execute(seat, mode)
-            if type(call) is effects.Find and (delay_ns := self.calls.delay_ns(seat, reply, mode)):
-                seat.reply = reply
-                seat.sleep_until(self.state.now + delay_ns)
+            self.state.waits.executed(process.name, call, self.state.now)
+            reply = self.calls.execute(process, mode)
+            if type(call) is effects.Find and (delay_ns := self.calls.delay_ns(process, reply, mode)):
+                process.reply = reply
+                process.sleep_until(self.state.now + delay_ns)
                 return pid, describe(call), "late reply"
-            if seat.crash_after and isinstance(call, _TAKES_EFFECT):
+            if process.crash_after and isinstance(call, _TAKES_EFFECT):
                 self.faults.crash(pid, "crash_at_call_commit")
                 return pid, describe(call), "crash"
         if type(call) is effects.Find and type(reply) is effects.Found:
-            self._found(seat, call, reply)
-        elif type(call) is effects.Find and self.state.may_use(seat, call):
+            self._found(process, call, reply)
+        elif type(call) is effects.Find and self.state.may_use(process, call):
             self.state.waits.unanswered(self.ledger.state, self.state.now)
-        self.processes.resume(seat, reply)
+        self.processes.resume(process, reply)
         return pid, describe(call), type(reply).__name__
 
-    def _found(self, seat: Seat, call: effects.Find, reply: effects.Found) -> None:
+    def _found(self, process: SimProcess, call: effects.Find, reply: effects.Found) -> None:
         """Tell the checks what a Find has listed."""
         listed = [view.obj for view in reply.views]
-        self.checks.found(seat.name, listed)
-        if self.state.may_use(seat, call):
-            self.state.waits.answered(seat.name, listed, self.ledger.state, self.state.now)
+        self.checks.found(process.name, listed)
+        if self.state.may_use(process, call):
+            self.state.waits.answered(process.name, listed, self.ledger.state, self.state.now)
 
 
 def describe(call: Any) -> str:

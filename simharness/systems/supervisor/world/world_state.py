@@ -15,11 +15,11 @@ from simharness.systems.supervisor.world.invariants import Checks
 from simharness.systems.supervisor.world.lock_table import LockTable
 from simharness.systems.supervisor.world.operator_questions import Waits
 from simharness.systems.supervisor.world.params import Profile
-from simharness.systems.supervisor.world.processes import Seat
+from simharness.systems.supervisor.world.processes import SimProcess
 from simharness.systems.supervisor.world.record import Ledger, WatchedStore
 from simharness.systems.supervisor.world.schedule import Entry
 from simharness.systems.supervisor.world.schedule_source import JOB, Draws
-from simharness.systems.supervisor.world.scheduler_model import Truth
+from simharness.systems.supervisor.world.scheduler_model import SchedulerModel
 from simharness.systems.supervisor.world.trace import Recorded
 
 BACKEND_CALLS: Final = (
@@ -72,11 +72,13 @@ class WorldState:
         self.lock = LockTable(everyone=profile.lock == "everyone")
         self.record, self.checkpoints = Files(), Files()
         self.memory = MemoryRecord(defects)
-        self.truth = Truth(profile, draws, timing, self.checks, self.seen, defects)
-        self.waits = Waits(self.checks, self.truth.objects)
-        self.ledger = Ledger(self.checks, self.seen, defects, self.waits.recorded, lambda: bool(self.truth.purged_at))
+        self.scheduler = SchedulerModel(profile, draws, timing, self.checks, self.seen, defects)
+        self.waits = Waits(self.checks, self.scheduler.objects)
+        self.ledger = Ledger(
+            self.checks, self.seen, defects, self.waits.recorded, lambda: bool(self.scheduler.purged_at)
+        )
         self.exits: dict[str, int] = {}
-        self.seats: dict[str, Seat] = {}
+        self.by_pid: dict[str, SimProcess] = {}
         self.ready: dict[str, int] = {}
         """When each process may go on, in spawn order. A separate dictionary, because every step reads all of it."""
 
@@ -84,23 +86,23 @@ class WorldState:
         """Return the instant, in ns since the first tick."""
         return self.now
 
-    def may_use(self, seat: Seat, call: effects.Find) -> bool:
+    def may_use(self, process: SimProcess, call: effects.Find) -> bool:
         """Return whether a supervisor may act on the result of its Find."""
-        return seat.supervises and call.version == self.ledger.state.version and not self.ledger.tampered
+        return process.supervises and call.version == self.ledger.state.version and not self.ledger.tampered
 
     def note(self, verb: str, target: str, arg: str = "") -> None:
         """Note a fault or another drawn event of this step, as an entry of a schedule."""
         if self.causes is not None and (entry := Entry(0, verb, target, arg)) not in self.causes.doing:
             self.causes.doing.append(entry)
 
-    def store_of(self, seat: Seat) -> WatchedStore:
+    def store_of(self, process: SimProcess) -> WatchedStore:
         """Open the record for one incarnation."""
         if self.profile.store == "memory":
             inner: effects.Store = MemoryStore()
         else:
             inner = FileStore(JOB, self.defects)
-        owns = self._owns(seat.name) if seat.supervises else _always
-        return WatchedStore(inner, seat.name, self.ledger, self.checks, self.seen, seat.watch, owns)
+        owns = self._owns(process.name) if process.supervises else _always
+        return WatchedStore(inner, process.name, self.ledger, self.checks, self.seen, process.watch, owns)
 
     def _owns(self, name: str) -> Callable[[], bool]:
         return lambda: self.lock.owns(name)

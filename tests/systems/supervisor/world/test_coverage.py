@@ -15,10 +15,10 @@ from simharness.systems.supervisor.world.files import Files
 from simharness.systems.supervisor.world.invariants import Checks
 from simharness.systems.supervisor.world.lock_table import LockTable
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
-from simharness.systems.supervisor.world.processes import Seat
+from simharness.systems.supervisor.world.processes import SimProcess
 from simharness.systems.supervisor.world.record import Ledger
 from simharness.systems.supervisor.world.runner import run
-from simharness.systems.supervisor.world.scheduler_model import Truth
+from simharness.systems.supervisor.world.scheduler_model import SchedulerModel
 
 Patch = Callable[[pytest.MonkeyPatch], None]
 SEEDS = 60
@@ -30,11 +30,11 @@ def replace(owner: type, name: str, value: Any) -> Patch:
     return lambda monkeypatch: monkeypatch.setattr(owner, name, value)
 
 
-def _undisturbed(self: Calls, seat: Seat, operation: str, given: str | None) -> str:
+def _undisturbed(self: Calls, process: SimProcess, operation: str, given: str | None) -> str:
     return "ok"
 
 
-def _never_lands(self: Truth, late: Any, *, land: bool) -> None:
+def _never_lands(self: SchedulerModel, late: Any, *, land: bool) -> None:
     self.late.remove(late)
 
 
@@ -55,13 +55,13 @@ def _no_cut(self: Files, draw: Any) -> bool:
 
 
 MODES = replace(Calls, "mode_of", _undisturbed)
-LANDING = replace(Truth, "settle_late", _never_lands)
-FREEZING = replace(Seat, "freeze", _nothing)
+LANDING = replace(SchedulerModel, "settle_late", _never_lands)
+FREEZING = replace(SimProcess, "freeze", _nothing)
 CUTTING = replace(Files, "cut", _no_cut)
 ENV = replace(Env, "do", _ends_only(Env.do))
 REQUEUE = replace(MemoryBackend, "requeue", _no_requeue)
 CRASHING = replace(ProcessFaults, "crash", lambda self, pid, counter="crash": False)
-PURGING = replace(Truth, "purge_after_ns", _nothing)
+PURGING = replace(SchedulerModel, "purge_after_ns", _nothing)
 
 SUPPRESSED: dict[str, Patch] = {
     **dict.fromkeys(("start_refused", "start_dropped", "start_reply_lost", "find_failed", "find_reply_late"), MODES),
@@ -73,10 +73,10 @@ SUPPRESSED: dict[str, Patch] = {
     "auto_revived": ENV,
     **dict.fromkeys(("node_lost", "stop_on_lost_node"), ENV),
     "outage": replace(Calls, "_is_out", lambda self: False),
-    "find_omitted": replace(Truth, "visible_lag_ns", lambda self, obj: 0),
+    "find_omitted": replace(SchedulerModel, "visible_lag_ns", lambda self, obj: 0),
     "object_purged": PURGING,
     "settled_after_purge": PURGING,
-    "id_reused": replace(Truth, "id_for", _nothing),
+    "id_reused": replace(SchedulerModel, "id_for", _nothing),
     **dict.fromkeys(("freeze", "freeze_before_settle", "freeze_mid_commit", "stall_call"), FREEZING),
     "call_past_deadline": replace(Adapter, "admit", _nothing),
     **dict.fromkeys(("crash", "crash_mid_commit", "crash_at_call_commit"), CRASHING),
@@ -87,7 +87,7 @@ SUPPRESSED: dict[str, Patch] = {
     "create_after_cancel": replace(Checks, "cancelled", False),
     "open_after_cancel": replace(Checks, "cancelled", False),
     "create_after_settlement": LANDING,
-    "swept_after_settlement": replace(Truth, "settle_late", _never_lands),
+    "swept_after_settlement": replace(SchedulerModel, "settle_late", _never_lands),
 }
 """Counter -> what takes its effect away; the others are counted in the record or proved below."""
 

@@ -12,7 +12,7 @@ from simharness.systems.supervisor.effects import Find
 from simharness.systems.supervisor.world.fault_modes import CallFaults
 from simharness.systems.supervisor.world.params import draw
 from simharness.systems.supervisor.world.schedule import parse
-from simharness.systems.supervisor.world.schedule_source import Draws, HypothesisChooser
+from simharness.systems.supervisor.world.schedule_source import Draws, HypothesisSchedule
 from simharness.systems.supervisor.world.world import World
 
 PLAIN: Final = {
@@ -32,15 +32,15 @@ class Driver:
 
     def __init__(self, **fields: Any) -> None:
         draws = Draws.of_seed(3)
-        self.chooser = HypothesisChooser()
+        self.schedule_source = HypothesisSchedule()
         profile = draw(draws, "kubeflow", {**PLAIN, "abandon": "auto", **fields})
-        self.world = World(draws, profile, schedule=self.chooser)
+        self.world = World(draws, profile, schedule=self.schedule_source)
 
     def play(self, *entries: str) -> None:
         """Perform some entries."""
         for entry in entries:
-            self.chooser.choose(parse(entry))
-            while not self.chooser.over:
+            self.schedule_source.choose(parse(entry))
+            while not self.schedule_source.over:
                 self.world.step()
 
     def wait(self, seconds: int, *, slow: bool = False) -> None:
@@ -51,13 +51,13 @@ class Driver:
             at_ns, pid = min(ready)
             if at_ns > end_ns:
                 break
-            late = " reply_late" if slow and type(self.world.seats[pid].call) is Find else ""
+            late = " reply_late" if slow and type(self.world.by_pid[pid].call) is Find else ""
             self.play(f"{max(0, at_ns - self.world.now)} run {pid}{late}")
         self.play(f"{end_ns - self.world.now} idle")
 
     def until_call(self, call: str) -> None:
         """Let the supervisor run until it is about to make a call."""
-        self.until(lambda: type(self.world.seats["sup0"].call).__name__ == call)
+        self.until(lambda: type(self.world.by_pid["sup0"].call).__name__ == call)
 
     def until(self, holds: Callable[[], bool]) -> None:
         """Let the supervisor run until something holds."""
@@ -166,7 +166,7 @@ def test_a_question_comes_in_time(cause: Callable[[], Driver], kind: str, every_
 def test_a_flickering_listing_raises_no_question(restarts: bool) -> None:
     """Six times the object is not listed for 100 s; each time its absence counts anew."""
     driver = running()
-    (found,) = driver.world.truth.objects()
+    (found,) = driver.world.scheduler.objects()
     for _ in range(6):
         found.visible_at = driver.world.now + 100 * SECOND
         driver.wait(50)
@@ -238,10 +238,10 @@ def test_listings_that_disagree() -> None:
     driver = running()
     driver.play("0 env 1/1/1 complete")
     start_ns = driver.world.now
-    (thing,) = driver.world.truth.objects()
+    (thing,) = driver.world.scheduler.objects()
     finds = 0
     while driver.world.ledger.state.outcome is None:
-        if type(driver.world.seats["sup0"].call) is Find:
+        if type(driver.world.by_pid["sup0"].call) is Find:
             finds += 1
             thing.visible_at = 1 << 62 if finds % 2 else 0
             assert finds < 20

@@ -8,9 +8,9 @@ from simharness.systems.supervisor.world.lock_table import LockTable
 from simharness.systems.supervisor.world.schedule import Entry, parse, read, stands_in_for, written
 from simharness.systems.supervisor.world.schedule_source import (
     Draws,
-    HypothesisChooser,
-    ReplayChooser,
-    SeededChooser,
+    HypothesisSchedule,
+    ReplayedSchedule,
+    SeededSchedule,
     happens,
     pick,
     span_ns,
@@ -77,39 +77,43 @@ def test_own_forms_stand_in_for_their_process() -> None:
 
 def test_a_cut_move_goes_on_after_the_bound() -> None:
     """An entry is not used up while part of its clock move is still to come, and a landing at its bound uses its own up."""
-    chooser = ReplayChooser([Entry(10, "late", "hold:1/1/1", "land"), Entry(7, "idle")])
-    chooser.moved(4)
-    assert (chooser.move_ns(), chooser.entry([], []), chooser.bound("hold:1/1/1")) == (6, None, None)
-    chooser.moved(6)
-    assert (chooser.bound("open:1/1/1"), chooser.bound("hold:1/1/1")) == (None, "land")
-    assert (chooser.move_ns(), chooser.over) == (7, False)
-    chooser.moved(7)
-    assert chooser.entry([], []) == Entry(7, "idle")
-    assert chooser.over
+    schedule_source = ReplayedSchedule([Entry(10, "late", "hold:1/1/1", "land"), Entry(7, "idle")])
+    schedule_source.moved(4)
+    assert (schedule_source.move_ns(), schedule_source.entry([], []), schedule_source.bound("hold:1/1/1")) == (
+        6,
+        None,
+        None,
+    )
+    schedule_source.moved(6)
+    assert (schedule_source.bound("open:1/1/1"), schedule_source.bound("hold:1/1/1")) == (None, "land")
+    assert (schedule_source.move_ns(), schedule_source.over) == (7, False)
+    schedule_source.moved(7)
+    assert schedule_source.entry([], []) == Entry(7, "idle")
+    assert schedule_source.over
 
 
 def test_a_growing_schedule_replays_what_it_has_grown() -> None:
     """The machine's chooser is over between two entries, and keeps them all."""
-    chooser = HypothesisChooser()
+    schedule_source = HypothesisSchedule()
     for line in GOOD[:3]:
-        assert chooser.over
-        chooser.choose(parse(line))
-        chooser.moved(chooser.move_ns())
-        assert chooser.entry([], []) == parse(line)
-    assert written(chooser.entries) == list(GOOD[:3])
+        assert schedule_source.over
+        schedule_source.choose(parse(line))
+        schedule_source.moved(schedule_source.move_ns())
+        assert schedule_source.entry([], []) == parse(line)
+    assert written(schedule_source.entries) == list(GOOD[:3])
 
 
 def test_a_drawn_schedule_is_fair_enough() -> None:
     """Each of three processes gets its third, a landing its few percent, and a move is mostly none (shares over 6000 draws)."""
-    chooser = SeededChooser(Draws.of_seed(0).schedule())
-    entries = [chooser.entry(["open:1/1/1"], ["a", "b", "c"]) for _ in range(6000)]
+    schedule_source = SeededSchedule(Draws.of_seed(0).schedule())
+    entries = [schedule_source.entry(["open:1/1/1"], ["a", "b", "c"]) for _ in range(6000)]
     targets = [entry.target for entry in entries if entry is not None]
     assert 260 < targets.count("open:1/1/1") < 470
     assert all(1700 < targets.count(pid) < 2060 for pid in "abc")
-    moves = [chooser.move_ns() for _ in range(6000)]
+    moves = [schedule_source.move_ns() for _ in range(6000)]
     assert 3100 < moves.count(0) < 3500
     assert max(moves) < 2_000_000_000
-    assert chooser.entry([], []) is None
+    assert schedule_source.entry([], []) is None
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(1, 10**6))

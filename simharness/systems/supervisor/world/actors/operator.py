@@ -14,7 +14,7 @@ from simharness.systems.supervisor.world.schedule_source import JOB, happens, pi
 from simharness.systems.supervisor.world.world_state import WorldState
 
 if TYPE_CHECKING:
-    from simharness.systems.supervisor.world.processes import Body, Seat
+    from simharness.systems.supervisor.world.processes import Body, SimProcess
     from simharness.systems.supervisor.world.record import WatchedStore
 
 _NOTHING: Final = ("none", 120)
@@ -30,7 +30,7 @@ _NAMES: Final = {
 }
 
 
-class Person:
+class Operator:
     """Reads the record and commits requests; on a conflict it just tries again later."""
 
     def __init__(self, world: WorldState) -> None:
@@ -40,10 +40,10 @@ class Person:
         self._possible: list[Command] = []
         """The commands that the record takes as it was judged last."""
 
-    def live(self, seat: "Seat") -> "Body":
+    def live(self, process: "SimProcess") -> "Body":
         """Act every 5 to 60 s, every 2 to 15 s in the storms; in the quiet phase answer within seconds and do nothing else."""
-        world, stream = self._world, seat.stream
-        store = world.store_of(seat)
+        world, stream = self._world, process.stream
+        store = world.store_of(process)
         quiet = world.quiet
         low, high = (2, 15) if self._class.storm else (5, 60)
         if self._class.short_waits and not self._class.storm:
@@ -62,15 +62,15 @@ class Person:
             if batch:
                 number += 1
                 try:
-                    reply = yield from store.commit(state.version, batch, f"{seat.name}#{number}")
+                    reply = yield from store.commit(state.version, batch, f"{process.name}#{number}")
                 except RecordCorrupt:
                     return
                 if isinstance(reply, effects.Committed):
                     world.note("person", *_entry_of(batch))
 
-    def at_once(self, seat: "Seat", what: str, escalation: str) -> "Body":
+    def at_once(self, process: "SimProcess", what: str, escalation: str) -> "Body":
         """Read, then commit one command, or the answer to one question: what an entry of a schedule asks for."""
-        store = self._world.store_of(seat)
+        store = self._world.store_of(process)
         state = yield from self._look(store, 0)
         if state is None or state.settled:
             return False
@@ -84,7 +84,7 @@ class Person:
             batch = () if isinstance(wish, Refusal) else wish
         if not batch:
             return False
-        reply = yield from store.commit(state.version, batch, f"{seat.name}#1")
+        reply = yield from store.commit(state.version, batch, f"{process.name}#1")
         return isinstance(reply, effects.Committed)
 
     def _look(self, store: "WatchedStore", have: int) -> "effects.Process[State | None]":
@@ -141,9 +141,9 @@ class Person:
                 last = len(state.subs) >= state.declared.timing.max_submissions
                 wanted = "resubmit" if resubmit and not last else "give_up"
             case "stop_stuck":
-                wanted = "node_confirmed_dead" if world.truth.act(subject, "power_off") else "checked"
+                wanted = "node_confirmed_dead" if world.scheduler.act(subject, "power_off") else "checked"
             case "object_missing":
-                gone = world.truth.backend.get(JOB, subject) is None
+                gone = world.scheduler.backend.get(JOB, subject) is None
                 wanted = "moot" if state.objs[subject].verified else "confirmed_gone" if gone else "checked"
         choices: tuple[ev.Answer, ...] = (wanted, "moot")
         for attempt in choices:

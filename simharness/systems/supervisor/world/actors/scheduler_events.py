@@ -29,12 +29,12 @@ def env(state: WorldState, stream: Stream, *, quiet: bool) -> "Generator[effects
     while True:
         racing = storm and not quiet and state.requeue_open()
         yield effects.Sleep(until_ns=state.now + span_ns(stream, NS_PER_S, (2 if racing else 8) * NS_PER_S))
-        objects = state.truth.objects()
+        objects = state.scheduler.objects()
         if not objects:
             continue
         if slurm and not quiet and _revive(state, stream, objects):
             continue
-        waiting = [o for o in objects if o.state == "pending" and state.truth.env.possible(o, "place")]
+        waiting = [o for o in objects if o.state == "pending" and state.scheduler.env.possible(o, "place")]
         if waiting and happens(stream, _PLACE_PPM):
             chosen = pick(stream, waiting)
             if (
@@ -48,11 +48,11 @@ def env(state: WorldState, stream: Stream, *, quiet: bool) -> "Generator[effects
 
 def _act(state: WorldState, obj: str, act: Act) -> bool:
     state.note("env", obj, act)
-    return state.truth.act(obj, act)
+    return state.scheduler.act(obj, act)
 
 
 def _revive(state: WorldState, stream: Stream, objects: list[BackendObject]) -> bool:
-    found = [o for o in objects if o.bit and state.truth.env.possible(o, "revive")]
+    found = [o for o in objects if o.bit and state.scheduler.env.possible(o, "revive")]
     return bool(found) and happens(stream, _REVIVE_PPM) and _act(state, pick(stream, found).obj, "revive")
 
 
