@@ -15,7 +15,7 @@ from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import complain
 from simharness.cli.waiting_messages import LinkWaits
 from simharness.contracts.assertions import Verdict
-from simharness.contracts.program_events import program_output
+from simharness.contracts.program_events import PROGRAM_FAILED, PROGRAM_KIND, program_output
 from simharness.contracts.records import ENGINE_EVENTS, Termination
 from simharness.contracts.scenario import Scenario
 from simharness.core import canonical_json
@@ -35,8 +35,6 @@ if TYPE_CHECKING:
 
 _RUNS: Final = Path(".simharness", "runs")
 _PROGRAMS: Final = Path(".simharness", "programs")
-_PROGRAM: Final = "program"
-"""The kind of peers that run a program."""
 _MOST_DISPATCHES: Final = 50_000
 """The longest run whose page `run` writes by itself, because that takes a few seconds."""
 _LIMITS: Final = ("dispatch-budget", "pending-budget")
@@ -199,9 +197,9 @@ def _places(args: argparse.Namespace, loaded: list[Loaded]) -> list[Path]:
 
 
 class _Drive:
-    """Runs an engine to its end, and keeps the number of its dispatches."""
+    """Runs an engine to its end, and keeps the numbers of its dispatches and failed programs."""
 
-    dispatches = 0
+    dispatches = failed_programs = 0
 
     def __call__(self, engine: Engine, end_ns: int) -> Termination:
         """Run the engine."""
@@ -209,6 +207,7 @@ class _Drive:
             return progress.finish(engine, end_ns)
         finally:
             self.dispatches = engine.dispatches
+            self.failed_programs = engine.event_counts.number(PROGRAM_FAILED)
 
 
 def _run_one(
@@ -256,6 +255,9 @@ def _run_one(
         _print_result(result, quotes, waits.note)
         if any(verdict.outcome == "Fail" for verdict in result.verdicts):
             _show_page(args, place, ("replay", str(place)), drive.dispatches, scenario, kinds)
+        elif drive.failed_programs:
+            failures = formatting.count(drive.failed_programs, "time")
+            print(f"note         programs failed {failures}, which no assertion forbids; --output shows the errors")
     return formatting.exit_code(result.verdicts), report | {
         "bundle": printable(str(result.bundle)),
         "digest": result.digest,
@@ -308,10 +310,15 @@ def _print_result(result: Result, quotes: Mapping[str, str], note: str | None) -
 
 
 def _print_output(bundle: Bundle) -> None:
-    """Print what programs printed, logged and recorded, each line with its virtual time and peer."""
+    """Print the faults, and what programs printed, logged and recorded. Each line has its virtual time and peer."""
     for line in bundle.events():
-        if line.kind_tag == _PROGRAM and line.event["kind"] not in ENGINE_EVENTS:
-            seconds, rest_ns = divmod(line.virtual_time_ns, NS_PER_S)
+        if line.kind_tag == "mutation":
+            fault = {name: value for name, value in line.event["mutation"].items() if name != "at_ns"}
+            output: str | None = canonical_json.readable(fault)
+        elif line.kind_tag == PROGRAM_KIND and line.event["kind"] not in ENGINE_EVENTS:
             output = program_output(line.event)
-            for text in (canonical_json.compact(line.event).decode() if output is None else output).split("\n"):
-                print(f"{seconds:6}.{rest_ns // NS_PER_MS:03} {line.host_id}  {text}")
+        else:
+            continue
+        seconds, rest_ns = divmod(line.virtual_time_ns, NS_PER_S)
+        for text in (canonical_json.compact(line.event).decode() if output is None else output).split("\n"):
+            print(f"{seconds:6}.{rest_ns // NS_PER_MS:03} {line.host_id or '(fault)'}  {text}")

@@ -3,6 +3,7 @@
 import argparse
 import os
 import shlex
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
 from pathlib import Path
@@ -15,6 +16,7 @@ from simharness.cli import argument_types, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.seed_options import add_seed_options, chosen_seeds
+from simharness.contracts.scenario import Scenario
 from simharness.properties.example_id import ExampleId
 from simharness.properties.registry import SPACES
 from simharness.properties.session_options import KINDS
@@ -62,7 +64,6 @@ def run(args: argparse.Namespace) -> int:
 def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
     """Print the result. The first line names the failure and the defects that were switched on."""
     first = totals.first_failing
-    replay = ("", "") if first is None else _write_failing(args, task, first)
     report: dict[str, Any] = {
         "space": task.name,
         "defects": task.defects,
@@ -72,9 +73,11 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
         "verdicts": dict(sorted(totals.verdicts.items())),
         "faults": dict(sorted(totals.faults.items())),
         "silent": totals.silent,
-        "first_failing": None if first is None else first | {"replay": replay[0]},
+        "first_failing": first,
     }
     if args.json:
+        if first is not None:
+            report["first_failing"] = first | {"replay": _write_failing(args, task, first)[0]}
         formatting.print_json(report)
         return
     verdict = what_is_wrong(totals.outcomes) or "clean"
@@ -86,8 +89,8 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
     for kind in totals.silent:
         print(f"silent       {kind} was injected and never had an effect")
     if first is not None:
-        print(f"first        seed {first['seed']}: {_what_failed(first)}")
-        print("\n".join(_replay_lines(first, *replay)))
+        print(f"first        seed {first['seed']}: {_what_failed(first)}", flush=True)  # shrinking may take long
+        print("\n".join(_replay_lines(first, *_write_failing(args, task, first))))
 
 
 def _what_failed(row: Row) -> str:
@@ -120,14 +123,25 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
     scenario = task.source().example(example).scenario
     stem = f"{task.name if task.name in SPACES else default_name(task.target)}-{row['seed']}"
     shown_by_file = _shown_by_file(row)
-    if args.shrink and shown_by_file:
-        scenario, stem = Shrinker(scenario, KINDS).run().scenario, f"{stem}-shrunk"
-    place = _SWEEPS.joinpath(f"{stem}.toml")
     origin = f"a guided sweep of {task.name}" if task.is_guided else task.name
     about = f"# Seed {row['seed']} of {origin}.\n#\n# reproduces: {_what_failed(row)}\n"
     expected = "fail-until-fix" if shown_by_file else "pass-now"
     header = f"{about}# expected: {expected}\n# extends: none\n\n"
-    put_file(place, (header + emit(scenario, brief=True)).encode())
+
+    def write(name: str, failing: Scenario) -> Path:
+        path = _SWEEPS.joinpath(f"{name}.toml")
+        put_file(path, (header + emit(failing, brief=True)).encode())
+        return path
+
+    place = write(stem, scenario)
+    if args.shrink and shown_by_file:
+        with progress.bar("shrinking", hidden=args.json) as show:
+            shrinker = Shrinker(scenario, KINDS, progress=lambda now: show(now.runs, f"{now.runs} runs"))
+            try:
+                place = write(f"{stem}-shrunk", shrinker.run().scenario)
+            except KeyboardInterrupt:
+                print(f"so far       {write(f'{stem}-shrunk', shrinker.so_far().scenario)}", file=sys.stderr)
+                raise
     if shown_by_file:
         return shlex.join(["simharness", "run", str(place)]), str(place)
     words = ["simharness", "sweep", task.target]

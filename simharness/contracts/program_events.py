@@ -1,7 +1,12 @@
 """The events that record what an unmodified program printed and logged, and how it ended."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
+
+PROGRAM_KIND: Final = "program"
+"""The kind of peers that run a program, and the table of their common settings."""
+PROGRAM_FAILED: Final = "ProgramFailed"
+"""The event of a program that raised an error, or ended itself with an error status."""
 
 
 def program_output(event: Mapping[str, Any]) -> str | None:

@@ -178,7 +178,11 @@ class Recorder:
         for line in summary.silent_counters(totals):
             is_error = self._session.options.coverage
             terminalreporter.write_line(f"simharness: {without_controls(line)}", red=is_error, yellow=not is_error)
-        for line in (*summary.often_inconclusive(totals), *summary.doubtful_passes(totals)):
+        for line in (
+            *summary.often_inconclusive(totals),
+            *summary.doubtful_passes(totals),
+            *summary.failed_programs(totals),
+        ):
             terminalreporter.write_line(f"simharness: {without_controls(line)}", yellow=True)
 
 

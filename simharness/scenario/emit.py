@@ -11,6 +11,7 @@ import msgspec
 import tomli_w
 
 from simharness.contracts.mutations import as_table
+from simharness.contracts.program_events import PROGRAM_KIND
 from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
 from simharness.contracts.triggers import Triggered
 
@@ -21,6 +22,7 @@ def emit(scenario: Scenario, *, brief: bool = False) -> str:
     """Return the scenario as TOML text; equal scenarios give equal text.
 
     With `brief`, which is for people, `[default_link]` has only the fields that differ from their default.
+    If all peers run the same program in the same way, `[program]` says so once.
     """
     document = _as_document(scenario)
     if brief:
@@ -28,7 +30,16 @@ def emit(scenario: Scenario, *, brief: bool = False) -> str:
         document["default_link"] = link
         if link == {"occupancy": "wire"}:  # the default without the table
             del document["default_link"]
+        _share_program(document)
     return tomli_w.dumps(document)
+
+
+def _share_program(document: dict[str, Any]) -> None:
+    configs = [peer.get("kind_config") if peer["kind"] == PROGRAM_KIND else None for peer in document.get("peers", ())]
+    if configs and configs[0] and configs.count(configs[0]) == len(configs):
+        document[PROGRAM_KIND] = {key: value for key, value in configs[0].items() if value}  # empty is the default
+        for peer in document["peers"]:
+            del peer["kind_config"]
 
 
 def _as_document(scenario: Scenario) -> dict[str, Any]:

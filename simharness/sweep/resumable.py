@@ -32,7 +32,8 @@ def rows(
         dask: Run on the Dask cluster at this address; on one of `jobs` local processes if it is empty.
 
     Raises:
-        InputError: If the file belongs to another sweep, or other code wrote it. To check this, its last row is computed again.
+        InputError: If the file belongs to another sweep, or other code wrote it. To check this, its last row and its first
+            failing one are computed again.
     """
     left = iter(items)
     if file is not None:
@@ -51,7 +52,7 @@ def _held(
     left: Iterator[_Item], run: Callable[[_Item], Row], file: RowFile, fields: Callable[[_Item], Row]
 ) -> Iterator[Row]:
     """Yield the rows that the file holds, and remove their items from `left`."""
-    last: tuple[int, _Item, Row] | None = None
+    samples: dict[str, tuple[int, _Item, Row]] = {}
     for place, row in enumerate(file.read()):
         item = next(left, None)
         if item is None:
@@ -60,7 +61,10 @@ def _held(
         if {name: row.get(name) for name in wanted} != wanted:
             words = [f"{name} {value}" for name, value in wanted.items()]
             raise file.foreign(place, f"it does not hold {', '.join(words)}")
-        last = place, item, row
+        samples["last"] = place, item, row
+        if row.get("outcome") in ("Fail", "Abort"):  # a fix often changes only the failing runs
+            samples.setdefault("failing", samples["last"])
         yield row
-    if last is not None and run(last[1]) != last[2]:
-        raise file.foreign(last[0], "running its seed again gives another row: the code or the options have changed")
+    for place, item, row in samples.values():
+        if run(item) != row:
+            raise file.foreign(place, "running its seed again gives another row: the code or the options have changed")

@@ -4,7 +4,12 @@ from pathlib import Path
 
 import pytest
 
+from simharness.pytest_plugin.summary import PropertySummary, failed_programs
+from simharness.registry import Kinds
+from simharness.scenario.emit import emit
+from simharness.scenario.loader import loads
 from tests.cli.support import Terminal, run_process
+from tests.programs.running import scenario_of
 
 
 @pytest.mark.parametrize(
@@ -75,3 +80,16 @@ def test_no_debugger_opens_after_the_end(tmp_path: Path) -> None:
         tmp_path, "run", "--program", "this", "--peers", "1", "--seconds", "1", "--debug", "n1", "--at", "5"
     )
     assert "no debugger opened: the program of n1 did nothing after 5 s" in said.stdout
+
+
+def test_a_failed_program_is_mentioned_without_an_assertion(simharness: Terminal) -> None:
+    """`run` and the summary of a property both say so. The short form of the file names the program once."""
+    scenario = scenario_of("waiting:fails", peers=("a", "b"))
+    text = emit(scenario, brief=True)
+    assert (text.count("entry"), loads(text, Kinds())) == (1, scenario)
+    simharness.directory.joinpath("fails.toml").write_text(text, "utf-8")
+    assert "programs failed 2 times" in simharness("run", "fails.toml").out
+    summaries = [
+        PropertySummary(name=name, counters={f"event:{name}": 2}) for name in ("ProgramFailed", "ProgramEnded")
+    ]
+    assert [line.partition(":")[0] for line in failed_programs(summaries)] == ["ProgramFailed"]

@@ -27,6 +27,7 @@ from tests.programs.running import run
         ("services:aiocoap", "aiocoap", 2, "b'hello n1'"),
         ("services:aioftp", "aioftp", 2, "[('n1.txt', '100000')]"),
         ("services:aioquic", "aioquic", 2, "b'N1'"),
+        ("services:aiorpcx", "aiorpcx", 2, "42"),
         ("services:aiosmtpd", "aiosmtpd", 2, "mail from n1@example.org"),
         ("services:asyncssh", "asyncssh", 2, "greet by n1"),
         ("services:asyncua", "asyncua", 2, "7.5"),

@@ -1,5 +1,6 @@
 """A sweep of a property that a test module defines."""
 
+from pathlib import Path
 from typing import ClassVar
 
 import pytest
@@ -9,6 +10,8 @@ from simharness.properties import PEER_KILL, EventCount, SimulationMachine, mesh
 from simharness.properties.example_id import ExampleId
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.scenario.emit import emit
+from simharness.sweep.resumable import rows as resumed
+from simharness.sweep.row_file import Row, RowFile
 from tests.cli.support import Terminal
 
 _PROPERTY = """
@@ -98,3 +101,30 @@ def test_a_property_without_examples_is_refused() -> None:
     none = type("NoExample", (Idle,), {"__doc__": "Has none.", "scenarios": meshes(peers=2).filter(lambda _: False)})
     with pytest.raises(InputError, match="gave no example"):
         SeededExamples("none", none).example(ExampleId(0))
+
+
+def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The summary is printed before, and the smallest file so far is written."""
+
+    def interrupt(_: object) -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("simharness.shrink.shrinker.Shrinker.run", interrupt)
+    said = simharness("sweep", write(simharness, "test_stopped", most=3), "--seeds", "0..3", "--shrink")
+    assert said.out.startswith("violation")
+    assert simharness("run", said.err.split()[2], "--json").code == 1
+
+
+def test_failing_rows_of_fixed_code_are_refused(tmp_path: Path) -> None:
+    """The fix changes the first row, and not the last one."""
+
+    def sweep(*outcomes: str) -> list[Row]:
+        def row(seed: int) -> Row:
+            return {"space": "x", "outcome": outcomes[seed]}
+
+        with RowFile(tmp_path / "rows") as file:
+            return list(resumed(range(2), row, 1, file=file, fields=lambda _: {}))
+
+    assert sweep("Fail", "Pass") == sweep("Fail", "Pass")
+    with pytest.raises(InputError, match="have changed"):
+        sweep("Pass", "Pass")

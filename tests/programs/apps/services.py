@@ -453,3 +453,17 @@ async def pysnmp():
     name = ObjectType(ObjectIdentity("1.3.6.1.2.1.1.1.0"))
     *errors, found = await get_cmd(SnmpEngine(), CommunityData("public"), target, ContextData(), name)
     print(*errors, str(found[0][1]).partition(",")[0])
+
+
+async def aiorpcx():
+    import aiorpcx
+
+    class Doubler(aiorpcx.RPCSession):
+        async def handle_request(self, request):
+            return 2 * request.args[0]
+
+    if PEER == FIRST:
+        await (await aiorpcx.serve_rs(Doubler, "0.0.0.0", 8888)).serve_forever()
+    await asyncio.sleep(0.5)
+    async with aiorpcx.connect_rs(FIRST, 8888) as session:
+        print(await session.send_request("double", [21]))

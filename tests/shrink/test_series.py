@@ -1,0 +1,36 @@
+"""A property repeats a fault after many events. Shrinking removes such faults in a few runs."""
+
+from msgspec.structs import replace
+
+from simharness.contracts.mutations import Heal, Partition, PeerPause
+from simharness.contracts.triggers import OTHERS, RECORDER, After, Triggered
+from simharness.runner import engine_for
+from simharness.shrink.passes import without_series, without_unused
+from tests.benchmarks.meshes import KINDS, Dropped, echo_text, loaded
+
+SECOND = 10**9
+
+
+def after(nth: int, mutation, delay_ns: int = 0) -> Triggered:
+    return Triggered(after=After(event="EchoReceived", nth=nth, delay_ns=delay_ns), mutation=mutation)
+
+
+CUT = Partition(at_ns=0, peers_a=(RECORDER,), peers_b=(OTHERS,))
+PAUSES = tuple(after(nth, PeerPause(at_ns=0, peer=RECORDER, duration_ns=1)) for nth in (1, 2, 9_999))
+CUTS = tuple(one for nth in (5, 9_999) for one in (after(nth, CUT), after(nth, Heal(at_ns=0), 2 * SECOND)))
+SCENARIO = replace(loaded(echo_text(2, SECOND, records=True)), triggered=PAUSES + CUTS)
+
+
+def test_faults_that_never_came_go_at_once() -> None:
+    """The end of a fault that came stays, although the run ends before it."""
+    engine = engine_for(SCENARIO, KINDS, Dropped())
+    engine.run()
+    (smaller,) = without_unused(SCENARIO, engine.applied_triggers())
+    assert smaller.triggered == PAUSES[:2] + CUTS[:2]
+    assert list(without_unused(smaller, engine.applied_triggers())) == []
+
+
+def test_a_series_goes_or_keeps_its_first_fault() -> None:
+    """Each cut keeps its end."""
+    candidates = {one.triggered for one in without_series(SCENARIO)}
+    assert candidates == {PAUSES, CUTS, PAUSES[:1] + CUTS, PAUSES + CUTS[:2]}
