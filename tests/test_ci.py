@@ -22,7 +22,17 @@ case "$PYTHONHASHSEED" in
     *) echo '{"digest": "900d"}' ;;
 esac
 """
-TOOLS: Final = ("python", "python3", "python3.11", "python3.12", "python3.13", "pytest", "simharness", "cmp")
+TOOLS: Final = (
+    "python",
+    "python3",
+    "python3.11",
+    "python3.12",
+    "python3.13",
+    "python3.14",
+    "pytest",
+    "simharness",
+    "cmp",
+)
 
 
 class Night:
@@ -34,7 +44,7 @@ class Night:
         shutil.copytree(ROOT.joinpath(".ci"), root.joinpath(".ci"))
         root.joinpath("tests").symlink_to(ROOT.joinpath("tests"))
         stand_ins = [programs.joinpath(tool) for tool in TOOLS]
-        for version in ("dev", "3.11", "3.12", "3.13", "torch"):
+        for version in ("dev", "3.11", "3.12", "3.13", "3.14", "torch"):
             inside = root.joinpath("made", version, "bin")
             inside.mkdir(parents=True)
             stand_ins += [inside.joinpath(tool) for tool in ("pip", "pytest", "simharness")]
@@ -89,7 +99,7 @@ def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
     assert "sweep" in [args.action for args in asked if args.command == "training"]
     named = [words[words.index("-m") + 1] for words in night.of("pytest") if "-m" in words]
     assert set(named) == {""}
-    for version in ("3.11", "3.12", "3.13"):
+    for version in ("3.11", "3.12", "3.13", "3.14"):
         assert f"Python {version}" in night.outcome.stdout
         assert ["-m", "venv", f".venv-ci/{version}"] in night.of(f"python{version}")
 

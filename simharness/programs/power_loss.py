@@ -11,6 +11,7 @@ from typing import Final
 
 _SQLITE: Final = b"SQLite format 3\0"
 _SQLITE_SUFFIXES: Final = ("-journal", "-wal", "-shm")
+_ALWAYS: Final = ".always"
 _CHUNK: Final = 1 << 20
 _MAC_GETPATH: Final = 50
 _open, _close, _read, _write, _link, _fstat = os.open, os.close, os.read, os.write, os.link, os.fstat
@@ -36,6 +37,12 @@ def keep_synced(descriptor: int, copies: str) -> None:
         _close(target)
 
 
+def keep_always(descriptor: int, copies: str) -> None:
+    """Let a file lose nothing from now on, because each write to it is synced (`O_SYNC`)."""
+    keep_synced(descriptor, copies)
+    _close(_open(f"{copies}/{_fstat(descriptor).st_ino}{_ALWAYS}", os.O_CREAT, 0o600))
+
+
 def path_of(descriptor: int) -> str:
     """Return the path of an open file."""
     if sys.platform == "darwin":
@@ -51,6 +58,8 @@ def lose_power(directory: Path, copies: Path) -> None:
         if path.is_file() and not path.is_symlink() and not _is_sqlite(path):
             status = path.stat()
             copy = copies / str(status.st_ino)
+            if copy.with_suffix(_ALWAYS).exists():
+                continue
             path.write_bytes(copy.read_bytes() if copy.exists() else b"")
             os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
 

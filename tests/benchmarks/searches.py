@@ -24,7 +24,7 @@ from simharness.properties import session_options
 from simharness.properties.failures import Failure
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
-from simharness.shrink.passes import faults_of
+from simharness.shrink.passes import faults_with_ends
 from simharness.systems.raft.planted_bugs import BUGS
 
 ROOT: Final = str(Path(__file__).parents[2])
@@ -50,9 +50,9 @@ class Search(NamedTuple):
     shrinking_s: float
     """How long after that pytest ended, with the small file."""
     before: int
-    """The number of mutations in the first file."""
+    """The number of faults in the first file. The end of a fault does not count."""
     after: int
-    """The number of mutations in the small file."""
+    """The number of faults in the small file."""
 
 
 class FirstFailure:
@@ -69,7 +69,7 @@ class FirstFailure:
         def failed(failure: Failure) -> None:
             print_failure(failure)
             if self.at_s is None:
-                self.at_s, self.mutations = processor_seconds(), len(faults_of(failure.scenario))
+                self.at_s, self.mutations = processor_seconds(), len(faults_with_ends(failure.scenario))
 
         observer.failed = failed  # type: ignore[method-assign]
 
@@ -109,7 +109,7 @@ def search(target: str, seed: int) -> Search | None:
         if first.at_s is None:
             return None
         (file,) = Path(".simharness", "failures").glob("*/scenario.toml")
-        after = len(faults_of(load(str(file), Kinds()).scenario))
+        after = len(faults_with_ends(load(str(file), Kinds()).scenario))
         os.chdir("/")
     return Search(first.at_s, ended_s - first.at_s, first.mutations, after)
 

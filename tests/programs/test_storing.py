@@ -52,7 +52,7 @@ def test_directories_have_an_order() -> None:
     assert line.startswith("['apple', 'mango', 'zebra'] ['apple', 'mango', 'zebra'] ./tmp")
 
 
-@pytest.mark.parametrize("entry", ["spawns", "forks", "spawns_async"])
+@pytest.mark.parametrize("entry", ["spawns", "forks", "spawns_async", "spawns_a_python", "asks_a_fork_server"])
 def test_a_program_starts_no_other_process(entry: str) -> None:
     (failure,) = run(f"storing:{entry}").of("a", "ProgramFailed")
     assert "a simulated peer is one process: run the other program as a peer of its own" in failure["error"]
@@ -78,3 +78,17 @@ def test_output_comes_in_lines() -> None:
 def test_what_is_written_to_a_standard_descriptor_is_recorded() -> None:
     """Also without `print`: nothing of a program reaches the terminal or the output of a command."""
     assert run("storing:writes_to_descriptors").printed() == ["\\xff\x1b[2J", "to standard error"]
+
+
+def test_subinterpreters_are_refused() -> None:
+    assert "subinterpreters are not simulated" in run("storing:needs_subinterpreters").failures()[0]
+
+
+def test_synchronous_writes_outlive_a_loss_of_power() -> None:
+    assert run("storing:writes_synchronously", mutations=RESTART, power_loss=True).printed() == ["[]", "['x', 'x', '']"]
+
+
+def test_a_lock_of_sqlite_is_awaited_in_virtual_time() -> None:
+    """Another thread releases it twice. The third time the timeout passes."""
+    ran = run("storing:waits_for_a_database")
+    assert ran.printed() == ["(4,) 1.0", "database is locked 2.0"], ran.failures()

@@ -75,10 +75,10 @@ def test_polling_an_event_lets_others_run() -> None:
 
 def test_a_failure_is_an_event() -> None:
     ran = run("waiting:fails")
-    (failure,) = ran.of("a", "ProgramFailed")
+    of_thread, failure = ran.of("a", "ProgramFailed")
     assert failure["error"] == "ValueError: no good"
     assert 'File "tests/programs/apps/waiting.py"' in failure["traceback"]
-    assert "ZeroDivisionError: division by zero" in ran.printed()
+    assert of_thread["error"] == "ZeroDivisionError: division by zero"
     assert ran.of("a", "ProgramEnded") == [{"kind": "ProgramEnded", "status": 1}]
 
 
@@ -118,3 +118,17 @@ def test_a_slow_peer_needs_time_for_its_own_work() -> None:
 def test_a_wrong_wall_clock_leaves_the_steady_clock_alone() -> None:
     ran = run("waiting:forever", mutations=(ClockOffset(at_ns=S + 1, peer="a", offset_ns=60 * S),), seconds=3)
     assert ran.printed() == ["1 1000001.0 1767225601.0", "2 1000002.0 1767225662.0"]
+
+
+def test_a_blocked_signal_waits() -> None:
+    """`sigwait` takes the first one. The second one ends the program when it is unblocked."""
+    ran = run("waiting:blocks_signals", mutations=tuple(ProcessSignal(at_ns=at * S, peer="a") for at in (1, 2)))
+    assert ran.printed() == ["SIGTERM 1.0", "['SIGTERM'] 3.0"]
+    assert ran.of("a", "ProgramEnded") == [{"kind": "ProgramEnded", "signal": 15}]
+
+
+def test_an_error_in_a_thread_is_a_failure() -> None:
+    """The other threads go on."""
+    ran = run("waiting:threads_fail")
+    assert [event["error"] for event in ran.of("a", "ProgramFailed")] == ["ZeroDivisionError: division by zero"]
+    assert ran.printed()[-1] == "goes on"

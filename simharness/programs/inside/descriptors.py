@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from simharness.programs.inside.file_times import FILE_TIMES
+from simharness.programs.inside.files import FILES
 from simharness.programs.inside.kernel import KERNEL, READABLE, WRITABLE, OpenFile, Pipe, PipeEnd, failure
 from simharness.programs.inside.socket_files import InternetSocket
 
@@ -278,6 +279,7 @@ def install() -> None:
         if os.fsdecode(path) in _RANDOM:
             return KERNEL.open(RandomDevice())
         descriptor = system_open_descriptor(path, flags, mode, dir_fd=dir_fd)
+        FILES.opened(descriptor, flags)
         if flags & (os.O_WRONLY | os.O_RDWR):
             FILE_TIMES.opened(descriptor, path, dir_fd)
         return descriptor

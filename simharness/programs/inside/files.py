@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from types import TracebackType
 from typing import Any, Final, Self
 
-from simharness.programs.power_loss import keep_synced
+from simharness.programs.power_loss import keep_always, keep_synced
 
 _listdir, _scandir, _fstat = os.listdir, os.scandir, os.fstat
 
@@ -49,6 +49,11 @@ class Files:
     def scandir(self, path: Any = ".") -> SortedEntries:
         """Return the entries of a directory, sorted by name."""
         return SortedEntries(_scandir(path))
+
+    def opened(self, descriptor: int, flags: int) -> None:
+        """Notice a file that was opened for synchronous writes."""
+        if flags & (os.O_SYNC | os.O_DSYNC) and self.copies and stat.S_ISREG(_fstat(descriptor).st_mode):
+            keep_always(descriptor, self.copies)
 
     def fsync(self, fd: Any) -> None:
         """Make the content of a file durable."""

@@ -51,6 +51,7 @@ class Program:
         """Whether the program has raised an error, or got a signal of the scenario."""
         self._surroundings: Surroundings
         os._exit = self._exit
+        threading.excepthook = self._thread_failed
 
     def run(self, channel: Channel) -> NoReturn:
         """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""
@@ -102,11 +103,18 @@ class Program:
             self.log.add("ProgramPrinted", stream="stderr", text=exit_.code)
             return 1
         except BaseException as error:  # noqa: BLE001  # a program that fails is an event, not an error of the run
-            summary = "".join(traceback.format_exception_only(error)).strip()
-            self.log.add("ProgramFailed", error=summary, traceback=_own_traceback(error))
+            self._record_error(error)
             self._end_is_explained = True
             return 1
         return result if type(result) is int else 0
+
+    def _record_error(self, error: BaseException) -> None:
+        summary = "".join(traceback.format_exception_only(error)).strip()
+        self.log.add("ProgramFailed", error=summary, traceback=_own_traceback(error))
+
+    def _thread_failed(self, failure: threading.ExceptHookArgs) -> None:
+        if failure.exc_value is not None and failure.exc_type is not SystemExit:
+            self._record_error(failure.exc_value)
 
     def _deliver_from_scenario(self, signum: int) -> None:
         self._end_is_explained = True

@@ -1,5 +1,6 @@
 """Refuses calls that a simulated peer does not support. The message names the call and an alternative."""
 
+import _posixsubprocess
 import sys
 from collections.abc import Sequence
 from importlib.machinery import ModuleSpec
@@ -10,6 +11,7 @@ _PROCESS: Final = (
     "a simulated peer is one process: run the other program as a peer of its own, or call its code in a thread"
 )
 _CALLS: Final = {
+    "multiprocessing.Process": _PROCESS,
     "os.exec": _PROCESS,
     "os.fork": _PROCESS,
     "os.forkpty": _PROCESS,
@@ -48,6 +50,10 @@ class OwnSocketsFinder:
                 "Use a package written in Python, or put your own code behind an interface and replace this part",
                 name=name,
             )
+        if name == "_interpreters":
+            raise ImportError(
+                "subinterpreters are not simulated: they see the real clock and network. Use threads", name=name
+            )
         return None
 
 
@@ -67,3 +73,5 @@ def install() -> None:
 def install_in_peer() -> None:
     """Refuse such calls too. Templates do not use this hook, because they must fork."""
     sys.addaudithook(refuse_call)
+    # The start methods `spawn` and `forkserver` raise no audit event.
+    vars(_posixsubprocess)["fork_exec"] = lambda *_: refuse_call("multiprocessing.Process", ())

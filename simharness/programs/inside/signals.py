@@ -3,7 +3,7 @@
 import _signal  # type: ignore[import-not-found]  # typeshed has `signal` only
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, NoReturn
 
 from simharness.programs.inside.blocking import block
@@ -32,12 +32,19 @@ class Signals:
         }
         self._wakeup_descriptor = -1
         self._delivered = 0
+        self._masks: dict[int, frozenset[int]] = {}
+        """The blocked signals of each thread that has changed them. Only those of the main thread delay a signal."""
+        self._awaited: list[frozenset[int]] = []
+        self._pending: set[int] = set()
         self._alarm_ns: int | None = None
         self._alarm_number = 0
         self._interval = 0.0
 
     def deliver(self, signum: int) -> None:
         """Deliver a signal to the program. Its handler runs when the main thread next starts or ends a wait."""
+        if signum not in _NOT_HANDLED and any(signum in held for held in (self._main_mask, *self._awaited)):
+            self._pending.add(signum)
+            return
         self._delivered += 1
         handler = self._handlers.get(signum, _signal.SIG_DFL)
         if signum in _NOT_HANDLED or handler in {_signal.SIG_DFL, None}:
@@ -93,6 +100,47 @@ class Signals:
         before = self._delivered
         block(lambda: self._delivered != before)
 
+    @property
+    def _main_mask(self) -> frozenset[int]:
+        return self._masks.get(self._scheduler.main.ident, frozenset())
+
+    def pthread_sigmask(self, how: int, mask: Iterable[int]) -> set[int]:
+        """Change the blocked signals of this thread, and return the previous ones."""
+        thread, given = self._scheduler.current.ident, frozenset(mask)
+        before = self._masks.get(thread, self._main_mask)
+        masks = {_signal.SIG_BLOCK: before | given, _signal.SIG_UNBLOCK: before - given, _signal.SIG_SETMASK: given}
+        if how not in masks:
+            raise OSError(22, "Invalid argument")
+        self._masks[thread] = masks[how]
+        for signum in sorted(self._pending - self._main_mask):
+            self._pending.discard(signum)
+            self.raise_signal(signum)
+        return set(before)
+
+    def sigpending(self) -> set[int]:
+        """Return the signals that arrived while they were blocked."""
+        return set(self._pending)
+
+    def sigwait(self, sigset: Iterable[int], timeout: float | None = None) -> int | None:
+        """Wait for one of these signals and return it, or None after `timeout` seconds."""
+        wanted = frozenset(sigset)
+        self._awaited.append(wanted)
+        try:
+            if not block(lambda: bool(self._pending & wanted), deadline_of(self._scheduler, timeout)):
+                return None
+        finally:
+            self._awaited.remove(wanted)
+        signum = min(self._pending & wanted)
+        self._pending.remove(signum)
+        return signum
+
+    def sigtimedwait(self, sigset: Iterable[int], timeout: float | None = None) -> Any:
+        """Wait like `sigwait`, and return a `struct_siginfo`."""
+        signum = self.sigwait(sigset, timeout)
+        return None if signum is None else _signal.struct_siginfo((int(signum), 0, 0, 1, 0, 0, 0))
+
+    sigwaitinfo = sigtimedwait
+
     def alarm(self, seconds: int) -> int:
         """Send SIGALRM after the given number of seconds. Return the remaining seconds of the previous request."""
         return -int(-self.setitimer(_signal.ITIMER_REAL, seconds)[0] // 1)
@@ -126,14 +174,15 @@ class Signals:
 
 _REPLACED: Final = (
     *("signal", "getsignal", "set_wakeup_fd", "raise_signal", "pthread_kill", "pause", "alarm", "setitimer"),
-    "getitimer",
+    *("getitimer", "pthread_sigmask", "sigpending", "sigwait", "sigtimedwait", "sigwaitinfo"),
 )
 
 
 def install(signals: Signals) -> None:
     """Replace `os.kill` and the functions of `_signal`, which the module `signal` uses."""
     for name in _REPLACED:
-        setattr(_signal, name, getattr(signals, name))
+        if hasattr(_signal, name):
+            setattr(_signal, name, getattr(signals, name))
     _signal.siginterrupt = lambda signum, flag: None  # noqa: ARG005
     os.kill = signals.kill
     os.killpg = signals.kill

@@ -7,6 +7,8 @@ from time import gmtime, strftime
 from types import ModuleType
 from typing import Any, Final
 
+from simharness.programs.inside.sqlite_locks import SqliteLocks
+
 _TIMES: Final = ("date", "time", "datetime", "julianday", "unixepoch", "strftime", "timediff")
 _CURRENT: Final = {"current_date": "date", "current_time": "time", "current_timestamp": "datetime"}
 
@@ -71,7 +73,7 @@ class SqliteFinder:
         if name == "sqlite3.dbapi2":
             import _sqlite3  # noqa: PLC0415  # few programs use it
 
-            _sqlite3.connect = SqlFunctions(self._time, self._urandom, _sqlite3.connect).connect
+            _sqlite3.connect = SqlFunctions(self._time, self._urandom, SqliteLocks(_sqlite3).connect).connect
         return None
 
 

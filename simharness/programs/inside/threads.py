@@ -212,7 +212,7 @@ class Threads:
             except SystemExit:
                 pass
             except BaseException as error:  # noqa: BLE001  # as the original: reported, never raised
-                sys.unraisablehook(sys.UnraisableHookArgs((type(error), error, error.__traceback__, None, function)))  # type: ignore[call-arg,misc]
+                sys.excepthook(type(error), error, error.__traceback__)
             sentinel = self._sentinels.pop(self.get_ident(), None)
             if sentinel is not None and sentinel.locked():
                 sentinel.release()

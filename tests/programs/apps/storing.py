@@ -135,3 +135,46 @@ def prints_parts():
 def writes_to_descriptors():
     os.write(1, b"\xff\x1b[2J\n")
     os.write(2, b"to standard error\n")
+
+
+def spawns_a_python():
+    import multiprocessing
+
+    multiprocessing.get_context("spawn").Process(target=print).start()
+
+
+def asks_a_fork_server():
+    import multiprocessing
+
+    multiprocessing.get_context("forkserver").Process(target=print).start()
+
+
+def needs_subinterpreters():
+    import _interpreters
+
+
+def writes_synchronously():
+    print([path.read_text() for path in sorted(Path().iterdir())])
+    for name, flag in ("a", os.O_SYNC), ("b", os.O_DSYNC), ("c", 0):
+        os.write(os.open(name, os.O_CREAT | os.O_WRONLY | flag), b"x")
+
+
+def waits_for_a_database():
+    import threading
+
+    one, other = (sqlite3.connect("db", timeout=1, check_same_thread=False) for _ in range(2))
+    one.execute("create table t (x)")
+    for write in (
+        lambda: other.execute("insert into t values (2)"),
+        lambda: other.executemany("insert into t values (?)", iter("3")),
+    ):
+        one.execute("insert into t values (1)")
+        threading.Timer(0.5, one.commit).start()
+        with other:
+            write()
+    print(other.execute("select count(*) from t").fetchone(), round(time.monotonic() % 1000, 1))
+    one.execute("insert into t values (1)")
+    try:
+        other.execute("insert into t values (2)")
+    except sqlite3.OperationalError as error:
+        print(error, round(time.monotonic() % 1000, 1))

@@ -186,3 +186,22 @@ async def sets():
     done, _ = await asyncio.wait([asyncio.create_task(asyncio.sleep(0.1, number)) for number in range(30)])
     print(*[task.result() for task in done])
     print({"a": 1}[Word("a")], Pair(1) in {Pair(1)}, Colour.RED in {Colour.RED}, len(junk))
+
+
+def blocks_signals():
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    print(signal.sigwait([signal.SIGTERM]).name, time.monotonic() % 1000)
+    time.sleep(2)
+    print([one.name for one in signal.sigpending()], time.monotonic() % 1000)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+    print("not reached")
+
+
+def threads_fail():
+    import _thread
+
+    threading.Thread(target=lambda: 1 / 0).start()
+    threading.Thread(target=sys.exit).start()
+    _thread.start_new_thread(int, ("x",))
+    time.sleep(1)
+    print("goes on")
