@@ -16,6 +16,13 @@ def test_false_deaths_are_counted() -> None:
     assert mistakes(disturbed(1)) == ([], [])
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1990, 2156, 2816])
+def test_an_outage_after_a_lost_probe_buries_no_peer(seed: int) -> None:
+    """A probe fails by loss, the peer is heard, and then an outage of less than a suspicion begins. It outlasted the last calls."""
+    assert mistakes(disturbed(seed)) == ([], [])
+
+
 def test_missed_deaths_are_counted() -> None:
     """No peer knows of the death if the run ends with the last fault."""
     scenario = disturbed(1, episodes=1)

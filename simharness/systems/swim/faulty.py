@@ -190,6 +190,9 @@ class DeadWithoutAsking(ProbeCycle):
     def _heard(self, peer: NodeId, sequence: int) -> None:
         pass
 
+    def heard_from(self, peer: NodeId, tick: int) -> None:
+        """Ignore signs of life."""
+
     def _silence(self, suspicion: Suspicion) -> int:
         del suspicion
         return 0

@@ -309,6 +309,7 @@ class SwimNode:
         if message.piggyback:
             self._gossip(sender, message.piggyback, out)
         self._apply(sender, ALIVE, 0, "ping-received", out)
+        self._probe.heard_from(sender, self._tick)
         self._outbox.ack(sender, message.sequence, out)
 
     def _on_ack(self, message: Ack, out: list[Output]) -> None:
@@ -328,6 +329,7 @@ class SwimNode:
         self._introspector.received("ping_req", message.sender, message.sequence, self._now_ns)
         if message.piggyback:
             self._gossip(message.sender, message.piggyback, out)
+        self._probe.heard_from(message.sender, self._tick)
         sent = self._relayed_sequence(message)
         nack_at = self._tick + nack_after(self._config.probe_timeout) if message.nack else None
         probe = IndirectProbe(message.sender, message.target, message.sequence, sent)

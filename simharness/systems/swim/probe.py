@@ -85,6 +85,8 @@ class Suspicion(Untracked):
     """Whether the last calls were repeated because this node was paused while waiting for the answers."""
     excused: int = 0
     """Ticks that do not count because no member answered this node."""
+    extended: bool = False
+    """Whether it was extended because the peer was heard after the start of the failed probe."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -97,6 +99,7 @@ class ProbeCycle:
         "_config",
         "_demands",
         "_health",
+        "_heard_at",
         "_members",
         "_next_probe",
         "_next_reprobe",
@@ -142,6 +145,7 @@ class ProbeCycle:
         self._next_probe = config.probe_interval
         self._previous = members.self_id
         self._answered_at = 0
+        self._heard_at: dict[NodeId, int] = {}
         self._suspicions: dict[NodeId, Suspicion] = {}
         self._next_reprobe = config.dead_reprobe_interval or NEVER
         self._reprobe_index = 0
@@ -179,6 +183,11 @@ class ProbeCycle:
         """Return a sequence number that no other probe of this node uses."""
         self._sequence += 1
         return self._sequence
+
+    def heard_from(self, peer: NodeId, tick: int) -> None:
+        """Record a sign of life of a member."""
+        if self._members.get(peer) is not None:
+            self._heard_at[peer] = tick
 
     def ack_received(self, sender: NodeId, sequence: int, tick: int) -> ProbeAcked | None:
         """Complete the open probe if this ack answers it. A late direct ack also completes a probe in its indirect phase."""
@@ -257,6 +266,7 @@ class ProbeCycle:
         for suspicion in self._suspicions.values():
             self._excuse_isolation(suspicion)
         self._answered_at = self._tick
+        self.heard_from(peer, self._tick)
         doubt = self._suspicions.get(peer)
         if doubt is None or (sequence <= doubt.last_sequence and not self._held_alive(peer)):
             return
@@ -287,6 +297,20 @@ class ProbeCycle:
             suspicion.started += excused
             suspicion.excused += excused
             suspicion.last_calls = 0
+
+    def _extend_if_heard(self, peer: NodeId, suspicion: Suspicion) -> None:
+        """Count an expired suspicion from the last sign of life, if that came after the start of the failed probe.
+
+        The probe then failed by loss, and an outage began later. The extension is granted once and is at most as long as a probe,
+        because a peer that sends but never receives must still be declared Dead.
+        """
+        if suspicion.extended or peer not in self._heard_at or self._unverified.death_reported_at(peer) is not None:
+            return
+        probe_ticks = 2 * self._config.probe_timeout
+        later = self._heard_at[peer] - (suspicion.started - probe_ticks)
+        if later >= 0:
+            suspicion.started += min(later, probe_ticks)
+            suspicion.extended, suspicion.last_calls = True, 0
 
     def _ask_relays(self, actions: list[Action]) -> None:
         """End the direct phase and ask relays. Without any relay, the probe still waits for the second timeout."""
@@ -374,8 +398,10 @@ class ProbeCycle:
                 self._ask_suspect(peer, suspicion, actions)
                 continue
             self._excuse_isolation(suspicion)
+            if suspicion.last_calls == LAST_CALLS:
+                self._extend_if_heard(peer, suspicion)
             if suspicion.last_calls < LAST_CALLS:
-                continue  # this node may be cut off, so it asks again first
+                continue  # the silence proves too little, so this node asks again first
             del self._suspicions[peer]
             if self._unverified.death_reported_at(peer) is not None:
                 actions.append(BelieveDeath(peer))
