@@ -12,7 +12,7 @@ _LONGEST_WORD: Final = 24
 def event_patterns(records: Iterable[Record], peers: Container[str]) -> dict[str, int]:
     """Return each pattern in the events of hosts, with the virtual time of its first occurrence in ns.
 
-    There are three kinds: one event follows another at a host, the count of an event reaches a power of two, and a number is lower
+    There are three kinds. One event follows another at a host. The count of an event reaches a power of two. A number is lower
     than in the host's previous event of that name.
     """
     first_ns: dict[str, int] = {}

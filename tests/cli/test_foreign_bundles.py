@@ -185,7 +185,8 @@ def test_an_archive_whose_peer_is_no_text_is_refused(simharness: Terminal) -> No
     simharness.bundle("x", SNAPSHOTS, SWIM)
     simharness("swim", "export", "--to", "production", "x", "--out", "x.tgz")
     with tarfile.open("x.tgz") as archive:
-        archive.extractall("t", filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has no filters
+        archive.extractall("t")  # noqa: S202  # our own archive
     file = next(Path("t").glob("*/s/snapshots/*.json"))
     document = orjson.loads(file.read_bytes())
     document["body"]["reachability"] = [{"peer_node_id_hex": []}]

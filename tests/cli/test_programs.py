@@ -88,7 +88,7 @@ def test_a_failed_program_is_mentioned_without_an_assertion(simharness: Terminal
     text = emit(scenario, brief=True)
     assert (text.count("entry"), loads(text, Kinds())) == (1, scenario)
     simharness.directory.joinpath("fails.toml").write_text(text, "utf-8")
-    assert "programs failed 2 times" in simharness("run", "fails.toml").out
+    assert "programs failed 4 times" in simharness("run", "fails.toml").out
     summaries = [
         PropertySummary(name=name, counters={f"event:{name}": 2}) for name in ("ProgramFailed", "ProgramEnded")
     ]

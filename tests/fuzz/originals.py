@@ -132,7 +132,8 @@ def archives() -> list[Tree]:
             write(root, bundle)
             export(open_bundle(root), Path(scratch, "x.tgz"))
             with tarfile.open(Path(scratch, "x.tgz")) as archive:
-                archive.extractall(Path(scratch, "tree"), filter="data")
+                archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has no filters
+                archive.extractall(Path(scratch, "tree"))  # noqa: S202  # our own archive
             found.append(tree_of(Path(scratch, "tree")))
     return found
 
