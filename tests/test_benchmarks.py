@@ -12,8 +12,8 @@ from tests.benchmarks.measuring import Scale
 @pytest.mark.slow
 def test_false_deaths_are_counted() -> None:
     """A node that does not ping a suspect before it declares it Dead has some. The current one has none under the same faults."""
-    assert mistakes(disturbed(1, (Defect.DEAD_WITHOUT_ASKING,))).false_deaths
-    assert mistakes(disturbed(1)) == ([], [])
+    assert mistakes(disturbed(0, (Defect.DEAD_WITHOUT_ASKING,))).false_deaths
+    assert mistakes(disturbed(0)) == ([], [])
 
 
 @pytest.mark.slow

@@ -24,7 +24,7 @@ def sends(scale: Scale) -> list[Row]:
         for step in range(count):
             source, target = pairs[step * 7 % len(pairs)]
             outcome = send(source, target, 64, step * 1_000)
-            digest.update(repr(outcome[:2]).encode() if step % 97 == 0 else b"")
+            digest.update(repr(outcome).encode() if step % 97 == 0 else b"")
         digests.append(digest.hexdigest())
 
     (times,) = rounds({"sends": work}, scale.of(5, 1)).values()

@@ -104,9 +104,10 @@ SUSPICION = 2 * SECOND
 
 
 def noisy(seed: int, defect: str | None) -> Run:
-    """Four peers over links so bad that live peers are suspected, refute, and are suspected again."""
+    """Four peers over links so bad that live peers are suspected, refute, and are suspected again. One dies near the end."""
     document = switched(base(4, seed=seed, suspicion_timeout_ns=SUSPICION), defect)
     document["default_link"] |= {"loss_prob_ppm": 300_000, "latency_ns": 100 * MS, "jitter_stddev_ns": 40 * MS}
+    document["mutations"] = [at(document["duration_ns"] * 3 // 4, "peer_kill", peer="d")]
     return run(document)
 
 
