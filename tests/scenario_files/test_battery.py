@@ -331,8 +331,8 @@ def test_f_a_bug_of_a_part_is_no_compound_bug() -> None:
 
 
 def test_f_what_only_the_compound_does() -> None:
-    """Neither part changes any state. Together they cut stage-2 off. It is suspected, but still heard, so not declared Dead."""
+    """Neither part changes any state. Together they cut stage-2 off, longer than a suspicion: only it is declared Dead."""
     assert [count(finished(part), "SwimTransition") for part in PARTS] == [0, 0]
     assert count(finished(f"{F}/central.toml"), "SwimTransition", peer="stage-2", to="Suspect") > 0
     changes = records(finished(f"{F}/central.toml"), "SwimTransition")
-    assert [one.event["peer"] for one in changes if one.event["to"] == "Dead"] == []
+    assert [one.event["peer"] for one in changes if one.event["to"] == "Dead"] == ["stage-2"]

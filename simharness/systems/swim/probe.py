@@ -302,13 +302,14 @@ class ProbeCycle:
         """Count an expired suspicion from the last sign of life, if that came after the start of the failed probe.
 
         The probe then failed by loss, and an outage began later. The extension is granted once and is at most as long as a probe,
-        because a peer that sends but never receives must still be declared Dead.
+        and only if the peer has been silent since the first Ping of the suspicion. Otherwise its answers are lost or late, and more
+        Pings would only add to a congestion.
         """
         if suspicion.extended or peer not in self._heard_at or self._unverified.death_reported_at(peer) is not None:
             return
         probe_ticks = 2 * self._config.probe_timeout
         later = self._heard_at[peer] - (suspicion.started - probe_ticks)
-        if later >= 0:
+        if 0 <= later <= probe_ticks + self._config.probe_interval:
             suspicion.started += min(later, probe_ticks)
             suspicion.extended, suspicion.last_calls = True, 0
 
