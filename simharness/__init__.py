@@ -10,8 +10,8 @@ TYPE_CHECKING = False  # as in `typing`, which is slow to import
 if TYPE_CHECKING:
     from typing import Any
 
-    from simharness.api import *  # noqa: F403
-    from simharness.properties import *  # noqa: F403
+    from simharness.api import *  # noqa: F403  # for type checkers only
+    from simharness.properties import *  # noqa: F403  # for type checkers only
 
 _MODULES = ("simharness.api", "simharness.properties")
 

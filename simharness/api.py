@@ -67,7 +67,7 @@ def load(file: str | Path, *, seed: int | None = None) -> Scenario:
         ScenarioError: If the file is wrong. The error lists every mistake with file, field and rule.
     """
     from simharness.registry import Kinds  # noqa: PLC0415  # a host that imports this module runs no scenario
-    from simharness.scenario import loader  # noqa: PLC0415
+    from simharness.scenario import loader  # noqa: PLC0415  # slow to import
 
     return loader.load(str(file), Kinds(), seed=seed).scenario
 
@@ -80,7 +80,7 @@ def run(scenario: Scenario | str | Path) -> Run:
         ScenarioError: If the file is wrong.
     """
     from simharness.properties.run_in_memory import play  # noqa: PLC0415  # loads Hypothesis
-    from simharness.registry import Kinds  # noqa: PLC0415
+    from simharness.registry import Kinds  # noqa: PLC0415  # slow to import
 
     played = play(scenario if isinstance(scenario, Scenario) else load(scenario), Kinds())
     lines = [

@@ -11,7 +11,7 @@ from raftos.serializers import JSONSerializer
 log = logging.getLogger(__name__)
 
 
-class Queue(asyncio.Queue):  # type: ignore[type-arg]
+class Queue(asyncio.Queue):  # type: ignore[type-arg]  # raftos chooses the items
     """A queue that accepts the argument `loop`, as in Python 3.9, for which raftos was written."""
 
     def __init__(self, *, loop: object) -> None:
@@ -22,7 +22,7 @@ class Queue(asyncio.Queue):  # type: ignore[type-arg]
 async def main() -> None:
     """Join the cluster, and hand out numbers while this member is its leader."""
     log.setLevel(logging.INFO)
-    asyncio.Queue = Queue  # type: ignore[misc]
+    asyncio.Queue = Queue  # type: ignore[misc]  # raftos needs the class of Python 3.9
     asyncio.futures.InvalidStateError = asyncio.InvalidStateError  # type: ignore[attr-defined]  # also as in Python 3.9
     nodes = {peer: f"{socket.gethostbyname(peer)}:8000" for peer in os.environ["PEERS"].split(",")}
     member = nodes[os.environ["PEER"]]

@@ -64,16 +64,6 @@ class Stream:
         self._a, self._b, self._c, self._d = a, b, c, d
         return found
 
-    def skip(self, count: int) -> None:
-        """Advance the stream as `count` draws do."""
-        a, b, c, d = self._a, self._b, self._c, self._d
-        for _ in range(count):
-            c ^= a
-            d ^= b
-            t, b, a = b << 17, b ^ c, a ^ d
-            c, d = c ^ (t & U64_MAX), ((d << 45) | (d >> 19)) & U64_MAX
-        self._a, self._b, self._c, self._d = a, b, c, d
-
     def triple(self) -> tuple[int, int, int]:
         """Draw three times 64 bits, as each send on a link needs. One call keeps sends fast."""
         a, b, c, d = self._a, self._b, self._c, self._d

@@ -290,7 +290,7 @@ class HostCalls:
                 self._write(EventRecord(self._now_ns, self._records, slot.id, slot.tag, event))
                 self.event_counts.add(event["kind"], slot.id, self._now_ns)
                 if self._triggers:
-                    self._trigger(slot.id, event["kind"])
+                    self._enqueue_triggered(slot.id, event["kind"])
             elif kind is ScheduleTimer:
                 self._schedule(slot, action)  # type: ignore[arg-type]
             elif kind is Halt:
@@ -298,7 +298,7 @@ class HostCalls:
             else:
                 self._abort("unknown-action", f"{shown(action)} is not an action of §4.6", slot)
 
-    def _trigger(self, host_id: str, kind: str) -> None:
+    def _enqueue_triggered(self, host_id: str, kind: str) -> None:
         """Enqueue the mutations that wait for the event which a host has just recorded."""
         counts = self.event_counts
         for triggered, numbers in self._triggers:

@@ -212,7 +212,8 @@ class Leg:
         if stream is None:
             stream = self._stream = self._root.link(self.source, self.target)
         if self._skipped:
-            stream.skip(self._skipped)
+            for _ in range(self._skipped):
+                stream.u64()
             self._skipped = 0
         return stream
 

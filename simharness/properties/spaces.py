@@ -40,7 +40,9 @@ class Space(msgspec.Struct, frozen=True, kw_only=True):
 
     def variant(self, example: ExampleId) -> Scenario:
         """Return the scenario of an example. Each number is one step, and the scenario's own seed is the last one."""
-        drawn = {name: self._numbers_of(example.seed_of(step))[name] for step, name in enumerate(self.numbers)}
+        seed_of = {name: example.seed_of(step) for step, name in enumerate(self.numbers)}
+        by_seed = {seed: self._numbers_of(seed) for seed in dict.fromkeys(seed_of.values())}
+        drawn = {name: by_seed[seed][name] for name, seed in seed_of.items()}
         return self.with_assertions(self.base(drawn, example.seed_of(len(drawn))))
 
     def _numbers_of(self, seed: int) -> Numbers:

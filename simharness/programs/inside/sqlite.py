@@ -19,7 +19,7 @@ class SqlFunctions:
     Args:
         time: Returns wall time in seconds.
         urandom: Returns random bytes.
-        connect: The original `sqlite3.connect`. A connection of its own calculates with times.
+        connect: The original `sqlite3.connect`. A separate connection computes the time functions.
     """
 
     def __init__(self, time: Callable[[], float], urandom: Callable[[int], bytes], connect: Callable[..., Any]) -> None:
