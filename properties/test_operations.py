@@ -5,6 +5,7 @@ from simharness.systems.swim.properties.operations import (
     DeathDuringRestarts,
     GossipEnds,
     NamesInOperation,
+    OutageAfterLoss,
     OutageOfOne,
     OutageSettles,
     RollingUpgrade,
@@ -14,6 +15,7 @@ from simharness.systems.swim.properties.operations import (
 TestDeathDuringPauses = DeathDuringPauses.TestCase
 TestDeathDuringRestarts = DeathDuringRestarts.TestCase
 TestOutageOfOne = OutageOfOne.TestCase
+TestOutageAfterLoss = OutageAfterLoss.TestCase
 TestOutageSettles = OutageSettles.TestCase
 TestGossipEnds = GossipEnds.TestCase
 TestNamesInOperation = NamesInOperation.TestCase

@@ -27,6 +27,7 @@ PROPERTIES: Final[Mapping[str, str]] = {
     "message_size": f"{_SWIM}.clusters:MessageSize",
     "names_in_operation": f"{_SWIM}.operations:NamesInOperation",
     "names_survive": f"{_SWIM}.recovery:NamesSurvive",
+    "outage_after_loss": f"{_SWIM}.operations:OutageAfterLoss",
     "outage_of_one": f"{_SWIM}.operations:OutageOfOne",
     "outage_settles": f"{_SWIM}.operations:OutageSettles",
     "short_faults": f"{_SWIM}.operations:ShortFaults",

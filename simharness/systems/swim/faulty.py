@@ -190,9 +190,6 @@ class DeadWithoutAsking(ProbeCycle):
     def _heard(self, peer: NodeId, sequence: int) -> None:
         pass
 
-    def heard_from(self, peer: NodeId, tick: int) -> None:
-        """Ignore signs of life."""
-
     def _silence(self, suspicion: Suspicion) -> int:
         del suspicion
         return 0
@@ -203,6 +200,15 @@ class DeadWithoutAsking(ProbeCycle):
 
     def _pinged_anyway(self) -> Collection[NodeId]:
         return ()
+
+
+class SignOfLifeIgnored(ProbeCycle):
+    """A suspicion counts from a lost probe although the peer was heard later, so a short outage makes the peer Dead."""
+
+    __slots__ = ()
+
+    def heard_from(self, peer: NodeId, tick: int) -> None:
+        """Do nothing."""
 
 
 class TimerSurvivesRefutation(ProbeCycle):
@@ -381,8 +387,9 @@ _FAULTY: Final[Mapping[Defect, tuple[type, ...]]] = {
     Defect.HEARSAY_OVER_EVIDENCE: (HearsayOverEvidence,),
     Defect.DEATH_RUMOUR_BELIEVED: (DeathRumourBelieved,),
     Defect.CLAIM_SURVIVES_ACK: (ClaimSurvivesAck,),
-    Defect.TIMER_SURVIVES_REFUTATION: (TimerSurvivesRefutation, DeadWithoutAsking),
-    Defect.DEAD_WITHOUT_ASKING: (DeadWithoutAsking,),
+    Defect.TIMER_SURVIVES_REFUTATION: (TimerSurvivesRefutation, DeadWithoutAsking, SignOfLifeIgnored),
+    Defect.DEAD_WITHOUT_ASKING: (DeadWithoutAsking, SignOfLifeIgnored),
+    Defect.SIGN_OF_LIFE_IGNORED: (SignOfLifeIgnored,),
     Defect.PAUSE_RESTARTS_SUSPICIONS: (PauseRestartsSuspicions,),
     Defect.TIMER_SURVIVES_PAUSE: (TimerSurvivesPause,),
     Defect.TIMER_SURVIVES_ACK: (TimerSurvivesAck,),

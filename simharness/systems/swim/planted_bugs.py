@@ -60,6 +60,7 @@ _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
     "NAME_DIES_WITH_ONE_OWNER": ("names_in_operation", "name_resolves_within", 3, 6),
     "RESTART_LEAVES_AGAIN": ("rolling_upgrade", "all_alive_at", 6, 4),
     "CLAIM_SURVIVES_ACK": ("rumours_settled", "answered_is_not_accused", 3, 4),
+    "SIGN_OF_LIFE_IGNORED": ("outage_after_loss", "only_dead_peers_declared_dead", 3, 2),
 }
 """Bug -> the property, its assertion that must fail, and the most mutations and peers of the shrunk scenario."""
 

@@ -185,8 +185,12 @@ class ProbeCycle:
         return self._sequence
 
     def heard_from(self, peer: NodeId, tick: int) -> None:
-        """Record a sign of life of a member."""
-        if self._members.get(peer) is not None:
+        """Record a sign of life of a member.
+
+        One that comes after the last call is left out. It shows the end of an outage, and must not hide the silence before it.
+        """
+        suspicion = self._suspicions.get(peer)
+        if self._members.get(peer) is not None and (suspicion is None or suspicion.last_calls < LAST_CALLS):
             self._heard_at[peer] = tick
 
     def ack_received(self, sender: NodeId, sequence: int, tick: int) -> ProbeAcked | None:
