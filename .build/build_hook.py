@@ -16,7 +16,7 @@ from mypyc.build import mypycify
 from setuptools import setup
 
 options = ["--follow-imports=silent", "--ignore-missing-imports", "--disable-error-code=unused-ignore"]
-modules = mypycify([*options, *sys.argv[1:]], opt_level="2", debug_level="0")
+modules = mypycify([*options, *sys.argv[1:]], opt_level="1", debug_level="0")
 setup(name="compiled", packages=[], ext_modules=modules, script_args=["build_ext", "--inplace"])
 """
 

@@ -1,7 +1,7 @@
 """Deterministic simulation of distributed protocols, driven by Hypothesis.
 
-`import simharness as sim` gives every name of `simharness.api` and `simharness.properties`. They are imported when one of them is
-used, so that the command line starts fast.
+`import simharness as sim` gives every name of `simharness.api` and `simharness.properties.api`. They are imported when one of them
+is used, so that the command line starts fast.
 """
 
 from importlib import import_module
@@ -11,9 +11,9 @@ if TYPE_CHECKING:
     from typing import Any
 
     from simharness.api import *  # noqa: F403  # for type checkers only
-    from simharness.properties import *  # noqa: F403  # for type checkers only
+    from simharness.properties.api import *  # noqa: F403  # for type checkers only
 
-_MODULES = ("simharness.api", "simharness.properties")
+_MODULES = ("simharness.api", "simharness.properties.api")
 
 
 def __getattr__(name: str) -> "Any":

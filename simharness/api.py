@@ -1,7 +1,7 @@
 """Messages and actions of hosts, checks, and functions that run scenarios from Python. Use them as `import simharness as sim`.
 
 This module loads fast, so that a scenario whose host imports it starts fast. Code that needs Hypothesis is in
-`simharness.properties`.
+`simharness.properties.api`.
 """
 
 from pathlib import Path
@@ -79,7 +79,7 @@ def run(scenario: Scenario | str | Path) -> Run:
         EngineAbort: If a host breaks a rule, which aborts the run.
         ScenarioError: If the file is wrong.
     """
-    from simharness.properties.run_in_memory import play  # noqa: PLC0415  # loads Hypothesis
+    from simharness.properties.run_in_memory import play  # noqa: PLC0415  # slow to import
     from simharness.registry import Kinds  # noqa: PLC0415  # slow to import
 
     played = play(scenario if isinstance(scenario, Scenario) else load(scenario), Kinds())

@@ -29,7 +29,7 @@ from simharness.core.rng import Root
 from simharness.core.version import VERSION
 from simharness.disk.crash import CrashDisk
 from simharness.engine.engine import Engine
-from simharness.engine.traced_engine import TracedEngine
+from simharness.engine.traced_engine import CallTracingEngine, MessageTracingEngine
 from simharness.network.link_network import LinkNetwork
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import Loaded
@@ -60,7 +60,10 @@ def engine_for(
     """
     if evaluator is None and scenario.early_terminate_on_all_assertions_resolved:
         evaluator = StreamingEvaluator(scenario)
-    return (Engine if trace is None else partial(TracedEngine, trace))(
+    engine: Callable[..., Engine] = Engine
+    if trace is not None:
+        engine = partial(CallTracingEngine if trace.most_messages is None else MessageTracingEngine, trace)
+    return engine(
         scenario,
         network=LinkNetwork(scenario, root),
         kinds=kinds_of(scenario, kinds),

@@ -8,6 +8,8 @@ snapshot and an event of one instant. A checker therefore judges an instant only
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from simharness.assertions.snapshot_view import Shown
 from simharness.contracts.assertions import Outcome
 
@@ -16,7 +18,7 @@ Handler = Callable[[int, str | None, Payload, int], None]
 """A function of time, host, event and the event's key."""
 
 
-class Mark(NamedTuple):
+class Mark(msgspec.Struct, frozen=True, order=True, gc=False):
     """A record as evidence. Marks sort by time, then events before snapshots, then by host and key.
 
     `key` is the run-wide sequence of a record while running; afterwards the line of an event or the number of a snapshot.

@@ -9,8 +9,6 @@ from simharness.contracts.records import EventRecord, MutationRecord, SnapshotRe
 from simharness.core.canonical_json import pretty, unwritable
 from simharness.core.errors import EngineAbort
 
-_PLAIN: Final = frozenset({str, int, bool, type(None)})
-
 
 def _refuse_float(literal: str) -> NoReturn:
     raise ValueError(f"float {literal} is not JSON without floats")
@@ -28,8 +26,11 @@ def encode_line(record: EventRecord | MutationRecord) -> bytes:
     """
     event = record.event
     # Most payloads are flat and hold plain values. Only the others need the slower search for nested floats.
-    if type(event) is not dict or not _PLAIN.issuperset(map(type, event.values())):
+    if type(event) is not dict:
         _check_event(record, event)
+    for value in event.values():
+        if type(value) is not str and type(value) is not int and value is not None and unwritable(value):
+            _check_event(record, event)
     try:
         line = orjson.dumps(
             {

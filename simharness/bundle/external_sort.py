@@ -1,30 +1,45 @@
 """Sorts event lines into bundle order, in bounded memory (§9.6).
 
-Lines are buffered in memory. When the buffer is full, it is sorted and its older half is written to the file. A late line costs
-nothing extra if it belongs after the written part. A line that belongs before the written part goes to sorted runs on disk.
+Lines are kept sorted in a buffer. When the buffer is full, its older half is written to the file. A late line costs
+little if it belongs after the written part. A line that belongs before the written part goes to sorted runs on disk.
 `finish` merges these runs in one pass, if there are any.
 """
 
 import hashlib
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import chain
+from itertools import chain, islice
 from operator import itemgetter
 from pathlib import Path
-from struct import Struct
 from typing import Final
 
 DEFAULT_LIMIT: Final = 65_536
 """The most lines that are buffered in memory."""
-_KEY: Final = Struct("=QQ")
+_BLOCK: Final = 1_024
+"""The lines that are written or read at once. They fit into the processor's cache."""
+_KEY_BYTES: Final = 16
 
 Keyed = tuple[int, int, bytes]
 """Virtual time, sequence, line."""
 
-_key: Final = itemgetter(0, 1)
-_line: Final = itemgetter(2)
+
+class _Block:
+    """Sorted lines. Their keys are in a separate list, because a tuple for each line would cost as much as its encoding."""
+
+    def __init__(self, keys: list[int], lines: list[bytes]) -> None:
+        self.keys = keys
+        """Time and sequence of the first line, then those of the second, and so on."""
+        self.lines = lines
+
+    def key(self, place: int) -> tuple[int, int]:
+        return self.keys[2 * place], self.keys[2 * place + 1]
+
+    def insert(self, at_ns: int, sequence: int, line: bytes) -> None:
+        place = bisect_left(range(len(self.lines)), (at_ns, sequence), key=self.key)
+        self.keys[2 * place : 2 * place] = at_ns, sequence
+        self.lines.insert(place, line)
 
 
 class _SortedFile:
@@ -34,20 +49,22 @@ class _SortedFile:
         self._paths = path, keys
         self._file, self._keys = path.open("wb"), keys.open("wb")
 
-    def write(self, block: list[Keyed]) -> None:
-        self._file.write(b"".join(map(_line, block)))
-        self._keys.write(array("Q", chain.from_iterable(map(_key, block))).tobytes())
+    def write(self, block: _Block) -> None:
+        self._file.write(b"".join(block.lines))
+        self._keys.write(array("Q", block.keys).tobytes())
 
     def close(self) -> None:
         self._file.close()
         self._keys.close()
 
     def read(self) -> Iterator[Keyed]:
+        return chain.from_iterable(self._blocks())
+
+    def _blocks(self) -> Iterator[Iterable[Keyed]]:
         path, key_path = self._paths
-        with path.open("rb") as file, key_path.open("rb") as keys:
-            for line in file:
-                at_ns, sequence = _KEY.unpack(keys.read(_KEY.size))
-                yield at_ns, sequence, line
+        with path.open("rb") as file, key_path.open("rb") as key_file:
+            while keys := array("Q", key_file.read(_BLOCK * _KEY_BYTES)):
+                yield zip(keys[::2], keys[1::2], islice(file, _BLOCK), strict=True)
 
 
 class LineFile:
@@ -55,61 +72,63 @@ class LineFile:
 
     def __init__(self, path: Path, scratch: Path, limit: int = DEFAULT_LIMIT) -> None:
         assert limit >= 2  # noqa: PLR2004  # one line pending, one late
-        self._path, self._scratch, self._half = path, scratch, limit >> 1
-        self._pending: list[Keyed] = []
+        self._path, self._scratch, self._most_late = path, scratch, limit >> 1
+        self._most_pending = min(limit >> 1, _BLOCK)
+        self._pending = _Block([], [])
         self._late: list[Keyed] = []
         self._runs: list[_SortedFile] = []
         self._written = (-1, -1)
+        self.latest_ns = 0
+        """The time of the latest line so far; 0 before the first."""
+        self._latest_sequence = -1
         self._file = _SortedFile(path, scratch.joinpath("keys"))
 
     def add(self, at_ns: int, sequence: int, line: bytes) -> None:
         """Add one line."""
         pending = self._pending
-        pending.append((at_ns, sequence, line))
-        if len(pending) >= self._half:
-            self._flush((self._half + 1) >> 1)
+        if at_ns > self.latest_ns or (at_ns == self.latest_ns and sequence > self._latest_sequence):
+            self.latest_ns, self._latest_sequence = at_ns, sequence
+            pending.keys.append(at_ns)
+            pending.keys.append(sequence)
+            pending.lines.append(line)
+        elif (at_ns, sequence) > self._written:
+            pending.insert(at_ns, sequence, line)
+        else:
+            self._add_late((at_ns, sequence, line))
+        if len(pending.lines) >= self._most_pending:
+            self._flush((self._most_pending + 1) >> 1)
 
     def finish(self) -> str:
         """Complete the file and return its SHA-256 in hex."""
-        self._flush(len(self._pending))
+        self._file.write(self._pending)
         self.close()
         if self._late or self._runs:
             merged = self._scratch.joinpath("merged")
             with merged.open("wb") as out:
-                runs = [run.read() for run in (self._file, *self._runs)]
-                out.writelines(line for _, _, line in merge(sorted(self._late), *runs))
+                late = merge(sorted(self._late), *[run.read() for run in self._runs])
+                out.writelines(map(itemgetter(2), merge(self._file.read(), late)))
             merged.replace(self._path)
         with self._path.open("rb") as file:
             return hashlib.file_digest(file, "sha256").hexdigest()
-
-    @property
-    def latest_ns(self) -> int:
-        """The time of the latest line so far; 0 before the first."""
-        return max(0, self._written[0], *(at_ns for at_ns, _, _ in self._pending))
 
     def close(self) -> None:
         """Close the open files."""
         self._file.close()
 
     def _flush(self, count: int) -> None:
-        """Write the `count` oldest buffered lines. Lines that belong before the written part go to the late runs."""
-        pending = self._pending
-        pending.sort()
-        first = bisect_left(pending, self._written, key=_key)
-        if first:
-            self._late += pending[:first]
-            if len(self._late) >= self._half:
-                self._spill()
-        block = pending[first : max(first, count)]
-        self._pending = pending[max(first, count) :]
-        if block:
-            self._file.write(block)
-            self._written = _key(block[-1])
+        """Write the `count` oldest buffered lines."""
+        keys, lines = self._pending.keys, self._pending.lines
+        self._file.write(_Block(keys[: 2 * count], lines[:count]))
+        self._written = self._pending.key(count - 1)
+        self._pending = _Block(keys[2 * count :], lines[count:])
 
-    def _spill(self) -> None:
-        number = len(self._runs)
+    def _add_late(self, keyed: Keyed) -> None:
+        self._late.append(keyed)
+        if len(self._late) < self._most_late:
+            return
+        number, late = len(self._runs), sorted(self._late)
         run = _SortedFile(self._scratch.joinpath(f"run-{number}"), self._scratch.joinpath(f"keys-{number}"))
-        run.write(sorted(self._late))
+        run.write(_Block([part for one in late for part in one[:2]], [one[2] for one in late]))
         run.close()
         self._runs.append(run)
         self._late = []

@@ -93,6 +93,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help=f"write the messages into the bundle if there are at most N ({MOST_MESSAGES}); 0 for never",
     )
     parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of a run that was aborted")
+    parser.add_argument("--no-page", action="store_true", help="after a failure, only name the command for its page")
     argument_types.add_swim_options(parser)
 
 
@@ -287,7 +288,7 @@ def _show_page(
     """
     if args.json or args.debug is not None:
         return
-    if dispatches > _MOST_DISPATCHES:
+    if args.no_page or dispatches > _MOST_DISPATCHES:
         print(f"view         {shlex.join(('simharness', 'view', printable(again[1])))}")
         return
     from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here

@@ -1,4 +1,4 @@
-"""The calls and messages of a run, as a `TracedEngine` notes them."""
+"""The calls and messages of a run, as the engines of `traced_engine` note them."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -56,7 +56,7 @@ class CallTrace:
     """The calls and messages of a run, in order.
 
     Args:
-        most_messages: With more messages, the trace is emptied, and the rest of the run is not traced. None for no limit.
+        most_messages: Note no calls, and at most so many messages; a run with more has an empty trace. None: note everything.
     """
 
     def __init__(self, most_messages: int | None = None) -> None:

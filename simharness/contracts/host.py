@@ -1,6 +1,6 @@
 """The host Protocol: what the engine calls and what a host returns (§3.2, §3.3, §6.1)."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from inspect import iscoroutinefunction
 from typing import Any, NamedTuple, Protocol
 
@@ -62,11 +62,15 @@ HostMessage = App | TimerFired | SendFailed | WorkerExited | Slow | ProcessExite
 # --- what a host returns -------------------------------------------------------------------------------------------
 
 
-class Wire(NamedTuple):
+class Wire(msgspec.Struct, frozen=True, gc=False):
     """An encoded message: its type tag and its bytes. Decoding depends on the tag only, never on the form of the bytes."""
 
     tag: str
     payload: bytes
+
+    def __iter__(self) -> Iterator[Any]:
+        """Allow `tag, payload = wire`."""
+        return iter((self.tag, self.payload))
 
 
 class Send(msgspec.Struct, frozen=True, gc=False):

@@ -22,7 +22,7 @@ LostReason = Literal["host_halted", "host_killed", "partition", "relay_down", "r
 """Why a message in flight was lost (`DropOnDelivery`)."""
 
 
-class Delay(NamedTuple):
+class Delay(msgspec.Struct, frozen=True, gc=False):
     """The parts of one delivery's delay, in nanoseconds. Their sum is exactly the arrival time minus the send time (§5.7, §11.3).
 
     For a relayed route the edge terms are the sums over both legs. `jitter` may be negative; `clamp` is the correction that keeps

@@ -4,19 +4,19 @@ Meshes are never expanded in memory: a full mesh of a thousand peers takes one e
 """
 
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
 
 from simharness.contracts.links import LinkPolicy, LinkRef
 from simharness.contracts.scenario import MeshDecl, Scenario
+from simharness.contracts.untracked import Untracked
 
 
-class Direct(NamedTuple):
+class Direct(Untracked):
     """A route of one leg."""
 
     policy: LinkPolicy
 
 
-class Relayed(NamedTuple):
+class Relayed(Untracked):
     """A route of two legs, `source -> relay` and `relay -> target`."""
 
     relay: str
@@ -113,7 +113,8 @@ class Topology:
                 self._direct[pair] = link.overrides.over(self._mesh_policy(*pair) or scenario.default_link)
 
     def _mesh_policy(self, source: str, target: str) -> LinkPolicy | None:
-        for mesh in reversed(min(self._meshes_of.get(source, ()), self._meshes_of.get(target, ()), key=len)):
+        one, other = self._meshes_of.get(source, []), self._meshes_of.get(target, [])
+        for mesh in reversed(one if len(one) < len(other) else other):
             if mesh.holds(source, target):
                 return mesh.policy
         return None

@@ -10,25 +10,25 @@ class _PeerCount:
         self.number = 0
         self.latest_ns = 0
         self.latest_place = 0
-        """The place of its latest event among all events of this kind."""
+        """The place of its latest event among all events."""
 
 
 class EventCounts:
     """How often each peer has recorded each kind of event, and when last."""
 
     def __init__(self) -> None:
-        self._totals: dict[str, int] = {}
+        self._events = 0
         self._by_kind: dict[str, dict[str, _PeerCount]] = {}
 
     def add(self, kind: str, peer: str, at_ns: int) -> None:
         """Count one event."""
-        try:
-            count = self._by_kind[kind][peer]
-        except KeyError:
+        by_peer = self._by_kind.get(kind)
+        count = None if by_peer is None else by_peer.get(peer)
+        if count is None:
             count = self._by_kind.setdefault(kind, {})[peer] = _PeerCount()
         count.number += 1
         count.latest_ns = at_ns
-        count.latest_place = self._totals[kind] = self._totals.get(kind, 0) + 1
+        count.latest_place = self._events = self._events + 1
 
     def kinds(self) -> tuple[str, ...]:
         """Return the kinds of events that have occurred."""
@@ -36,8 +36,6 @@ class EventCounts:
 
     def number(self, kind: str, peers: Container[str] | None = None) -> int:
         """Return how many events of a kind these peers have recorded, or all."""
-        if peers is None:
-            return self._totals.get(kind, 0)
         return sum(count.number for _, count in self._counts(kind, peers))
 
     def latest(self, kind: str, peers: Container[str] | None = None) -> tuple[int, str]:

@@ -339,7 +339,7 @@ class HostCalls:
             self._abort("self-send", "a host may not send to itself", slot)
         now_ns = self._now_ns
         wire = send.wire or slot.encode(send.message)
-        tag, payload = wire
+        tag, payload = wire.tag, wire.payload
         overhead = slot.frame_overhead(tag)
         if type(payload) is not bytes or type(overhead) is not int or overhead < 0:
             self._abort("kind-contract", _wrong_frame(slot.tag, tag, payload, overhead), slot)

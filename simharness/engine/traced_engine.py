@@ -1,28 +1,96 @@
-"""An engine that also notes why each host was called, and what happened to each message. Pictures of a run need both."""
+"""Engines that also note what happened to each message, and why each host was called. Their records are those of `Engine`."""
 
 from collections.abc import Sequence
 from typing import Any
 
 from simharness.contracts.call_trace import Call, CallTrace, Message
 from simharness.contracts.host import Action, HostMessage, ScheduleTimer, Send, TimerFired
-from simharness.contracts.network import Arrive, Drop, SendOutcome
+from simharness.contracts.network import Arrive, Drop, Notice, SendOutcome
 from simharness.contracts.records import Record
 from simharness.engine.engine import Engine
 from simharness.engine.peer_state import PeerState
 from simharness.engine.queue import Entry
 
 
-class TracedEngine(Engine):
-    """An engine that fills a `CallTrace`. The records of the run are the same as without it."""
+def _stops(notices: Sequence[Notice]) -> tuple[tuple[str, int], ...]:
+    return tuple([(notice.event["relay"], notice.at_ns) for notice in notices if notice.kind_tag == "relay"])
+
+
+class MessageTracingEngine(Engine):
+    """Fills the messages of a `CallTrace`, for a bundle."""
 
     def __init__(self, trace: CallTrace, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self._trace = trace
         self._on_their_way: dict[int, Message] = {}
-        self._last_call: dict[str, int] = {}
-        self._timers: dict[tuple[str, int, int], int] = {}
         self._call = -1
         self._received: Message | None = None
+
+    def _send(self, slot: PeerState, send: Send, refused: Drop | None = None) -> SendOutcome:
+        """Note the message, and its copy if the network duplicates it."""
+        if self._trace.is_too_long:
+            return super()._send(slot, send, refused)
+        wire = send.wire or slot.encode(send.message)
+        sent = super()._send(slot, send if send.wire else Send(send.to, send.message, wire), refused)
+        outcome: SendOutcome | None = sent
+        while outcome is not None:
+            stops = _stops(outcome.notices) if outcome.notices else ()
+            message = Message(
+                source=slot.id,
+                target=send.to,
+                wire=wire,
+                kind=self._slots[send.to].kind,
+                sent_at_ns=self._now_ns,
+                sent_by=self._call,
+                ended_at_ns=stops[-1][1] if stops else self._now_ns,
+                stops=stops,
+            )
+            self._trace.messages.append(message)
+            if isinstance(outcome, Arrive):
+                message.ended_at_ns = outcome.at_ns
+                self._on_their_way[outcome.message_id] = message
+                outcome = outcome.duplicate
+            else:
+                message.lost = outcome.reason
+                outcome = None
+        if self._trace.most_messages is not None and len(self._trace.messages) > self._trace.most_messages:
+            self._trace.messages, self._trace.is_too_long = [], True
+            self._on_their_way.clear()
+        return sent
+
+    def _deliver(self, entry: Entry) -> None:
+        message_id = entry[6].message_id
+        self._received = self._on_their_way.get(message_id)
+        try:
+            super()._deliver(entry)
+            if self._received is not None and self._received.received_by is not None:
+                self._on_their_way.pop(message_id, None)  # it is gone if the trace has just become too long
+        finally:  # a fault of its disk may crash the host
+            self._received = None
+
+    def _perform(self, slot: PeerState, actions: Sequence[Action], *, in_recv: bool) -> None:
+        if self._received is not None:
+            self._received.ended_at_ns, self._received.received_by = self._now_ns, self._call
+        super()._perform(slot, actions, in_recv=in_recv)
+
+    def _drop_on_delivery(self, source: str, target: str, reason: str, sent_at_ns: int) -> None:
+        """Note the loss of the first such message that is still on its way."""
+        for message_id, message in self._on_their_way.items():
+            if (message.source, message.target, message.sent_at_ns) == (source, target, sent_at_ns):
+                message.ended_at_ns, message.lost = self._now_ns, reason
+                message.stops = tuple(stop for stop in message.stops if stop[1] <= self._now_ns)
+                del self._on_their_way[message_id]
+                break
+        super()._drop_on_delivery(source, target, reason, sent_at_ns)
+
+
+class CallTracingEngine(MessageTracingEngine):
+    """Fills the calls of a `CallTrace` too, for the picture of a run."""
+
+    def __init__(self, trace: CallTrace, *args: Any, **options: Any) -> None:
+        super().__init__(trace, *args, **options)
+        self._last_call: dict[str, int] = {}
+        self._timers: dict[tuple[str, int, int], int] = {}
         self._cause: int | None = None
 
     def _perform(self, slot: PeerState, actions: Sequence[Action], *, in_recv: bool) -> None:
@@ -35,8 +103,6 @@ class TracedEngine(Engine):
             after = dict.fromkeys(call for call in (cause, previous) if call is not None)
             self._call = self._last_call[slot.id] = len(self._trace.calls)
             self._trace.calls.append(Call(slot.id, self._now_ns, tuple(after)))
-        if message is not None:
-            message.ended_at_ns, message.received_by = self._now_ns, self._call
         super()._perform(slot, actions, in_recv=in_recv)
         self._call = -1
 
@@ -56,60 +122,3 @@ class TracedEngine(Engine):
             super()._hear(slot, envelope, entry)
         finally:
             self._cause = None
-
-    def _send(self, slot: PeerState, send: Send, refused: Drop | None = None) -> SendOutcome:
-        """Note the message, and its copy if the network duplicates it."""
-        wire = send.wire or slot.encode(send.message)
-        sent = super()._send(slot, Send(send.to, send.message, wire), refused)
-        outcome: SendOutcome | None = sent
-        while outcome is not None:
-            stops = [(notice.event["relay"], notice.at_ns) for notice in outcome.notices if notice.kind_tag == "relay"]
-            message = Message(
-                source=slot.id,
-                target=send.to,
-                wire=wire,
-                kind=self._slots[send.to].kind,
-                sent_at_ns=self._now_ns,
-                sent_by=self._call,
-                ended_at_ns=stops[-1][1] if stops else self._now_ns,
-                stops=tuple(stops),
-            )
-            self._trace.messages.append(message)
-            if isinstance(outcome, Arrive):
-                message.ended_at_ns = outcome.at_ns
-                self._on_their_way[outcome.message_id] = message
-                outcome = outcome.duplicate
-            else:
-                message.lost = outcome.reason
-                outcome = None
-        if self._trace.most_messages is not None and len(self._trace.messages) > self._trace.most_messages:
-            self._stop_tracing()
-        return sent
-
-    def _stop_tracing(self) -> None:
-        """Empty the trace, and go on as an engine without one, which is faster."""
-        self._trace.calls, self._trace.messages, self._trace.call_of_record = [], [], {}
-        self._trace.is_too_long = True
-        self._on_their_way.clear()
-        self._timers.clear()
-        self.__class__ = Engine  # type: ignore[assignment]
-
-    def _deliver(self, entry: Entry) -> None:
-        message_id = entry[6].message_id
-        self._received = self._on_their_way.get(message_id)
-        try:
-            super()._deliver(entry)
-            if self._received is not None and self._received.received_by is not None:
-                self._on_their_way.pop(message_id, None)  # it is gone if the trace has just become too long
-        finally:  # a fault of its disk may crash the host
-            self._received = None
-
-    def _drop_on_delivery(self, source: str, target: str, reason: str, sent_at_ns: int) -> None:
-        """Note the loss of the first such message that is still on its way."""
-        for message_id, message in self._on_their_way.items():
-            if (message.source, message.target, message.sent_at_ns) == (source, target, sent_at_ns):
-                message.ended_at_ns, message.lost = self._now_ns, reason
-                message.stops = tuple(stop for stop in message.stops if stop[1] <= self._now_ns)
-                del self._on_their_way[message_id]
-                break
-        super()._drop_on_delivery(source, target, reason, sent_at_ns)

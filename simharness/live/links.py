@@ -25,12 +25,12 @@ class OwnLinks(LinkNetwork):
         """
         message_id = self._next_id
         self._next_id = message_id + 1
-        crossing = self._relay_leg(relay, target).transmit(byte_len, now_ns, now_ns)
+        crossing = self._relay_leg(relay, target).transmit(message_id, byte_len, now_ns, now_ns)
         if crossing is None:
             return None
         flight = InFlight(crossing.at_ns, message_id, source, target, sent_at_ns, relay, now_ns)
         self._inboxes[target].add(flight, now_ns)
-        return Arrive(crossing.at_ns, message_id, crossing.notices, crossing.delay)
+        return crossing
 
     def is_down_for(self, relay: str, source: str, target: str, now_ns: int) -> bool:
         """Return whether a relay refuses this ordered pair."""
@@ -46,5 +46,5 @@ class OwnLinks(LinkNetwork):
             return refused
         message_id = self._next_id
         self._next_id = message_id + 1
-        crossing = route.inbound.transmit(byte_len, sent_at_ns, sent_at_ns)
-        return Drop("lossy") if crossing is None else Arrive(crossing.at_ns, message_id, crossing.notices)
+        crossing = route.inbound.transmit(message_id, byte_len, sent_at_ns, sent_at_ns)
+        return Drop("lossy") if crossing is None else crossing

@@ -6,8 +6,7 @@ from msgspec.structs import replace
 
 from simharness.contracts.links import LinkPolicy
 from simharness.contracts.mutations import DuplicateBurst, LatencySpike, LinkMutation, PolicyMutation, RelayBuffer
-from simharness.contracts.network import Delay, Notice
-from simharness.contracts.untracked import Untracked
+from simharness.contracts.network import Arrive, Delay, Notice
 from simharness.core.rng import Root, Stream
 from simharness.core.units import NS_PER_S, PPM, U64_MAX
 from simharness.network.jitter import sample_ns
@@ -21,14 +20,6 @@ _DRAWS: Final = 3
 """Random draws of one send on each leg of its route: loss, jitter index, reorder (ruling N8)."""
 
 _UNSPIKED: Final = 100
-
-
-class Crossing(Untracked):
-    """The result of one message on one leg: its arrival, the parts of its delay, and its notices."""
-
-    at_ns: int
-    delay: Delay
-    notices: tuple[Notice, ...]
 
 
 class Leg:
@@ -63,8 +54,9 @@ class Leg:
     def __init__(self, source: str, target: str, policy: LinkPolicy, root: Root, *, from_host: bool) -> None:
         self.source, self.target, self.policy = source, target, policy
         self._host_id = source if from_host else None  # a relay is not a host, so its records name no host (ruling R11)
+        self._state = _COLD
         if policy.dials_can_fail:  # hosts dial each other, and the leg is never cold (ruling N27)
-            policy = replace(policy, cache_invalidate_after_idle_ns=U64_MAX)
+            policy, self._state = replace(policy, cache_invalidate_after_idle_ns=U64_MAX), _WARM
         self._policy, self._root = policy, root
         self._noisy = bool(policy.loss_prob_ppm or policy.jitter_stddev_ns or policy.reorder_prob_ppm)
         self._wire = policy.occupancy == "wire"
@@ -75,7 +67,6 @@ class Leg:
         self.effects: tuple[tuple[int, LinkMutation], ...] = ()
         """The mutations that change messages which enter the leg, each with the time at which it ends."""
         self._last_send_ns = self._last_arrive_ns = self._wire_free_ns = 0
-        self._state = _WARM if policy.dials_can_fail else _COLD
         self._since_ns = 0  # the time of the last dial
         # Messages enter a relay's outbound leg at future times. The leg therefore stores the last cache change and all future ones,
         # because a mutation may undo the future ones.
@@ -99,11 +90,12 @@ class Leg:
         return bursts[-1] if bursts else None
 
     def transmit(  # noqa: C901  # the steps of §5.4 in their order, on the hot path
-        self, byte_len: int, sent_ns: int, now_ns: int
-    ) -> Crossing | None:
+        self, message_id: int, byte_len: int, sent_ns: int, now_ns: int
+    ) -> Arrive | None:
         """Send over this leg (§5.4, steps 3 to 11). Returns None if the message is lost; then only the draws have advanced.
 
         Args:
+            message_id: The number of the send.
             byte_len: Bytes on the wire.
             sent_ns: When the message enters the leg; on a relay's outbound leg that is ahead of the clock.
             now_ns: The clock; never before that of the last call.
@@ -112,10 +104,11 @@ class Leg:
         if self.effects:
             policy, spike_x100, floor = self._apply_effects(sent_ns, now_ns)
         if self._noisy or policy.loss_prob_ppm:
-            drawn = self._draw_impairments(policy)
-            if drawn is None:
+            loss_draw, jitter_draw, reorder_draw = self._borrowed or self._caught_up().triple()
+            if (loss_draw >> 32) % PPM < policy.loss_prob_ppm:
                 return None
-            jitter, swapped = drawn
+            jitter = sample_ns(jitter_draw >> 56, policy.jitter_stddev_ns)
+            swapped = (reorder_draw >> 32) % PPM < policy.reorder_prob_ppm
         else:
             self._skipped += _DRAWS
             jitter, swapped = 0, False
@@ -160,11 +153,11 @@ class Leg:
             swap = transmission + reach + 1
             arrival += swap
 
-        terms = (latency, start - sent_ns, transmission, jitter, clamp, spike, lift, dial, wait, swap, 0, 0, 0)
+        delay = Delay(latency, start - sent_ns, transmission, jitter, clamp, spike, lift, dial, wait, swap)
         notices = () if self._state == _WARM and not idle else self._cache_follows(sent_ns, arrival, now_ns, idle=idle)
         if quiet > 0:
             self._last_send_ns = sent_ns
-        return Crossing(arrival, tuple.__new__(Delay, terms), notices)
+        return Arrive(arrival, message_id, notices, delay)
 
     def invalidate(self, at_ns: int) -> Notice | None:
         """Make the leg cold because one of its ends died; return the notice of this change, if there is one (ruling E13)."""
@@ -196,15 +189,6 @@ class Leg:
                 spike_x100 = mutation.factor_x100
         floors = [mutation.floor_ns for mutation in active if isinstance(mutation, RelayBuffer)]
         return policy, spike_x100, max(floors, default=0)
-
-    def _draw_impairments(self, policy: LinkPolicy) -> tuple[int, bool] | None:
-        """Draw the jitter of a message, and whether it is reordered. None if it is lost."""
-        loss_draw, jitter_draw, reorder_draw = self._borrowed or self._caught_up().triple()
-        if (loss_draw >> 32) % PPM < policy.loss_prob_ppm:
-            return None
-        stddev = policy.jitter_stddev_ns
-        jitter = sample_ns(jitter_draw >> 56, stddev) if stddev else 0
-        return jitter, (reorder_draw >> 32) % PPM < policy.reorder_prob_ppm
 
     def _caught_up(self) -> Stream:
         """Return the leg's stream after making all skipped draws."""

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from operator import add
 from typing import Final, assert_never
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from simharness.contracts.mutations import (
     ClockDrift,
@@ -58,7 +58,6 @@ _PARTITIONED: Final = Drop("partitioned")
 _LOSSY: Final = Drop("lossy")
 _MESSAGE_LOSS: Final = Drop("message_loss")
 _NOTHING: Final = MutationEffect()
-_EDGE_TERMS: Final = Delay._fields.index("relay_ingress")
 
 
 class Relayed:
@@ -113,15 +112,12 @@ class LinkNetwork:
             return self._forward(route, source, target, byte_len, sent_at_ns, tag, late_ns)
         message_id = self._next_id
         self._next_id = message_id + 1
-        crossing = route.transmit(byte_len, sent_at_ns, sent_at_ns)
-        if crossing is None:
+        arrive = route.transmit(message_id, byte_len, sent_at_ns, sent_at_ns)
+        if arrive is None:
             return _LOSSY
-        at_ns, delay = crossing.at_ns, crossing.delay
         if late_ns:
-            at_ns, delay = at_ns + late_ns, delay._replace(relay_buffer=delay.relay_buffer + late_ns)
-        flight = InFlight(at_ns, message_id, source, target, sent_at_ns, None, 0)
-        self._inboxes[target].add(flight, sent_at_ns)
-        arrive = Arrive(at_ns, message_id, crossing.notices, delay)
+            arrive = _later(arrive, late_ns)
+        self._inboxes[target].add(InFlight(arrive.at_ns, message_id, source, target, sent_at_ns, None, 0), sent_at_ns)
         if sent_at_ns < self._copying_until_ns:
             return self._perhaps_twice(arrive, source, target, byte_len, sent_at_ns, ((route, sent_at_ns),), tag)
         return arrive
@@ -147,7 +143,7 @@ class LinkNetwork:
             return refused
         message_id = self._next_id
         self._next_id = message_id + 1
-        inbound = route.inbound.transmit(byte_len, sent_at_ns, sent_at_ns)
+        inbound = route.inbound.transmit(message_id, byte_len, sent_at_ns, sent_at_ns)
         if inbound is None:
             route.outbound.skip_draws()
             return _LOSSY
@@ -165,16 +161,15 @@ class LinkNetwork:
             relay_enqueue(arrival, relay.id, source, target, byte_len),
             relay_dequeue(until, relay.id, source, target, byte_len),
         )
-        outbound = route.outbound.transmit(byte_len, until, sent_at_ns)
+        outbound = route.outbound.transmit(message_id, byte_len, until, sent_at_ns)
         if outbound is None:
             return Drop("lossy", message_id, notices)
-        at_ns = outbound.at_ns + late_ns
-        flight = InFlight(at_ns, message_id, source, target, sent_at_ns, relay.id, until)
-        self._inboxes[target].add(flight, sent_at_ns)
         delay = _composed(inbound.delay, outbound.delay, slot, arrival)
+        arrive = Arrive(outbound.at_ns, message_id, notices + outbound.notices, delay)
         if late_ns:
-            delay = delay._replace(relay_buffer=delay.relay_buffer + late_ns)
-        arrive = Arrive(at_ns, message_id, notices + outbound.notices, delay)
+            arrive = _later(arrive, late_ns)
+        flight = InFlight(arrive.at_ns, message_id, source, target, sent_at_ns, relay.id, until)
+        self._inboxes[target].add(flight, sent_at_ns)
         if sent_at_ns < self._copying_until_ns:
             legs = ((route.inbound, sent_at_ns), (route.outbound, until))
             return self._perhaps_twice(arrive, source, target, byte_len, sent_at_ns, legs, tag)
@@ -386,9 +381,14 @@ def _in_queue_order(lost: list[InvalidatedDelivery]) -> tuple[InvalidatedDeliver
     return tuple(sorted(lost, key=lambda delivery: (delivery.at_ns, delivery.message_id)))
 
 
+def _later(arrive: Arrive, late_ns: int) -> Arrive:
+    delay = replace(arrive.delay, relay_buffer=arrive.delay.relay_buffer + late_ns)
+    return replace(arrive, at_ns=arrive.at_ns + late_ns, delay=delay)
+
+
 def _composed(inbound: Delay, outbound: Delay, slot: Slot, arrival_ns: int) -> Delay:
     """Return the delay of a relayed delivery: the edge terms of both legs added up, and the relay's own."""
-    edges = tuple(map(add, inbound, outbound))
+    edges = Delay(*map(add, astuple(inbound), astuple(outbound)))
     ingress = slot.ingress_end_ns - arrival_ns
     egress = slot.egress_end_ns - slot.ingress_end_ns - slot.cold_start_ns
-    return Delay._make((*edges[:_EDGE_TERMS], ingress, egress, slot.cold_start_ns))
+    return replace(edges, relay_ingress=ingress, relay_egress=egress, relay_cold_start=slot.cold_start_ns)

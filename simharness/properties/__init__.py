@@ -1,122 +1,15 @@
 """Property tests with Hypothesis: state machines, scenario spaces, and the conformance suite for host kinds.
 
-A property is a subclass of `SimulationMachine`; its `TestCase` is what pytest collects. Everything a property is made of can be
-imported from here.
+`api` lists the public names. They are imported on first use, because runs and pages need modules of this folder without Hypothesis.
 """
 
-from simharness.assertions.histories.models import Model
-from simharness.contracts.assertions import EventCount, EventRate, MessageSizeBounded
-from simharness.contracts.checks import Finding, Line, RunTrace, agree, check, with_parameters
-from simharness.properties.assertion_templates import (
-    AllAliveThroughout,
-    ConvergenceAfter,
-    DeadPeerResurrectsWithin,
-    NameResolvesWithin,
-    NoDeadWhenProbesOk,
-    NoFlapWhileProbesOk,
-    PeerDetectedDeadWithin,
-    RelayQueueDepthBounded,
-    SelfIncarnationBounded,
-    WorkerAliveThroughout,
-)
-from simharness.properties.conformance import HostKindConformance
-from simharness.properties.consistency import linearizable, sequentially_consistent
-from simharness.properties.faults import (
-    BANDWIDTH_DROP,
-    CLOCK_DRIFT,
-    CLOCK_OFFSET,
-    DISK_CRASH,
-    DISK_FULL,
-    DUPLICATE_BURST,
-    HEAL,
-    LATENCY_SPIKE,
-    LOSS_BURST,
-    MESSAGE_DELAY,
-    MESSAGE_LOSS,
-    ONE_WAY_CUT,
-    PARTITION,
-    PEER_KILL,
-    PEER_PAUSE,
-    PEER_RESURRECT,
-    PEER_SLOW,
-    PROCESS_EXIT,
-    PROCESS_SIGNAL,
-    RELAY_BOOT,
-    RELAY_BUFFER,
-    RELAY_CAPACITY_CHANGE,
-    RELAY_KILL,
-    RELAY_PEER_CONN_DOWN,
-    RESTART,
-    WORKER_EXIT,
-    aimed_at,
-    swarm,
-)
-from simharness.properties.machine import SimulationMachine
-from simharness.properties.number_strategies import ints
-from simharness.properties.scenario_strategies import fault_timelines, scenarios
-from simharness.properties.topologies import chains, links, meshes, relayed, relays, rings, stars
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Any
 
-__all__ = [
-    "BANDWIDTH_DROP",
-    "CLOCK_DRIFT",
-    "CLOCK_OFFSET",
-    "DISK_CRASH",
-    "DISK_FULL",
-    "DUPLICATE_BURST",
-    "HEAL",
-    "LATENCY_SPIKE",
-    "LOSS_BURST",
-    "MESSAGE_DELAY",
-    "MESSAGE_LOSS",
-    "ONE_WAY_CUT",
-    "PARTITION",
-    "PEER_KILL",
-    "PEER_PAUSE",
-    "PEER_RESURRECT",
-    "PEER_SLOW",
-    "PROCESS_EXIT",
-    "PROCESS_SIGNAL",
-    "RELAY_BOOT",
-    "RELAY_BUFFER",
-    "RELAY_CAPACITY_CHANGE",
-    "RELAY_KILL",
-    "RELAY_PEER_CONN_DOWN",
-    "RESTART",
-    "WORKER_EXIT",
-    "AllAliveThroughout",
-    "ConvergenceAfter",
-    "DeadPeerResurrectsWithin",
-    "EventCount",
-    "EventRate",
-    "Finding",
-    "HostKindConformance",
-    "Line",
-    "MessageSizeBounded",
-    "Model",
-    "NameResolvesWithin",
-    "NoDeadWhenProbesOk",
-    "NoFlapWhileProbesOk",
-    "PeerDetectedDeadWithin",
-    "RelayQueueDepthBounded",
-    "RunTrace",
-    "SelfIncarnationBounded",
-    "SimulationMachine",
-    "WorkerAliveThroughout",
-    "agree",
-    "aimed_at",
-    "chains",
-    "check",
-    "fault_timelines",
-    "ints",
-    "linearizable",
-    "links",
-    "meshes",
-    "relayed",
-    "relays",
-    "rings",
-    "scenarios",
-    "sequentially_consistent",
-    "stars",
-    "swarm",
-    "with_parameters",
-]
+
+def __getattr__(name: str) -> Any:
+    """Return a public name."""
+    if name.startswith("_") or find_spec(f"{__name__}.{name}"):
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(f"{__name__}.api"), name)

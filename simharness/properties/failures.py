@@ -1,7 +1,5 @@
 """Describes a failing example, and how to replay it."""
 
-import inspect
-import re
 import shlex
 from collections.abc import Sequence
 from functools import cache
@@ -9,13 +7,12 @@ from typing import Any, Final
 
 import msgspec
 
+from simharness.assertions.claims import claim_of, milliseconds
 from simharness.bundle.event_encoding import encode_line
-from simharness.contracts.assertions import ASSERTION_TYPES, Evidence, Verdict
+from simharness.contracts.assertions import Evidence, Verdict
 from simharness.contracts.records import Record
 from simharness.contracts.scenario import Scenario
-from simharness.core.code_reference import load_reference
 from simharness.core.safe_repr import printable, without_controls
-from simharness.core.units import NS_PER_MS
 from simharness.properties.run_in_memory import in_bundle_order
 from simharness.properties.session_options import Session, short
 from simharness.registry import GROUP, Kinds
@@ -25,7 +22,6 @@ VIEW: Final = "view.html"
 """The name of the page in the folder of a failure."""
 _MOST_LINES: Final = 6
 """The most evidence lines in the text of a failure."""
-_REFERENCE: Final = re.compile(r" \((ruling|§)[^)]*\)")
 _NOT_IN_A_RUN: Final = ("nondeterminism", "disagreement")
 """Failure kinds that a single run of the scenario file cannot show."""
 
@@ -108,33 +104,6 @@ def describe(failure: Failure, session: Session) -> str:
     return without_controls("\n".join(lines))
 
 
-def claim_of(verdict: Verdict) -> str:
-    """Return the claim that a verdict judges: the first paragraph of its docstring, with the values of its parameters.
-
-    References are left out, and so is text about parameters without a value.
-    """
-    assertion = {str(of.__struct_config__.tag): of for of in ASSERTION_TYPES}.get(verdict.kind)
-    paragraph = (inspect.getdoc(assertion or load_reference(verdict.kind)) or "").partition("\n\n")[0]
-    claim = _REFERENCE.sub("", " ".join(paragraph.split()))
-    for name, value in verdict.parameters.items():
-        claim = claim.replace(f"`{name}`", _plain(name, value))
-    unset = [f"`{name}`" for name in getattr(assertion, "__struct_fields__", ()) if name not in verdict.parameters]
-    sentences = []
-    for sentence in claim.removesuffix(".").split(". "):
-        first, *clauses = re.split(r"(?<=:) |, ", sentence)
-        if not any(name in first for name in unset):
-            kept = [part for part in clauses if not any(name in part for name in unset)]
-            sentences.append(", ".join([first, *kept]).replace(":, ", ": "))
-    return f"{'. '.join(sentences)}." if claim else ""
-
-
-def _plain(name: str, value: Any) -> str:
-    """Return the value of a parameter as people read it."""
-    if name.endswith("_ns") and isinstance(value, int):
-        return milliseconds(value)
-    return ", ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
-
-
 def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
     """Return the commands that reproduce the failure: from the scenario file, if one run shows it, and from the search."""
     run = (_run_line(failure, session),) if failure.shown_by_file or not failure.test_id else ()
@@ -201,9 +170,3 @@ def _lines(evidence: Sequence[Evidence], records: Sequence[Record]) -> tuple[str
         text = f"  {encode_line(events[int(line)]).decode().strip()}" if line else ""  # type: ignore[arg-type]  # no snapshot
         shown.append(f"{file}:{line}{text}" if line else f"{file} at {milliseconds(item.virtual_time_ns)}")
     return tuple(shown)
-
-
-def milliseconds(at_ns: int) -> str:
-    """Return a time in milliseconds, with decimals only if needed."""
-    whole, rest = divmod(at_ns, NS_PER_MS)
-    return f"{whole} ms" if not rest else f"{whole}.{rest:06d} ms"

@@ -6,6 +6,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from simharness.assertions.claims import claim_of
 from simharness.contracts.assertions import Evidence, Verdict
 from simharness.contracts.call_trace import Call, CallTrace, Message, read_messages
 from simharness.contracts.checks import Line, RunTrace
@@ -16,7 +17,6 @@ from simharness.contracts.program_events import program_output
 from simharness.contracts.scenario import Scenario
 from simharness.core.canonical_json import readable
 from simharness.core.safe_repr import printable, shown
-from simharness.properties.failures import claim_of
 from simharness.properties.run_in_memory import attempt
 
 _WORDS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}

@@ -115,16 +115,16 @@ class SampledStates:
     def _row(self, label: str, shown: Mapping[int, Mapping[str, Any]], name: str) -> Row:
         """Join equal values. A time without a snapshot, because the host was down, ends the span."""
         spans: list[Span] = []
-        joined = False
-        for at_ns, next_ns in zip(self._times, (*self._times[1:], self._end_ns), strict=True):
+        start_ns, current = 0, None
+        for at_ns in self._times:
             value = shown[at_ns].get(name) if at_ns in shown else None
-            if value is None:
-                joined = False
-            elif joined and spans[-1].value == readable(value):
-                spans[-1] = spans[-1]._replace(end_ns=next_ns)
-            else:
-                spans.append(Span(at_ns, next_ns, readable(value)))
-                joined = True
+            words = None if value is None else readable(value)
+            if words != current:
+                if current is not None:
+                    spans.append(Span(start_ns, at_ns, current))
+                start_ns, current = at_ns, words
+        if current is not None:
+            spans.append(Span(start_ns, self._end_ns, current))
         return Row(label, spans)
 
 

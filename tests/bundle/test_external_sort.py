@@ -25,7 +25,7 @@ class Watched(LineFile):
 
     def add(self, at_ns: int, sequence: int, line: bytes) -> None:
         super().add(at_ns, sequence, line)
-        self.most = max(self.most, len(self._pending) + len(self._late))
+        self.most = max(self.most, len(self._pending.lines) + len(self._late))
         self.spills = len(self._runs)
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from statistics import NormalDist
 from typing import Any
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from simharness.contracts.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.contracts.mutations import Mutation, kind_of
@@ -293,7 +293,8 @@ class SlowNetwork:
             return Drop("lossy", message_id, tuple(notes))
         at, delay_out, more = crossed
         cold = relay.decl.cold_start_penalty_ns if booting else 0
-        delay = Delay(*[x + y for x, y in zip(delay_in, delay_out, strict=True)])._replace(
+        delay = replace(
+            Delay(*[x + y for x, y in zip(astuple(delay_in), astuple(delay_out), strict=True)]),
             relay_ingress=message.ingress_end - arrival,
             relay_egress=message.egress_end - message.ingress_end - cold,
             relay_cold_start=cold,

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import astuple, replace
 
 from simharness.contracts.network import Arrive, Drop, Notice
 from simharness.network.link_network import LinkNetwork
@@ -72,8 +73,8 @@ def test_delay_terms_sum_to_the_delay(rng: Random, steps: int) -> None:
     """The terms of every arrival sum to arrival minus send time exactly; only jitter and a spike below 100 are negative."""
     for now, answer in play(LinkNetwork(scenario(rng)), script(rng, steps)):
         if isinstance(answer, Arrive):
-            assert sum(answer.delay) == answer.at_ns - now
-            assert min(answer.delay._replace(jitter=0, latency_spike=0)) >= 0
+            assert sum(astuple(answer.delay)) == answer.at_ns - now
+            assert min(astuple(replace(answer.delay, jitter=0, latency_spike=0))) >= 0
 
 
 @pytest.mark.parametrize("seed", range(40))

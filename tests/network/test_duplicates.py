@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from simharness.contracts.mutations import (
     DuplicateBurst,
@@ -60,7 +60,7 @@ def test_a_copy_has_its_own_place_on_the_link() -> None:
         outcome = arrive(network.send("a", "b", 10, 0))
         copy = copy_of(outcome)
         assert (outcome.at_ns, copy.at_ns, copy.message_id) == (110, at_ns, outcome.message_id + 1)
-        assert (copy.delay.occupancy_wait, sum(copy.delay)) == (waits, at_ns)
+        assert (copy.delay.occupancy_wait, sum(astuple(copy.delay))) == (waits, at_ns)
         assert arrive(network.send("a", "b", 10, 1)).at_ns == at_ns + (110 if occupancy == "arrival" else 10)
 
 
@@ -184,7 +184,7 @@ def test_a_burst_on_either_leg_doubles_a_relayed_message_once(name: str) -> None
     assert copy.message_id == outcome.message_id + 1
     assert copy.at_ns > outcome.at_ns
     assert [kind for _, kind, _ in brief(copy.notices)] == ["RelayEnqueue", "RelayDequeue"]
-    assert sum(copy.delay) == copy.at_ns
+    assert sum(astuple(copy.delay)) == copy.at_ns
 
 
 def test_a_burst_on_the_way_back_doubles_nothing() -> None:

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import astuple
 
 from simharness.contracts.links import Occupancy
 from simharness.contracts.mutations import Heal, LossBurst, Partition
@@ -246,7 +247,7 @@ def test_every_term_adds_up() -> None:
     assert outcome.at_ns == sum(terms)
     later = arrive(network.send("a", "b", 10, 53))
     assert later.delay.occupancy_wait == 60 - 53
-    assert sum(later.delay) == later.at_ns - 53
+    assert sum(astuple(later.delay)) == later.at_ns - 53
 
 
 @pytest.mark.spec("§5.7", "Cache state follows traffic")

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from simharness.contracts.links import LinkPolicy
 from simharness.contracts.mutations import BandwidthDrop, Heal, LatencySpike, LossBurst, Partition, RelayBuffer
@@ -125,7 +126,7 @@ def test_mutation_scoping(named: set[str], start: int, duration: int, kind: str)
             if touched:
                 assert outcomes[0] != outcomes[1]
             elif isinstance(outcomes[0], Arrive):
-                assert outcomes[0].delay._replace(dial=0) == arrive(outcomes[1]).delay
+                assert replace(outcomes[0].delay, dial=0) == arrive(outcomes[1]).delay
             else:
                 raise AssertionError(outcomes[0])
 

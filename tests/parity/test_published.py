@@ -8,6 +8,7 @@ from typing import Final
 
 import orjson
 import pytest
+from msgspec.structs import asdict
 
 from simharness.bundle.memory_sink import MemorySink
 from simharness.bundle.reader import Bundle
@@ -129,7 +130,7 @@ class _Terms:
         self.totals: Counter[str] = Counter()
 
     def delivered(self, source: str, target: str, tag: str, sent_at_ns: int, at_ns: int, delay: Delay) -> None:
-        self.totals.update({term: abs(value) for term, value in delay._asdict().items()})
+        self.totals.update({term: abs(value) for term, value in asdict(delay).items()})
 
 
 def test_our_own_form_is_delayed_by_every_term() -> None:
@@ -138,4 +139,4 @@ def test_our_own_form_is_delayed_by_every_term() -> None:
     observer = _Terms()
     scenario = load(PARITY / "own_form.toml", registry).scenario
     engine_for(scenario, registry, MemorySink(), observer=observer).run()
-    assert [term for term in Delay._fields if not observer.totals[term] and term != "clamp"] == []
+    assert [term for term in Delay.__struct_fields__ if not observer.totals[term] and term != "clamp"] == []

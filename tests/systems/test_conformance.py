@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import BUILT_IN, Kinds
@@ -47,7 +48,7 @@ def test_echo_refuses_cut_payloads(size: int) -> None:
     """A payload shorter than its own header is not a message."""
     wire = ECHO.codec.encode(Echo("abcdef", 1, 0))
     with pytest.raises(ValueError, match="not an echo message"):
-        ECHO.codec.decode(wire._replace(payload=wire.payload[:size]))
+        ECHO.codec.decode(replace(wire, payload=wire.payload[:size]))
 
 
 def test_what_a_suite_lacks_is_said() -> None:

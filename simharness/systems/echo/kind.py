@@ -51,7 +51,7 @@ class EchoCodec:
         Raises:
             ValueError: If the tag is unknown or the payload is cut short.
         """
-        tag, payload = wire
+        tag, payload = wire.tag, wire.payload
         pong = _TAGS.get(tag)
         size = len(payload)
         if pong is None or size < _HEADER.size:

@@ -1,6 +1,6 @@
 """SWIM's implementation of the Codec Protocol, with the bytes and tags of production (§3.3)."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Any
 
@@ -8,12 +8,13 @@ import msgspec
 
 from simharness.contracts.host import Wire
 from simharness.systems.swim import wire as swim_wire
+from simharness.systems.swim.config import Untracked
 from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.members import STATE_NAMES
 from simharness.systems.swim.messages import MetadataEntry, NameEntry, Record
 
 
-class Malformed(msgspec.Struct, frozen=True, gc=False):
+class Malformed(Untracked):
     """A payload that does not match its known tag. A node drops it and reports a fault (ruling S3)."""
 
     tag: str
@@ -44,7 +45,7 @@ class SwimCodec:
         Raises:
             ValueError: If the tag is unknown.
         """
-        tag, payload = wire
+        tag, payload = wire.tag, wire.payload
         try:
             return swim_wire.decode(tag, payload)
         except swim_wire.WireError as error:
@@ -68,22 +69,24 @@ def _describe(message: msgspec.Struct, name: Callable[[NodeId], str]) -> str:
     fields.pop("sender", None)  # the picture shows it
     words = [f"{field}={_value(value, name)}" for field, value in fields.items()]
     if blob:
-        words.append(f"gossip: {', '.join(_gossip(blob, name)) or 'none'}")
+        words.append(_gossip(blob, name))
     return " ".join(words)
 
 
-def _gossip(blob: bytes, name: Callable[[NodeId], str]) -> Iterator[str]:
+@lru_cache(maxsize=256)  # a node repeats its gossip in many messages
+def _gossip(blob: bytes, name: Callable[[NodeId], str]) -> str:
     try:
         gossip = swim_wire.unpack(blob)
     except swim_wire.WireError as error:
-        yield str(error)
-    else:
-        for item in (*gossip.updates, *gossip.names, *gossip.metadata):
-            yield _value(item, name)
+        return f"gossip: {error}"
+    items = [_value(item, name) for item in (*gossip.updates, *gossip.names, *gossip.metadata)]
+    return f"gossip: {', '.join(items) or 'none'}"
 
 
 def _value(value: Any, name: Callable[[NodeId], str]) -> str:
     match value:
+        case int():
+            return str(value)
         case Record(node, state, incarnation):
             return f"{name(node)} {STATE_NAMES[state]} {incarnation}"
         case NameEntry():

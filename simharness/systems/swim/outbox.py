@@ -162,7 +162,7 @@ class Outbox:
         `claims` come first. Updates about the receiver follow, because only the receiver can refute them. Updates about this node
         are next, so that a refutation always fits (case A19). The rest follows.
         """
-        texts = [update_json(*claim) for claim in claims]
+        texts = [update_json(*claim) for claim in claims] if claims else []
         taken: list[Update] = []
         if len(self._queue) and not (type(empty) is Ping and self._wasted_on(to)):
             cap, room = self._config.max_message_bytes, UNBOUNDED
@@ -171,7 +171,8 @@ class Outbox:
             without = to if claims and claims[0].node == to else None
             texts += self._queue.take(max(0, self._config.max_piggyback - len(texts)), room, (to, self._id), without)
             taken = self._queue.taken
-        self._remember(to, taken)
+        if taken or to in self._latest:
+            self._remember(to, taken)
         gossip = self._names.wrap(pack_updates(texts))
         return Outgoing(to, replace(empty, piggyback=gossip) if gossip else empty)
 

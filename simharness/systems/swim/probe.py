@@ -29,7 +29,7 @@ class Phase(IntEnum):
     INDIRECT = 2
 
 
-class SendPing(NamedTuple):
+class SendPing(Untracked):
     """Send a Ping to `to`."""
 
     to: NodeId

@@ -5,13 +5,12 @@ The frame around a payload is `u32 big-endian tag length | tag | payload`, with 
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
-from typing import Annotated, Any, Final, Literal, NamedTuple
+from typing import Any, Final, NamedTuple
 
-import msgspec
 import orjson
 
 from simharness.systems.swim.config import MAX_INCARNATION, MAX_TEXT_BYTES, json_text_bytes
-from simharness.systems.swim.ids import ID_BYTES, NodeId, id_json
+from simharness.systems.swim.ids import NodeId, id_json
 from simharness.systems.swim.members import STATE_NAMES, MemberState
 from simharness.systems.swim.messages import (
     Ack,
@@ -27,6 +26,19 @@ from simharness.systems.swim.messages import (
     PingReq,
     Record,
     RegistryGossip,
+)
+from simharness.systems.swim.wire_schema import (
+    Body,
+    MetadataBody,
+    NameBody,
+    RecordBody,
+    decode_body,
+    decode_bytes,
+    decode_combined,
+    decode_id,
+    decode_metadata,
+    decode_names,
+    decode_updates,
 )
 
 TAGS: Final[dict[type, str]] = {
@@ -182,77 +194,21 @@ def encode(message: Message) -> bytes:
 
 # --- decoding -------------------------------------------------------------------------------------------------------
 
-_Byte = Annotated[int, msgspec.Meta(ge=0, le=255)]
-_Id = Annotated[list[_Byte], msgspec.Meta(min_length=ID_BYTES, max_length=ID_BYTES)]
-_Hex = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
-_Natural = Annotated[int, msgspec.Meta(ge=0)]
-_MISSING: Final = msgspec.Raw(b"")
-
-
-class _Body(msgspec.Struct, rename={"sender": "from"}):
-    """The fields of all messages. Each type has some of them. Parts that repeat are decoded separately, and cached."""
-
-    sender: msgspec.Raw = _MISSING
-    target: msgspec.Raw = _MISSING
-    sequence: int = -1
-    piggyback: msgspec.Raw = msgspec.Raw(b"[]")
-    nack: bool = False
-    members: msgspec.Raw = _MISSING
-    entries: msgspec.Raw = _MISSING
-
-
-class _RecordBody(msgspec.Struct):
-    node_id: _Id
-    state: Literal["Alive", "Suspect", "Dead"]
-    incarnation: _Natural
-    accuser: _Hex | None = None
-
-
-class _NameBody(msgspec.Struct):
-    name: str
-    actor_addr: _Id
-    node_id: _Id
-    timestamp: _Natural
-    generation: _Natural
-    tombstone: bool
-
-
-class _MetadataBody(msgspec.Struct):
-    node_id: _Id
-    relay_url: str | None
-    node_name: str | None
-    generation: _Natural
-
-
-class _CombinedBody(msgspec.Struct):
-    membership: list[_Byte]
-    registry: list[_NameBody] = []
-    metadata: list[_MetadataBody] = []
-
-
-_decode_body = msgspec.json.Decoder(_Body).decode
-_decode_id = msgspec.json.Decoder(_Id).decode
-_decode_bytes = msgspec.json.Decoder(list[_Byte]).decode
-_decode_updates = msgspec.json.Decoder(list[_RecordBody]).decode
-_decode_names = msgspec.json.Decoder(list[_NameBody]).decode
-_decode_metadata = msgspec.json.Decoder(list[_MetadataBody]).decode
-_decode_combined = msgspec.json.Decoder(_CombinedBody).decode
-
 
 def _id(array: list[int]) -> NodeId:
     return NodeId(bytes(array))
 
 
-def _record(body: _RecordBody) -> Record:
+def _record(body: RecordBody) -> Record:
     return Record(_id(body.node_id), _STATES[body.state], body.incarnation)
 
 
-def _name(body: _NameBody) -> NameEntry:
+def _name(body: NameBody) -> NameEntry:
     stamp, generation = _logical(body.timestamp), _logical(body.generation)
     return NameEntry(_text(body.name), _id(body.actor_addr), _id(body.node_id), stamp, generation, body.tombstone)
 
 
-def _meta(body: _MetadataBody) -> MetadataEntry:
+def _meta(body: MetadataBody) -> MetadataEntry:
     relay_url = None if body.relay_url is None else _text(body.relay_url)
     node_name = None if body.node_name is None else _text(body.node_name)
     return MetadataEntry(_id(body.node_id), relay_url, node_name, _logical(body.generation))
@@ -274,21 +230,21 @@ def _text(text: str) -> str:
 
 @lru_cache(maxsize=65_536)
 def _known_id(text: bytes) -> NodeId:
-    return _id(_decode_id(text))
+    return _id(decode_id(text))
 
 
 @lru_cache(maxsize=4_096)
 def _known_gossip(text: bytes) -> bytes:
-    return bytes(_decode_bytes(text))
+    return bytes(decode_bytes(text))
 
 
-def _sequence(body: _Body) -> int:
+def _sequence(body: Body) -> int:
     if not 0 <= body.sequence <= U64_MAX:
         raise ValueError("the sequence is missing, or does not fit 64 bits")
     return body.sequence
 
 
-_READERS: Final[dict[str, Callable[[_Body], Message]]] = {
+_READERS: Final[dict[str, Callable[[Body], Message]]] = {
     TAGS[Ping]: lambda body: Ping(
         sender=_known_id(bytes(body.sender)),
         sequence=_sequence(body),
@@ -317,12 +273,12 @@ _READERS: Final[dict[str, Callable[[_Body], Message]]] = {
         sequence=_sequence(body),
     ),
     TAGS[JoinRequest]: lambda body: JoinRequest(sender=_known_id(bytes(body.sender))),
-    TAGS[JoinResponse]: lambda body: JoinResponse(members=tuple(map(_record, _decode_updates(body.members)))),
+    TAGS[JoinResponse]: lambda body: JoinResponse(members=tuple(map(_record, decode_updates(body.members)))),
     TAGS[RegistryGossip]: lambda body: RegistryGossip(
-        sender=_known_id(bytes(body.sender)), entries=tuple(map(_name, _decode_names(body.entries)))
+        sender=_known_id(bytes(body.sender)), entries=tuple(map(_name, decode_names(body.entries)))
     ),
     TAGS[MetadataGossip]: lambda body: MetadataGossip(
-        sender=_known_id(bytes(body.sender)), entries=tuple(map(_meta, _decode_metadata(body.entries)))
+        sender=_known_id(bytes(body.sender)), entries=tuple(map(_meta, decode_metadata(body.entries)))
     ),
 }
 
@@ -338,7 +294,7 @@ def decode(tag: str, payload: bytes) -> Message:
     if reader is None:
         raise WireError(tag, "unknown type tag")
     try:
-        return reader(_decode_body(payload))
+        return reader(decode_body(payload))
     except ValueError as error:  # msgspec's errors are subclasses of ValueError
         raise WireError(tag, str(error)) from None
 
@@ -365,7 +321,7 @@ def unpack(piggyback: bytes) -> Gossip:
     """
     try:
         if piggyback.startswith(b"{"):
-            body = _decode_combined(piggyback)
+            body = decode_combined(piggyback)
             membership = bytes(body.membership)
             names, metadata = tuple(map(_name, body.registry)), tuple(map(_meta, body.metadata))
             return Gossip(len(membership), *_updates(membership), names, metadata)
@@ -375,11 +331,11 @@ def unpack(piggyback: bytes) -> Gossip:
 
 
 def _updates(membership: bytes) -> tuple[tuple[Record, ...], tuple[NodeId | None, ...]]:
-    bodies = _decode_updates(membership) if membership else []
+    bodies = decode_updates(membership) if membership else []
     return tuple(map(_record, bodies)), tuple(map(_accuser, bodies))
 
 
-def _accuser(body: _RecordBody) -> NodeId | None:
+def _accuser(body: RecordBody) -> NodeId | None:
     return None if body.accuser is None else NodeId(bytes.fromhex(body.accuser))
 
 

@@ -5,11 +5,12 @@ committed nothing, or that was cut short, is Inconclusive (rulings V3, J7).
 """
 
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final
 
 from simharness.assertions.checker import Board, Checker, Handler, Mark, Payload, Subscription
 from simharness.assertions.context import RunContext
 from simharness.contracts.assertions import Assertion
+from simharness.contracts.untracked import Untracked
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Place, place
 
@@ -31,7 +32,7 @@ _METHODS: Final = {
 """Kind of record to the method that handles it."""
 
 
-class Entry(NamedTuple):
+class Entry(Untracked):
     """A record of the job."""
 
     host: str
@@ -108,6 +109,7 @@ def _handler(method: Callable[[Entry], None]) -> Handler:
     """Return the form of a method that the event router calls."""
 
     def handle(at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        method(Entry(str(host), event, *place(event), Mark(at_ns, "", key)))
+        generation, step = place(event)
+        method(Entry(str(host), event, generation, step, Mark(at_ns, "", key)))
 
     return handle

@@ -109,15 +109,15 @@ class TrainProvenanceChecker(TrainingChecker):
     def _judge(self, each: Contribution, at: tuple[int, int, int], base: str, mark: Mark) -> None:
         who = f"step {at[2]}, {each.worker} (incarnation {each.incarnation}, gradient {each.seq})"
         found = self._gradients.of(each)
-        again = self._ambiguous.get(each[:3])
+        again = self._ambiguous.get(each.name)
         arrival = each.worker, *at, each.incarnation
         if found is None:
             self.broken(f"{who}: no such gradient", mark)
         elif again is not None:
             self.broken(f"{who}: two gradients of that name", again, found.mark, mark)
-        elif found[:3] != at:
-            self.broken(f"{who}: computed for generation, view, step {found[:3]}, used for {at}", found.mark, mark)
-        elif found.base != base and self._held.get(each[:2]) != (at[0], at[2], found.base):
+        elif found.at != at:
+            self.broken(f"{who}: computed for generation, view, step {found.at}, used for {at}", found.mark, mark)
+        elif found.base != base and self._held.get(each.name[:2]) != (at[0], at[2], found.base):
             self.broken(f"{who}: computed on another state", found.mark, mark)
         elif self._members.get(each.worker) != each.incarnation:
             self.broken(f"{who}: not a member of the view", mark)

@@ -8,6 +8,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from simharness.assertions.checker import Mark, Payload, integer
+from simharness.contracts.untracked import Untracked
 
 DIGEST_BYTES: Final = 16
 _U32: Final = 2**32 - 1
@@ -16,7 +17,7 @@ Place = tuple[int, int]
 """Generation and step."""
 
 
-class Contribution(NamedTuple):
+class Contribution(Untracked):
     """A worker's part in a committed step."""
 
     worker: str
@@ -24,8 +25,13 @@ class Contribution(NamedTuple):
     seq: int
     samples: int
 
+    @property
+    def name(self) -> tuple[str, int, int]:
+        """What identifies its gradient."""
+        return self.worker, self.incarnation, self.seq
 
-class Gradient(NamedTuple):
+
+class Gradient(Untracked):
     """A gradient as its worker reported it."""
 
     generation: int
@@ -34,6 +40,11 @@ class Gradient(NamedTuple):
     base: str
     ids: tuple[int, ...]
     mark: Mark
+
+    @property
+    def at(self) -> tuple[int, int, int]:
+        """The step for which it was computed."""
+        return self.generation, self.view, self.step
 
 
 class Parts(NamedTuple):
@@ -85,13 +96,14 @@ def word(event: Payload, field: str) -> str:
 
 def place(event: Payload) -> Place:
     """Return generation and step of a record."""
-    return integer(event, "generation"), integer(event, "step")
+    generation, step = event.get("generation"), event.get("step")
+    return generation if type(generation) is int else 0, step if type(step) is int else 0
 
 
 def parts(event: Payload, field: str) -> Parts | None:
     """Return three digests; None if there are not three."""
     value = event.get(field)
-    if type(value) is list and len(value) == len(Parts._fields) and all(type(item) is str for item in value):
+    if type(value) is list and [*map(type, value)] == [str, str, str]:
         return Parts(*value)
     return None
 
@@ -160,12 +172,12 @@ class Gradients:
 
     def of(self, contribution: Contribution) -> Gradient | None:
         """Return the gradient of a contribution, for whatever step it was computed; None if there is none."""
-        return self._found.get(contribution[:3])
+        return self._found.get(contribution.name)
 
     def samples_of(self, contribution: Contribution) -> tuple[int, ...] | None:
         """Return the samples of a contribution; None if it has no gradient, or if the gradient's samples are unknown."""
         found = self.of(contribution)
-        if found is None or any(not 0 <= sample < self._samples for sample in found.ids):
+        if found is None or (found.ids and not 0 <= min(found.ids) <= max(found.ids) < self._samples):
             return None
         return found.ids
 

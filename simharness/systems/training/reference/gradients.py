@@ -141,8 +141,9 @@ class _Network:
         out, out_reach, out_error = self._bias, abs(self._bias), 0
         units: list[tuple[int, int, int, int, int]] = []
         for weights, w2 in zip(self._units, self._out, strict=True):
-            z = sum([a * b for a, b in zip(weights, row, strict=True)]) << shift
-            z_error = gamma(d + 2, sum([abs(a * b) for a, b in zip(weights, row, strict=True)]) << shift)
+            products = [*map(mul, weights, row)]
+            z = sum(products) << shift
+            z_error = gamma(d + 2, sum(map(abs, products)) << shift)
             size = abs(z)
             s = (size << bits) // (one + size)
             near = one - s  # 1 / D, rounded up

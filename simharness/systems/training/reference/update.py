@@ -17,7 +17,7 @@ A step discriminates if a known wrong weighting gives an update that is more tha
 """
 
 from collections.abc import Callable, Sequence
-from fractions import Fraction
+from math import lcm
 from typing import Final, Literal, NamedTuple
 
 from simharness.systems.training.reference.gradients import (
@@ -275,18 +275,15 @@ def _wrong_weightings(sizes: Sequence[Sequence[int]], divisors: Sequence[int]) -
         divisors: Numbers by which a wrong weighting may divide.
     """
     samples = sum(map(sum, sizes))
-    wrong = [[Fraction(1, divisor) for own in sizes for _ in own] for divisor in divisors]
-    wrong.append([Fraction(1, len(sizes) * sum(own)) for own in sizes for _ in own])
-    wrong.append([Fraction(sum(own), samples * len(own) * size) for own in sizes for size in own])
-    right = Fraction(1, samples)
-    return [_over_one_number(weights) for weights in wrong if any(weight != right for weight in weights)]
+    wrong = [[(1, divisor) for own in sizes for _ in own] for divisor in divisors]
+    wrong.append([(1, len(sizes) * sum(own)) for own in sizes for _ in own])
+    wrong.append([(sum(own), samples * len(own) * size) for own in sizes for size in own])
+    return [_over_one_number(weights) for weights in wrong if any(up * samples != down for up, down in weights)]
 
 
-def _over_one_number(weights: Sequence[Fraction]) -> Weighting:
-    below = 1
-    for weight in weights:
-        below *= (weight * below).denominator
-    return Weighting(below, [int(weight * below) for weight in weights])
+def _over_one_number(fractions: Sequence[tuple[int, int]]) -> Weighting:
+    below = lcm(*[down for _, down in fractions])
+    return Weighting(below, [up * below // down for up, down in fractions])
 
 
 def _u(value: int) -> int:

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
+from simharness.assertions.claims import claim_of
 from simharness.contracts.assertions import ASSERTION_TYPES, Verdict
-from simharness.properties.failures import claim_of
 
 
 @pytest.mark.parametrize("assertion", ASSERTION_TYPES, ids=lambda each: each.__struct_config__.tag)

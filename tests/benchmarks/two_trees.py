@@ -1,0 +1,67 @@
+"""The speed of one tree against another, such as an older commit or a compiled build.
+
+`python -m tests.benchmarks.two_trees OLD NEW [WORK...]` takes two folders that each hold `simharness/`, `tests/` and `scenarios/`.
+Both work at the same time on one core, so a machine whose speed varies slows both alike. It needs Linux.
+"""
+
+import os
+import subprocess
+import sys
+from collections.abc import Sequence
+from statistics import median
+from typing import Final
+
+_COMMAND: Final = """
+import subprocess, tempfile
+def command(*words):
+    done = subprocess.run([sys.executable, "-m", "simharness", *words], capture_output=True)
+    assert done.returncode in (0, 1) and b"Traceback" not in done.stderr, done.stderr
+def run(file, *options):
+    with tempfile.TemporaryDirectory() as place:
+        command("run", f"scenarios/{file}.toml", "--out", f"{place}/bundle", *options)
+"""
+WORK: Final = {
+    "echo": "scenario = loaded(echo_text(8, 10**9, records=False))\ndef work(): run_dropping(scenario)",
+    "swim": """
+scenario = loaded(swim_text(200, 60 * 10**9, snapshots=False))
+def work():
+    with scratch() as bundles: bundles.run_recording(scenario)
+""",
+    "start": _COMMAND + "def work(): run('parity/reference', '--json')",
+    "flap": _COMMAND + "def work(): run('reproduction/gossip_flap', '--json')",
+    "flap_with_page": _COMMAND + "def work(): run('reproduction/gossip_flap')",
+    "training": """
+import numpy
+from tests.benchmarks.training import Space, row_of
+def work(): [row_of(case, Space(), KINDS) for seed in (1, 2, 3, 4) for case in Space().cases(seed)]
+""",
+    "supervisor": _COMMAND + "def work(): command('supervisor', 'batch', '--seeds', '0..200', '--jobs', '1')",
+}
+"""Source code that defines `work`. It is text, because each tree runs it with its own modules."""
+
+_REPEAT: Final = """
+import os, sys, time
+from tests.benchmarks.meshes import *
+{work}
+end = time.monotonic() + {seconds}
+while True:
+    before = sum(os.times()[:4])
+    work()
+    print(sum(os.times()[:4]) - before)
+    if time.monotonic() > end: break
+"""
+
+
+def seconds_of(work: str, trees: Sequence[str], for_s: int = 20) -> list[float]:
+    """Repeat one kind of work in all trees at once. Return the median processor seconds of each."""
+    command = [sys.executable, "-c", _REPEAT.format(work=WORK[work], seconds=for_s)]
+    processes = [subprocess.Popen(command, cwd=tree, stdout=subprocess.PIPE, text=True) for tree in trees]
+    return [median(map(float, process.communicate()[0].split())) for process in processes]
+
+
+if __name__ == "__main__":
+    os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
+    for name in sys.argv[3:] or WORK:
+        old, new = seconds_of(name, sys.argv[1:3])
+        sys.stdout.write(f"{name:<16} old {old:6.2f} s  new {new:6.2f} s  {old / new:.2f} times as fast\n")
+        sys.stdout.flush()
