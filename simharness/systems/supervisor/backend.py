@@ -279,13 +279,12 @@ class Adapter:
         """Start a call: refuse a bounded one that comes too late, without any effect (B3, B4)."""
         if not isinstance(call, BoundedCall):
             return None
-        # planted bug LATE_CLIENT_DEADLINE: the deadline is not checked when the call starts (R8)
         late = now > call.deadline_ns and SupervisorDefect.LATE_CLIENT_DEADLINE not in self._defects
         return Refused() if late else None
 
     def bound_ns(self, call: BoundedCall, started_at: int) -> int:
         """Return the last instant at which an admitted bounded call may have an effect (B3)."""
-        # planted bug LATE_CLIENT_DEADLINE, second half: a call that starts in time starts no later than its deadline
+        # Only with LATE_CLIENT_DEADLINE does a call start after its deadline.
         return max(call.deadline_ns, started_at) + self._timing.call_bound_ns
 
     def land(self, call: BackendCall, now: int, *, steps: int = REQUEUE_STEPS) -> BackendReply:
@@ -300,7 +299,6 @@ class Adapter:
             The reply that its sender gets if nothing is in the way.
         """
         if isinstance(call, Start):
-            # planted bug UNGATED_START: created as something that may run (R3)
             gated = SupervisorDefect.UNGATED_START not in self._defects
             return Created(obj=self._backend.create(job=self._job, n=call.n, a=call.a, now=now, gated=gated).obj)
         if isinstance(call, Find):

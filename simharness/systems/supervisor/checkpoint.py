@@ -96,14 +96,12 @@ def resolve(defects: Defects = NO_DEFECTS) -> Process[int]:
         listing = yield FsList(fs=FS)
         assert isinstance(listing, FsListing)
         name = greatest(listing.files)
-        # planted bug TRUST_LATEST_POINTER: the pointer is believed (R19)
         if SupervisorDefect.TRUST_LATEST_POINTER in defects:
             pointer = yield FsRead(fs=FS, name=LATEST)
             pointed = pointer.data.decode("ascii", "replace") if isinstance(pointer, FsData) else ""
             name = pointed if step_of(pointed, listing.files.get(pointed, b"")) is not None else None
         if name is None:
             return 0
-        # planted bug RESOLVE_WITHOUT_SYNC: recorded as it was listed (R19)
         if SupervisorDefect.RESOLVE_WITHOUT_SYNC in defects:
             return _step(name)
         synced = yield FsSync(fs=FS, name=name, epoch=listing.epoch)

@@ -1,22 +1,22 @@
 """The next step of a supervisor (§5.3 of the design): a pure function of the record, its own memory and the clock.
 
-Rules are tried in order and the first that applies wins. Names R1 to R22 are the protocol rules of §4.3.
+Rules are tried in order and the first that applies wins. Names R1 to R22 are the protocol rules of §4.3. A function of `faulty`
+does nothing unless its planted bug is switched on.
 """
 
 from typing import Final
 
 from simharness.systems.supervisor import events as ev
+from simharness.systems.supervisor import faulty
 from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, SupervisorDefect
 from simharness.systems.supervisor.effects import (
     Open,
     Start,
-    Stop,
     View,
 )
 from simharness.systems.supervisor.events import Batch, CallKind
 from simharness.systems.supervisor.local_view import LocalView, is_news
 from simharness.systems.supervisor.state import (
-    Attempt,
     Obj,
     State,
     Submission,
@@ -48,9 +48,6 @@ from simharness.systems.supervisor.steps import (
 UNDECLARED_WAIT_NS: Final = SECOND
 """How long to wait for the declaration of a job: nothing says yet how often to look."""
 
-RESEND_AFTER_NS: Final = 20 * SECOND
-"""Patience of the defect RESEND_START."""
-
 
 def next_step(s: State, ob: LocalView, now: int, me: str, defects: Defects = NO_DEFECTS) -> Decision:
     """Return what incarnation `me` does next.
@@ -70,7 +67,6 @@ def next_step(s: State, ob: LocalView, now: int, me: str, defects: Defects = NO_
     if facts:
         return Commit(facts)
     found = ob.find
-    # planted bug STALE_FIND_EVIDENCE: the last Find counts whatever its version (R6)
     if found and found.version != s.version and SupervisorDefect.STALE_FIND_EVIDENCE not in defects:
         found = None
     look = Look(s, ob, found, now, me, defects)
@@ -98,9 +94,7 @@ def _changed_listings(look: Look) -> Batch:
     if look.found is None:
         return ()
     changes: list[ev.Event] = []
-    # planted bug ABSENT_SINCE_ASKED: counted from when the Find was sent, however late its answer came (R21)
     since = look.found.start if SupervisorDefect.ABSENT_SINCE_ASKED in look.defects else look.now
-    # planted bug ABSENCE_REMEMBERED: an object that is listed again is still counted as absent (R21)
     remembered = SupervisorDefect.ABSENCE_REMEMBERED in look.defects
     for o in look.s.objs.values():
         listed = o.obj in look.found.views
@@ -121,7 +115,7 @@ def _cleanup(look: Look) -> Decision:
     unwanted = [o for o in s.objs.values() if o.role == "seen"]
     if unwanted:
         return Commit(tuple(ev.ObjectRetired(obj=o.obj, at=now) for o in unwanted))
-    step = calls(look) or find_if_stale(look) or _open_after_all(look)
+    step = calls(look) or find_if_stale(look) or faulty.open_in_cleanup(look)
     step = step or stop_and_verify(look, s.objs.values())
     if step:
         return step
@@ -132,19 +126,7 @@ def _cleanup(look: Look) -> Decision:
     return _report_cleanup(look)
 
 
-def _open_after_all(look: Look) -> Decision | None:
-    # planted bug OPEN_IGNORES_CANCEL: a still gated canonical is opened in clean-up (R12)
-    if SupervisorDefect.OPEN_IGNORES_CANCEL not in look.defects or look.s.current is None:
-        return None
-    canon = look.s.current.canon
-    view = None if canon is None else look.view(canon)
-    if view and view.alive and view.gated and look.due("open", view.obj, look.timing.open_retry_ns):
-        return Send(Open(obj=view.obj, version=look.s.version))
-    return None
-
-
 def _nothing_listed_lives(look: Look) -> bool:
-    # planted bug VERIFIED_STOPPED_AS_EVIDENCE: the record's word is enough (R14)
     if SupervisorDefect.VERIFIED_STOPPED_AS_EVIDENCE in look.defects:
         return True
     assert look.found is not None
@@ -154,7 +136,6 @@ def _nothing_listed_lives(look: Look) -> bool:
 def _report_cleanup(look: Look) -> Decision:
     """Report the clean-up after a second clean Find, far enough from the first for a new object to be listed (R14)."""
     report = Commit((ev.CleanupCompleted(at=look.now),))
-    # planted bug SINGLE_CANCEL_SWEEP: one clean Find is enough (R14)
     if SupervisorDefect.SINGLE_CANCEL_SWEEP in look.defects:
         return report
     since = look.waiting_since(look.s.clean_since)
@@ -172,7 +153,7 @@ def _running(look: Look) -> Decision:
     if sub is None:
         first = Commit((ev.SubmissionAuthorised(n=1, resume=0, why="first", at=now),))
         return find_if_stale(look) or held_wait(look) if s.hold else first
-    step = calls(look) or _other_choice(look, sub)
+    step = calls(look) or faulty.second_choice(look, sub)
     if step:
         return step
     unwanted = [o for o in s.objs.values() if o.role == "seen" and (o.n != sub.n or sub.over or sub.canon is not None)]
@@ -204,7 +185,6 @@ def _over(look: Look, sub: Submission) -> Decision:
     if sub.ended is not None and not sub.hold_served and _recovery(s, sub.ended) == "hold":
         return _policy_hold(look, sub.ended)
     found = look.ob.ckpt
-    # planted bug RESUME_REMEMBERED: looked for once, and remembered whatever was recorded since (R19)
     remembered = SupervisorDefect.RESUME_REMEMBERED in look.defects
     if found is None or (found.version != s.version and not remembered):
         return Resolve()
@@ -236,64 +216,23 @@ def _launch(look: Look, sub: Submission) -> Decision:
     """Get one object of the submission created and chosen."""
     s, now, timing = look.s, look.now, look.timing
     seen = [o for o in s.objs.values() if o.n == sub.n and o.role == "seen"]
-    if seen:
-        return _choose(look, sub, seen)
+    if seen:  # the object of the lowest attempt becomes canonical (R4)
+        chosen = ev.ObjectChosen(n=sub.n, obj=min(seen, key=lambda o: o.a).obj)
+        return faulty.local_choice(look, sub, seen) or Commit((chosen,))
     attempt = sub.unresolved
     if attempt is not None:
-        if _may_start(look, attempt):
+        is_unsent = look.is_own(attempt.by) and (attempt.n, attempt.a) not in look.ob.sent  # R2
+        if is_unsent or faulty.resends_start(look, attempt):
             return Send(Start(n=sub.n, a=attempt.a, version=s.version))
         return _stop_condemned(look) or rest(look, attempt.deadline + 1)
     if s.hold:
         return _stop_condemned(look) or held_wait(look)
-    # planted bug UNBOUNDED_ATTEMPTS: no retry bound (R15)
     if len(sub.attempts) >= timing.retry_bound and SupervisorDefect.UNBOUNDED_ATTEMPTS not in look.defects:
         return Commit((ev.LaunchExhausted(n=sub.n, at=now),))
     if sub.attempts and now <= sub.attempts[-1].deadline:  # it was refused: the scheduler may need some time
         return rest(look, sub.attempts[-1].deadline + 1)
     deadline = now + timing.start_wait_ns
     return Commit((ev.AttemptAuthorised(n=sub.n, a=len(sub.attempts) + 1, by=look.me, deadline=deadline),))
-
-
-def _may_start(look: Look, attempt: Attempt) -> bool:
-    """Tell whether this incarnation has a Start to send: its own, never sent before (R2)."""
-    sent = (attempt.n, attempt.a) in look.ob.sent
-    if look.is_own(attempt.by) and not sent:
-        return True
-    # planted bug RESEND_START: sent again after a while, by anyone (R2)
-    if SupervisorDefect.RESEND_START not in look.defects:
-        return False
-    ago = look.since("start", f"{attempt.n}/{attempt.a}")
-    waited = look.now - (attempt.deadline - look.timing.start_wait_ns) if ago is None else ago
-    return waited >= RESEND_AFTER_NS
-
-
-def _choose(look: Look, sub: Submission, seen: list[Obj]) -> Decision:
-    """Choose the canonical object by commit: the one of the lowest attempt (R4)."""
-    chosen = min(seen, key=lambda o: o.a)
-    # planted bug LOCAL_CHOICE: stops the others, then commits the choice (R4)
-    if SupervisorDefect.LOCAL_CHOICE in look.defects and len(seen) > 1:
-        chosen = next((o for o in seen if sub.attempts[o.a - 1].by == look.me), chosen)
-        for o in seen:
-            if o is not chosen and look.since("stop", o.obj) is None:
-                return Send(Stop(obj=o.obj, version=look.s.version))
-    return Commit((ev.ObjectChosen(n=sub.n, obj=chosen.obj),))
-
-
-def _other_choice(look: Look, sub: Submission) -> Decision | None:
-    """Break R4 where a duplicate shows up beside the canonical object; nothing in the normal build."""
-    if sub.canon is None or sub.over:
-        return None
-    seen = [o for o in look.s.objs.values() if o.n == sub.n and o.role == "seen"]
-    # planted bug RETIRE_CANONICAL: of duplicates the newest is kept and the rest retired, the canonical with it (R4)
-    canonical = look.s.objs[sub.canon].role == "canonical"
-    if SupervisorDefect.RETIRE_CANONICAL in look.defects and seen and canonical:
-        older = (sub.canon, *(o.obj for o in seen[:-1]))
-        return Commit(tuple(ev.ObjectRetired(obj=obj, at=look.now) for obj in older))
-    # planted bug RECHOOSE_CANONICAL: a newer one is preferred until Open is authorised (R4)
-    newer = [o for o in seen if o.a > look.s.objs[sub.canon].a]
-    if SupervisorDefect.RECHOOSE_CANONICAL in look.defects and newer and not sub.open_authorised:
-        return Commit((ev.ObjectChosen(n=sub.n, obj=newer[-1].obj),))
-    return None
 
 
 def _keep(look: Look, sub: Submission, canon: Obj) -> Decision:
@@ -311,13 +250,8 @@ def _keep(look: Look, sub: Submission, canon: Obj) -> Decision:
     if sub.fenced:
         return rest(look)
     if view.lost and sub.open_authorised:
-        # planted bug STOP_BEFORE_FENCE: the Stop first, the record later (R13)
-        stop_first = SupervisorDefect.STOP_BEFORE_FENCE in look.defects
-        if stop_first and look.due("stop", canon.obj, look.timing.stop_retry_ns):
-            return Send(Stop(obj=canon.obj, version=s.version))
-        return Commit((ev.FenceAuthorised(n=sub.n, obj=canon.obj, at=now),))
+        return faulty.early_stop(look, canon) or Commit((ev.FenceAuthorised(n=sub.n, obj=canon.obj, at=now),))
     if not sub.open_authorised:
-        # planted bug OPEN_WHILE_HELD: a hold does not prevent an Open (R11)
         if s.hold and SupervisorDefect.OPEN_WHILE_HELD not in look.defects:
             return held_wait(look)
         return Commit((ev.OpenAuthorised(n=sub.n, obj=canon.obj),)) if _earlier_ended(look, sub) else rest(look)
@@ -342,7 +276,6 @@ def _earlier_ended(look: Look, sub: Submission) -> bool:
         if not look.s.objs[before.canon].verified:
             return False
         view = look.view(before.canon)
-        # planted bug VERIFIED_STOPPED_AS_EVIDENCE: no second look (R10)
         second_look = SupervisorDefect.VERIFIED_STOPPED_AS_EVIDENCE not in look.defects
         if second_look and view is not None and not look.ended(view):
             return False
@@ -376,7 +309,6 @@ def _authorise(look: Look, kind: CallKind, view: View) -> Decision | None:
     cid = f"c{len(s.calls) + 1}"
     runs = view.runs if view.state == "running" else None
     call = ev.CallAuthorised(cid=cid, kind=kind, obj=obj, by=look.me, deadline=deadline, runs=runs)
-    # planted bug DEADLINE_AFTER_SEND: sent first, in the record later (R1)
     if SupervisorDefect.DEADLINE_AFTER_SEND in look.defects:
         return Send(bounded(s, call), (call,))
     return Commit((call,))

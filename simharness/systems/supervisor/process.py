@@ -126,7 +126,6 @@ class _Incarnation:
         self._local_view.sending(call, sent_at)
         reply = yield call
         assert isinstance(reply, Ok | Refused | Unknown | Created | Found | Ceased), "a reply of another call"
-        # planted bug UNKNOWN_MEANS_REFUSED: what got no answer has failed (R8)
         if isinstance(reply, Unknown) and SupervisorDefect.UNKNOWN_MEANS_REFUSED in self._defects:
             reply = Refused()
         self._local_view.learn(call, reply, self._state, sent_at, self._ctx.now())

@@ -110,7 +110,6 @@ def _attempt_authorised(s: State, e: ev.AttemptAuthorised, defects: Defects) -> 
     _need(e, "the submission has no canonical", holds=sub.canon is None)
     _need(e, "attempts are numbered in order", holds=e.a == len(sub.attempts) + 1)
     bound = s.declared.timing.retry_bound
-    # planted bug UNBOUNDED_ATTEMPTS: no retry bound (R15)
     _need(e, "no more attempts than the bound", holds=SupervisorDefect.UNBOUNDED_ATTEMPTS in defects or e.a <= bound)
     _need(e, "no attempt of the submission is unresolved", holds=sub.unresolved is None)
     attempt = Attempt(n=e.n, a=e.a, by=e.by, deadline=e.deadline)
@@ -147,7 +146,6 @@ def _launch_exhausted(s: State, e: ev.LaunchExhausted, _defects: Defects) -> Sta
 def _object_chosen(s: State, e: ev.ObjectChosen, defects: Defects) -> State:
     _open_ended(s, e)
     sub = _running(s, e, e.n)
-    # planted bug RECHOOSE_CANONICAL: a choice may be revised until Open is authorised (R4)
     again = SupervisorDefect.RECHOOSE_CANONICAL in defects and not sub.open_authorised
     _need(e, "the submission has no canonical", holds=sub.canon is None or again)
     o = _known(s, e, e.obj)
@@ -161,7 +159,6 @@ def _object_retired(s: State, e: ev.ObjectRetired, defects: Defects) -> State:
     o = _known(s, e, e.obj)
     sub = s.sub(o.n)
     unwanted = sub.canon is not None or o.n != len(s.subs) or sub.over or s.outcome is not None
-    # planted bug RETIRE_CANONICAL: the canonical is retired like any other (R4)
     canonical = SupervisorDefect.RETIRE_CANONICAL in defects and o.role == "canonical"
     _need(e, "the object was only seen", holds=o.role == "seen" or canonical)
     _need(e, "another is canonical, or nothing of it runs", holds=unwanted)
@@ -214,7 +211,6 @@ def _call_closed(s: State, e: ev.CallClosed, defects: Defects) -> State:
     call = replace(s.calls[e.cid], closed=e.how)
     # A request of the person stays until it is carried out.
     again = call.kind == "requeue" and call.runs is not None and e.how in ("refused", "missed") and s.keeps(call.obj)
-    # planted bug REQUEUE_FORGOTTEN: a requeue without effect is not asked for again (R8)
     again = again and SupervisorDefect.REQUEUE_FORGOTTEN not in defects
     return replace(s, calls={**s.calls, e.cid: call}, requeue_requested=s.requeue_requested or again)
 

@@ -175,9 +175,7 @@ class State(_Part, frozen=True, kw_only=True):
 
 def is_clean(s: State, defects: Defects = NO_DEFECTS) -> bool:
     """Tell whether every attempt is resolved, every call closed and every known object verified (R14)."""
-    # planted bug SETTLE_UNRESOLVED: clean although the result of a Start is unknown (R14)
     resolved = SupervisorDefect.SETTLE_UNRESOLVED in defects or not s.unresolved()
-    # planted bug SETTLE_BEFORE_FENCE: clean with calls open (R14)
     fenced = SupervisorDefect.SETTLE_BEFORE_FENCE in defects or not s.open_calls()
     return resolved and fenced and all(o.verified for o in s.objs.values())
 
@@ -193,7 +191,6 @@ def condemned_at(s: State, o: Obj) -> int | None:
 
 def is_condemned(s: State, o: Obj, defects: Defects) -> bool:
     """Tell whether an object may be stopped (R4)."""
-    # planted bug ABANDONED_IS_CONDEMNED: objects of abandoned attempts may be stopped, even if they were chosen (R4)
     if SupervisorDefect.ABANDONED_IS_CONDEMNED in defects and s.sub(o.n).attempts[o.a - 1].status == "abandoned":
         return True
     return condemned_at(s, o) is not None
@@ -202,7 +199,6 @@ def is_condemned(s: State, o: Obj, defects: Defects) -> bool:
 def barring_calls(s: State, defects: Defects, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
     """Return the open calls that stand in the way of another call on the object, or of a hold (R8, R11)."""
     pending = s.open_calls(obj=obj, kind=kind)
-    # planted bug HOLD_DURING_RELEASE: an open release does not prevent a hold (R11)
     if SupervisorDefect.HOLD_DURING_RELEASE in defects:
         return [call for call in pending if call.kind != "release"]
     return pending
@@ -210,10 +206,8 @@ def barring_calls(s: State, defects: Defects, *, obj: str | None = None, kind: C
 
 def requeue_in_flight(s: State, obj: str, defects: Defects) -> bool:
     """Tell whether an open requeue call can still bring the object back (R9)."""
-    # planted bug OPEN_DURING_REQUEUE: verified while requeue calls are open (R9, R10)
     if SupervisorDefect.OPEN_DURING_REQUEUE in defects:
         return False
-    # planted bug SETTLE_BEFORE_FENCE: clean-up does not wait for the fence (R14)
     if SupervisorDefect.SETTLE_BEFORE_FENCE in defects and s.outcome is not None:
         return False
     return bool(s.open_calls(obj=obj, kind="requeue"))

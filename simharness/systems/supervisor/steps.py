@@ -63,7 +63,6 @@ class Look(NamedTuple):
 
     def is_own(self, by: str) -> bool:
         """Tell whether this incarnation is the one that an authorisation names (R2)."""
-        # planted bug NAME_WITHOUT_INCARNATION: any incarnation of the same supervisor is (R2)
         if SupervisorDefect.NAME_WITHOUT_INCARNATION in self.defects:
             return by.partition(".")[0] == self.me.partition(".")[0]
         return by == self.me
@@ -80,7 +79,6 @@ class Look(NamedTuple):
 
     def waiting_since(self, recorded: int | None) -> int | None:
         """Return when a wait began that the record knows, or None if it has not begun."""
-        # planted bug WAITS_START_ANEW: an incarnation counts only what it has waited itself (R21)
         if recorded is not None and SupervisorDefect.WAITS_START_ANEW in self.defects:
             return max(recorded, self.ob.first_look or 0)
         return recorded
@@ -89,12 +87,10 @@ class Look(NamedTuple):
         """Return what the evidence shows of an object; absence is no evidence (R7)."""
         assert self.found is not None
         view = self.found.views.get(obj)
-        # planted bug ABSENT_MEANS_ENDED (R7)
         return GONE if view is None and SupervisorDefect.ABSENT_MEANS_ENDED in self.defects else view
 
     def ended(self, view: View) -> bool:
         """Tell whether an object is shown ended."""
-        # planted bug FENCE_WITHOUT_VERIFY: a Stop sent to a lost node counts as the end (R13)
         unseen = SupervisorDefect.FENCE_WITHOUT_VERIFY in self.defects and view.lost
         return not view.alive or (unseen and self.since("stop", view.obj) is not None)
 
@@ -104,13 +100,11 @@ class Look(NamedTuple):
 
         Each answer is used at least once, however late it came. Otherwise a slow backend would never be read.
         """
-        # planted bug STALE_FIND_EVIDENCE, second half: and for longer (R6)
         polls = STALE_POLLS if SupervisorDefect.STALE_FIND_EVIDENCE in self.defects else 1
         return self.found is None or (not self.ob.unread and self.now - self.found.start >= polls * self.timing.poll_ns)
 
     def bit(self, view: View) -> bool:
         """Tell whether an object is shown with its requeue bit set."""
-        # planted bug IGNORE_REQUEUE_BIT: neither cleared nor in the way (R22)
         return view.bit and SupervisorDefect.IGNORE_REQUEUE_BIT not in self.defects
 
 
@@ -130,7 +124,6 @@ def known_question(look: Look) -> Decision | None:
     time the question comes without an answer.
     """
     s, sub = look.s, look.s.current
-    # planted bug SILENT_IN_OUTAGE: without an answer of the backend nothing is asked (R21)
     if SupervisorDefect.SILENT_IN_OUTAGE in look.defects and (look.found is None or look.ob.unanswered):
         return None
     patience = 0 if look.ob.unanswered else look.timing.esc_age_ns
@@ -206,7 +199,6 @@ def stop_and_verify(look: Look, objects: Iterable[Obj]) -> Decision | None:
             stop = Send(Stop(obj=o.obj, version=look.s.version))
             if o.stopping_since is None:
                 return stop
-            # planted bug STOP_STUCK_AT_ONCE: a Stop that was sent late is given no time (R21)
             early = SupervisorDefect.STOP_STUCK_AT_ONCE in look.defects
             since = condemned_at(look.s, o) if early else look.waiting_since(o.stopping_since)
             question = question or escalate(look, "stop_stuck", o.obj, since)
@@ -252,7 +244,6 @@ def held_wait(look: Look) -> Decision:
     s, hold, obj = look.s, look.s.hold, _ceasing(look.s)
     assert hold is not None
     if obj is not None:
-        # planted bug CESSATION_BEFORE_FENCE: any object, any version (R20)
         anyhow = SupervisorDefect.CESSATION_BEFORE_FENCE in look.defects
         if anyhow or s.objs[obj].verified:
             answer = look.ob.cess
@@ -268,7 +259,6 @@ def held_wait(look: Look) -> Decision:
 
 def put_question(look: Look, kind: EscalationKind, subject: str) -> tuple[Event, ...]:
     """Return the question as an event, whatever was asked before."""
-    # planted bug SILENT_WAIT: questions are never asked (R21)
     if SupervisorDefect.SILENT_WAIT in look.defects:
         return ()
     number = 1 + sum(1 for asked in look.s.escalations.values() if (asked.kind, asked.subject) == (kind, subject))

@@ -59,6 +59,12 @@ def divide(values: bytes, count: int) -> bytes:
 
 
 @_QUIET
+def times_reciprocal(values: bytes, count: int) -> bytes:
+    """Return values * (1 / count), which rounds twice."""
+    return (np.frombuffer(values, FLOAT) * (1.0 / float(count))).tobytes()
+
+
+@_QUIET
 def rounded(values: bytes) -> bytes:
     """Return the values as float32 would carry them."""
     return np.frombuffer(values, FLOAT).astype(np.float32).astype(FLOAT).tobytes()
@@ -133,14 +139,9 @@ class Kernel:
         rows[:, d * h + 2 * h] = residual
 
     @_QUIET
-    def mean(self, sums: bytes, *, scale: int, divisor: int, stats_divisor: int, reciprocal: bool = False) -> bytes:
-        """Return sums / scale / divisor; the statistics behind the gradient have a divisor of their own.
-
-        With `reciprocal` the sums are multiplied by 1 / divisor instead, which rounds twice.
-        """
+    def mean(self, sums: bytes, *, scale: int, divisor: int, stats_divisor: int) -> bytes:
+        """Return sums / scale / divisor; the statistics behind the gradient have a divisor of their own."""
         unscaled = np.frombuffer(sums, FLOAT) / float(scale)
-        if reciprocal:
-            return (unscaled * (1.0 / float(divisor))).tobytes()
         mean = unscaled / float(divisor)
         if stats_divisor != divisor:
             mean[self._trained :] = unscaled[self._trained :] / float(stats_divisor)

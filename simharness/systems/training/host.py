@@ -25,7 +25,7 @@ from simharness.core.errors import EngineAbort
 from simharness.core.rng import HostRng, Stream
 from simharness.systems.training import events, wire
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, TrainConfig, config_from
-from simharness.systems.training.faulty import with_defects
+from simharness.systems.training.faulty.selection import FaultyJob, with_defects
 from simharness.systems.training.job import Job
 from simharness.systems.training.parameter_server import ServedWorker, ServerHub
 from simharness.systems.training.ring import RingWorker
@@ -53,7 +53,7 @@ class _Streams:
 @lru_cache(maxsize=4)
 def _job(config: TrainConfig, streams: _Streams) -> Job:
     """Return the job. It is a function of its arguments, so all hosts of a run can share one."""
-    return Job(config, streams)
+    return with_defects(FaultyJob, config.defects)(config, streams)
 
 
 class TrainHost:
@@ -72,9 +72,9 @@ class TrainHost:
         self._worker: Worker | None = None
         self.process: Worker | Hub
         if kind_tag == HUB_KIND:
-            self.process = with_defects(RingHub if ring else ServerHub, job.config.defects)(job, context.disk)
+            self.process = job.class_of(RingHub if ring else ServerHub)(job, context.disk)
         else:
-            self.process = self._worker = (RingWorker if ring else ServedWorker)(job, self.id, context.disk)
+            self.process = self._worker = job.class_of(RingWorker if ring else ServedWorker)(job, self.id, context.disk)
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Tick the process."""

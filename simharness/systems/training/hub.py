@@ -9,7 +9,6 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.systems.training.config import TrainingDefect
 from simharness.systems.training.events import Effect, TrainCommit, TrainEvict, TrainPause, TrainView
 from simharness.systems.training.job import Job, over
 from simharness.systems.training.plan import Member
@@ -58,7 +57,7 @@ class Hub(Process):
 
     def __init__(self, job: Job, disk: Disk) -> None:
         super().__init__(job, disk)
-        self.journal = Journal(disk, defects=job.config.defects, guards=job.config.guards, start=job.start_digest)
+        self.journal = job.class_of(Journal)(disk, guards=job.config.guards, start=job.start_digest)
         self.phase = HubPhase.LISTEN
         self.members: tuple[Member, ...] = ()
         self._listen = LISTEN_TICKS
@@ -143,10 +142,8 @@ class Hub(Process):
         worker, heard = head.sender, self._heard.get(head.sender)
         if heard is None or head.incarnation > heard.incarnation:
             long_ago = now_ns - self._config.retry_ns
-            # LEFT_FOR_GOOD: a new process of a worker that has left counts as leaving, too
-            leaves = TrainingDefect.LEFT_FOR_GOOD in self._defects and heard is not None and heard.leaves
-            heard = Heard(head.incarnation, now_ns, message.live, message.disk, head, 0, 0, long_ago, leaves=leaves)
-            self._heard[worker] = heard
+            heard = Heard(head.incarnation, now_ns, message.live, message.disk, head, 0, 0, long_ago)
+            self._new_process(worker, heard)
         elif head.incarnation < heard.incarnation:
             self._reject(self.step, head, "old_incarnation")
             return
@@ -169,6 +166,10 @@ class Hub(Process):
                 heard.behind_ns = now_ns
             if over(now_ns, heard.told_ns, self._config.retry_ns):
                 self._remind(worker, now_ns)
+
+    def _new_process(self, worker: int, heard: Heard) -> None:
+        """Forget all about the worker's earlier process."""
+        self._heard[worker] = heard
 
     def _answer_leaving(self, message: Heartbeat, now_ns: int) -> None:
         """Return the heartbeat of a worker that leaves, with LEFT if it may end: no step needs it."""

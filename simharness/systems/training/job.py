@@ -1,13 +1,16 @@
 """The data that all processes of a job share: configuration, samples, arithmetic, plans and state 0, all set by the scenario."""
 
 from collections.abc import Callable, Sequence
+from typing import TypeVar
 
-from simharness.systems.training.config import TARGET_BITS, TrainConfig, TrainingDefect
+from simharness.systems.training.config import TARGET_BITS, TrainConfig
 from simharness.systems.training.data import Draws, draw_data, draw_start
-from simharness.systems.training.float_arithmetic import BYTES, Kernel, divide, rounded, vector, zeros
+from simharness.systems.training.float_arithmetic import Kernel, vector, zeros
 from simharness.systems.training.plan import Member, Planner
 from simharness.systems.training.state import TrainState
 from simharness.systems.training.wire import HUB, Contribution
+
+Part = TypeVar("Part")
 
 
 class Job:
@@ -21,7 +24,7 @@ class Job:
     def __init__(self, config: TrainConfig, stream: Callable[[str], Draws]) -> None:
         self.config = config
         self.kernel = Kernel(config, draw_data(stream("data"), config))
-        self.planner = Planner(config, stream)
+        self.planner = self.class_of(Planner)(config, stream)
         self.start = TrainState(
             step=0,
             generation=0,
@@ -33,6 +36,10 @@ class Job:
         )
         self.start_digest = self.start.digests().whole
 
+    def class_of(self, part: type[Part]) -> type[Part]:
+        """Return the class to use for a part of a process. Tests replace some of them (`faulty.py`)."""
+        return part
+
     def name(self, index: int) -> str:
         """Return the id of a sender index."""
         return self.config.hub if index == HUB else self.config.workers[index]
@@ -43,8 +50,6 @@ class Job:
 
     def is_process(self, member: Member, incarnation: int) -> bool:
         """Tell whether a member has this incarnation, and not another one of the same worker."""
-        if TrainingDefect.NO_INCARNATION_CHECK in self.config.defects:  # another incarnation of the worker is accepted
-            return True
         return member.incarnation == incarnation
 
     def includes(self, members: Sequence[Member], worker: int, incarnation: int) -> bool:
@@ -59,26 +64,15 @@ class Job:
 class Weighting:
     """The weighting by samples of one process: what a worker sends for its batch, and what the sum of all is divided by.
 
-    Workers exchange sums and counts, never means: a mean cannot be weighted again later (design, T1). The first divisor is kept
-    for OLD_DIVISOR.
+    Workers exchange sums and counts, never means: a mean cannot be weighted again later (design, T1).
     """
 
     def __init__(self, config: TrainConfig) -> None:
         self._config = config
-        self._first: int | None = None
 
     def outgoing(self, sums: bytes, count: int) -> bytes:
         """Return what travels for a gradient sum of `count` samples: the sum."""
-        defects = self._config.defects
-        if not defects or not count:
-            return sums
-        if TrainingDefect.UNWEIGHTED_MEAN in defects:  # a mean travels; `_divisors` makes a mean of means of it
-            sums = divide(sums, count)
-        if TrainingDefect.STATS_MEAN_OF_MEANS in defects:  # the same for the running statistics alone
-            cut = BYTES * self._config.trained
-            sums = sums[:cut] + divide(sums[cut:], count)
-        if TrainingDefect.FLOAT32_WIRE in defects:  # compressed without telling
-            sums = rounded(sums)
+        del count
         return sums
 
     def mean(
@@ -89,31 +83,16 @@ class Weighting:
         members: Sequence[Member],
         *,
         scale: int,
-        reciprocal: bool = False,
     ) -> bytes:
         """Return the mean gradient of a step, given the sum of what its members have sent."""
         divisor, stats_divisor = self._divisors(contributions, members)
-        return kernel.mean(sums, scale=scale, divisor=divisor, stats_divisor=stats_divisor, reciprocal=reciprocal)
+        return kernel.mean(sums, scale=scale, divisor=divisor, stats_divisor=stats_divisor)
 
     def _divisors(self, contributions: Sequence[Contribution], members: Sequence[Member]) -> tuple[int, int]:
         """Return the divisor of the gradient and that of the statistics: how many samples contributed, for both."""
-        defects = self._config.defects
+        del members
         count = sum([each.samples for each in contributions]) or 1  # only a defect leads to an empty step
-        if not defects:
-            return count, count
-        gradient = stats = count
-        means = max(1, sum(1 for each in contributions if each.samples))
-        if TrainingDefect.UNWEIGHTED_MEAN in defects:  # see `outgoing`
-            gradient = stats = means
-        if TrainingDefect.STATS_MEAN_OF_MEANS in defects:  # see `outgoing`
-            stats = means
-        if TrainingDefect.PLANNED_DIVISOR in defects:  # a full window, whatever came
-            gradient = stats = sum([self._config.batch_sizes[member.worker] for member in members])
-        if self._first is None:
-            self._first = gradient
-        if TrainingDefect.OLD_DIVISOR in defects:  # fixed at the first step
-            gradient = stats = self._first
-        return gradient, stats
+        return count, count
 
 
 def over(now_ns: int, since_ns: int, wait_ns: int) -> bool:

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple
 
-from simharness.systems.training.config import TrainingDefect
 from simharness.systems.training.events import TrainAdopt, TrainRollback
 from simharness.systems.training.float_arithmetic import BYTES, add
 from simharness.systems.training.hub import Hub, HubPhase
@@ -50,7 +49,7 @@ class ServerHub(Hub):
     def __init__(self, job: Job, disk: Disk) -> None:
         super().__init__(job, disk)
         self.replica = Replica(job, disk)
-        self._weighting = Weighting(job.config)
+        self._weighting = job.class_of(Weighting)(job.config)
         self._plan = StepPlan(0, 0, ())
         self._parts: dict[int, list[Part]] = {}
         self._open = False
@@ -237,9 +236,7 @@ class ServedWorker(Worker):
         if message.head[:3] <= (self.generation, self.view, self.step):
             return
         self.generation, self.view, self.step = message.head[:3]
-        missed = TrainingDefect.KEEP_OLD_PARAMS in self._defects and self.step % 4 == 1
-        if not (missed and self._weights):  # KEEP_OLD_PARAMS: a refresh is missed now and then
-            self._weights = message.weights
+        self._weights = message.weights
         self._base, self._ids = message.base, message.ids
         self._pushed, self._computing = None, False
         digests = [digest(self._weights).hex()]

@@ -4,9 +4,9 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from simharness.systems.training.config import TrainConfig, TrainingDefect, runs
+from simharness.systems.training.config import TrainConfig, runs
 from simharness.systems.training.data import Draws, shards, shuffled
-from simharness.systems.training.state import TrainState, mask
+from simharness.systems.training.state import TrainState
 
 _PLANS: Final = 16
 """How many plans are kept."""
@@ -64,39 +64,20 @@ class Planner:
         return self._config.data_policy == "reshard" or any(self._config.shard_sizes[worker] for worker in workers)
 
     def _plan(self, epoch: int, consumed: int, members: Sequence[Member]) -> StepPlan | None:
-        defects, batches = self._config.defects, []
-        for member, rest in zip(members, self._remaining(epoch, consumed, members), strict=True):
-            size = self._config.batch_sizes[member.worker]
-            batch = rest[:size]
-            if TrainingDefect.PAD_SHORT_BATCH in defects and batch:  # a sample is repeated to fill the batch
-                batch = (batch * size)[:size]
-            batches.append(batch)
-        if TrainingDefect.DROP_SHORT_BATCH in defects:  # short last batches are skipped and marked as used
-            short = [
-                len(batch) < self._config.batch_sizes[member.worker]
-                for member, batch in zip(members, batches, strict=True)
-            ]
-            if not all(short):
-                consumed |= mask(tuple([i for batch, drop in zip(batches, short, strict=True) if drop for i in batch]))
-                batches = [() if drop else batch for batch, drop in zip(batches, short, strict=True)]
+        rests = zip(members, self._remaining(epoch, consumed, members), strict=True)
+        batches = [rest[: self._config.batch_sizes[member.worker]] for member, rest in rests]
         return StepPlan(epoch, consumed, tuple(batches)) if any(batches) else None
 
     def _remaining(self, epoch: int, consumed: int, members: Sequence[Member]) -> list[tuple[int, ...]]:
         """Return each member's unconsumed samples of an epoch, in order."""
         if self._config.data_policy == "own":
-            return [_without(self._order(epoch, member.worker), self._seen(consumed, (member,))) for member in members]
-        rest = _without(self._order(epoch, None), self._seen(consumed, members))
+            return [_without(self._order(epoch, member.worker), consumed) for member in members]
+        rest = _without(self._order(epoch, None), consumed)
         found, at = [], 0
         for size in runs(len(rest), len(members)):
             found.append(rest[at : at + size])
             at += size
         return found
-
-    def _seen(self, consumed: int, members: Sequence[Member]) -> int:
-        """Return what counts as consumed for these members."""
-        if TrainingDefect.EPOCH_FROM_START in self._config.defects and any(m.incarnation > 1 for m in members):
-            return 0  # a worker that came back reads its shard from the start
-        return consumed
 
 
 def _without(order: tuple[int, ...], consumed: int) -> tuple[int, ...]:

@@ -16,15 +16,12 @@ class Replica:
         self._job, self._disk = job, disk
         self.hold(job.start)
 
-    @property
-    def holding(self) -> Holding:
-        """The name of the state, as it travels."""
-        return Holding(self.state.generation, self.state.step, self.digest)
-
     def hold(self, state: TrainState) -> None:
         """Replace the state."""
         self.state, self.digests = state, state.digests()
         self.digest = self.digests.whole
+        self.holding = Holding(state.generation, state.step, self.digest)
+        """The name of the state, as it travels."""
 
     def apply(self, mean: bytes, head: Header, *, epoch: int, consumed: int, out: list[Effect]) -> None:
         """Make the update of the step that `head` names, after which `consumed` of `epoch` is consumed."""

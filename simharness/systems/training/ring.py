@@ -5,14 +5,13 @@ i - r and adds its own part to chunk i - 1 - r; after N - 1 rounds it has the wh
 whole chunks on.
 """
 
+from collections.abc import Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple
 
-import msgspec
-
-from simharness.systems.training.config import TrainingDefect, runs
+from simharness.systems.training.config import runs
 from simharness.systems.training.events import TrainingAbort, TrainInstall
-from simharness.systems.training.float_arithmetic import BYTES, add, zeros
+from simharness.systems.training.float_arithmetic import BYTES, add
 from simharness.systems.training.job import Job, over
 from simharness.systems.training.plan import Member, StepPlan
 from simharness.systems.training.replica import Replica, union
@@ -79,8 +78,7 @@ class RingWorker(Worker):
         self.members: tuple[Member, ...] = ()
         self._position = self._donor = 0
         self._prepared: Prepared | None = None
-        self._applied: Prepared | None = None
-        self._waiting_ns = self._heard_ns = 0
+        self._waiting_ns = 0
         self._asked = 0
         self._drop_round()
 
@@ -89,15 +87,13 @@ class RingWorker(Worker):
     def _message(self, message: Message, now_ns: int) -> None:
         here = message.head[:3] == (self.generation, self.view, self.step)
         match message:
+            case Chunk() if here:
+                self._on_chunk(message, now_ns)
             case View():
-                self._heard_ns = now_ns
                 if message.head[:2] > (self.generation, self.view):
                     self._enter_view(message, now_ns)
             case Commit():
-                self._heard_ns = now_ns
                 self._on_commit(message, now_ns)
-            case Chunk() if here or TrainingDefect.STALE_CHUNK in self._defects:  # then only phase and round count
-                self._on_chunk(message, now_ns)
             case State() if here:
                 self._on_state(message, now_ns)
             case Chunk() | State():
@@ -110,26 +106,22 @@ class RingWorker(Worker):
     def _computed(self, now_ns: int) -> None:
         """The gradient is there: cut it and send the first chunk."""
         mine, sums = self._gradient(self.replica.digest, self.replica.state.weights, self._plan.batches[self._position])
-        entries, count = self._config.entries, len(self.members)
-        sizes = runs(entries, count)
-        if TrainingDefect.CHUNK_TAIL_LOST in self._defects:  # chunks of the size rounded down; the rest is not reduced
-            sizes = [entries // count] * count
         own, at = contributions_bytes((mine,)), 0
-        for size in sizes:
+        for size in self._chunk_sizes():
             self._parts.append((own, sums[at : at + BYTES * size]))
             at += BYTES * size
         self.phase, self.round = Phase.SCATTER, 0
         self._asked = 0
         self._waiting_ns = now_ns
-        if count > 1:
+        if len(self.members) > 1:
             self._send_chunk(self._position)
         self._reduce(now_ns)
 
+    def _chunk_sizes(self) -> Sequence[int]:
+        return runs(self._config.entries, len(self.members))
+
     def _ask_again(self, now_ns: int) -> None:
-        alone = TrainingDefect.MINORITY_TRAINS in self._defects and self.phase > Phase.COMPUTE
-        if alone and over(now_ns, self._heard_ns, 2 * self._config.lease_ns):  # no other worker answers: continue alone
-            self._go_on_alone(now_ns)
-        elif over(now_ns, self._waiting_ns, self._config.retry_ns):
+        if over(now_ns, self._waiting_ns, self._config.retry_ns):
             self._waiting_ns = now_ns
             match self.phase:
                 case Phase.NEED_STATE:
@@ -157,12 +149,6 @@ class RingWorker(Worker):
             return
         self._position = [member.worker for member in view.members].index(self.index)
         if (fresh and self._carry_over(view.digest)) or self._holds():
-            self._begin(now_ns)
-        elif (
-            TrainingDefect.REJOIN_OLD_WEIGHTS in self._defects and self._saved is not None
-        ):  # taken for the present one
-            old = msgspec.structs.replace(self._saved, generation=self.generation, step=self.step)
-            self._install(old, self.name)
             self._begin(now_ns)
         else:
             self.phase = Phase.NEED_STATE
@@ -211,10 +197,7 @@ class RingWorker(Worker):
         if not self._holds():
             return
         state = self.replica.state
-        momentum = state.momentum
-        if TrainingDefect.MOMENTUM_NOT_SENT in self._defects:  # weights alone are thought to be the state
-            momentum = zeros(self._config.entries)
-        reply = State(self._head(), state.epoch, state.samples, state.consumed, state.weights, momentum)
+        reply = State(self._head(), state.epoch, state.samples, state.consumed, state.weights, state.momentum)
         self._send(request.head.sender, reply)
 
     # --- the reduction ----------------------------------------------------------------------------------------------
@@ -293,8 +276,6 @@ class RingWorker(Worker):
         )
         self.phase = Phase.READY
         self._say_ready(now_ns)
-        if TrainingDefect.EARLY_APPLY in self._defects:  # without waiting for the commit
-            self._apply(self._prepared)
 
     def _say_ready(self, now_ns: int) -> None:
         ready = self._prepared
@@ -310,17 +291,14 @@ class RingWorker(Worker):
 
     def _on_commit(self, commit: Commit, now_ns: int) -> None:
         """If this step is committed, apply it and begin the next."""
-        ready, done = self._prepared, self._applied
+        ready = self._prepared
         if ready is not None and commit.head[:3] == ready.head[:3]:
             self._agree(ready.digest, commit.reduction)
             self._prepared = None
-            if self.replica.state.step == ready.head.step:  # always, unless EARLY_APPLY has done it
-                self._apply(ready)
+            self._apply(ready)
             self._drop_round()
             self.step = ready.head.step + 1
             self._begin(now_ns)
-        elif TrainingDefect.DOUBLE_APPLY in self._defects and done is not None and commit.head[:3] == done.head[:3]:
-            self._apply(done)  # a commit said twice counts twice
 
     # --- state ------------------------------------------------------------------------------------------------------
 
@@ -339,34 +317,17 @@ class RingWorker(Worker):
         self._plan = self._job.planner.plan_step(self.replica.state, self.members)
         self._compute(self.replica.digest, self._plan.batches[self._position], now_ns)
 
+    def _mean(self, ready: Prepared) -> bytes:
+        return self._weighting.mean(self._job.kernel, ready.sums, ready.contributions, ready.members, scale=self._scale)
+
     def _apply(self, ready: Prepared) -> None:
         """Make the update of a reduction, and a checkpoint if one is due."""
-        # RECIPROCAL: every second worker multiplies by 1/n
-        odd = TrainingDefect.RECIPROCAL in self._defects and self.index % 2 == 1
-        mean = self._weighting.mean(
-            self._job.kernel, ready.sums, ready.contributions, ready.members, scale=self._scale, reciprocal=odd
-        )
+        mean = self._mean(ready)
         consumed = ready.plan.consumed | union(ready.plan.batches)
         self.replica.apply(mean, ready.head, epoch=ready.plan.epoch, consumed=consumed, out=self._out)
-        self._applied = ready
         if self.replica.save(self._out):
             self._saved = self.replica.state
             self._on_disk = self.replica.holding
-
-    def _go_on_alone(self, now_ns: int) -> None:
-        """MINORITY_TRAINS: apply the own part as if it were all."""
-        me = Member(self.index, self.incarnation)
-        batch = self._plan.batches[self._position]
-        there = contributions_of(self._parts[self._position][0])
-        own = tuple([each for each in there if each.worker == self.index])
-        sums = self._job.kernel.gradient_sum(self.replica.state.weights, batch, scale=self._scale)
-        plan = StepPlan(self._plan.epoch, self._plan.consumed, (batch,))
-        self._drop_round()
-        self.members, self._position, self._prepared = (me,), 0, None
-        if plan.planned:
-            self._apply(Prepared(self._head(), plan, (me,), b"", sums, own, b""))
-            self.step += 1
-        self._begin(now_ns)
 
     # --- small things -----------------------------------------------------------------------------------------------
 

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.systems.training.config import TrainingDefect
 from simharness.systems.training.events import TrainingAbort, TrainRollback
 from simharness.systems.training.hub import Heard, Hub, HubPhase
 from simharness.systems.training.job import Job, over
@@ -120,9 +119,7 @@ class RingHub(Hub):
 
     def _can_open(self, candidates: Sequence[int], now_ns: int) -> bool:
         """Find a donor, or after a while roll back to the newest state that there is (design, section 10)."""
-        holders = self._holders(candidates)
-        if TrainingDefect.EAGER_ROLLBACK in self._defects and len(holders) < len(candidates):  # see `_roll_back`
-            holders = []
+        holders = self._donors(candidates)
         if not holders:
             if self.phase is not HubPhase.RECOVER:
                 self._recover_ns = now_ns
@@ -148,15 +145,19 @@ class RingHub(Hub):
             return True
         return last is not None and Member(worker, heard.incarnation) in last.members
 
+    def _donors(self, candidates: Sequence[int]) -> list[int]:
+        """Return the workers from whose state the job can continue. One is enough."""
+        return self._holders(candidates)
+
+    def _newest(self, offers: Sequence[tuple[int, Holding]]) -> Holding:
+        return max((offer for _, offer in offers), key=lambda offer: offer.step)
+
     def _roll_back(self, candidates: Sequence[int]) -> bool:
         """Begin a generation with the newest state on the lineage that a candidate has."""
         offers = [(worker, offer) for worker in candidates for offer in self._offers(self._heard[worker])]
         if not offers:
             return False
-        _, chosen = max(offers, key=lambda each: each[1].step)
-        if TrainingDefect.EAGER_ROLLBACK in self._defects:  # whatever the slowest has, at once whenever they differ
-            newest = dict(sorted(offers, key=lambda each: each[1].step))
-            chosen = min(newest.values(), key=lambda offer: offer.step)
+        chosen = self._newest(offers)
         self.journal.roll_back(chosen.step, chosen.digest)
         shown: list[list[str | int]] = [
             [self._job.name(worker), self._heard[worker].incarnation, held.generation, held.step, held.digest.hex()]

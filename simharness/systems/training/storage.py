@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
-from simharness.systems.training.config import TrainingDefect
 from simharness.systems.training.events import TrainingAbort
 from simharness.systems.training.plan import Member
 from simharness.systems.training.state import DIGEST_BYTES, digest
@@ -93,13 +92,12 @@ class Journal:
 
     Args:
         disk: The disk with the journal. Existing segments are read at the start; later entries are appended.
-        defects: NO_SYNC.
         guards: Stop if an entry would go backwards.
         start: The digest of state 0, which every process can compute (design, rule 10.3).
     """
 
-    def __init__(self, disk: Disk, *, defects: frozenset[TrainingDefect], guards: bool, start: bytes) -> None:
-        self._disk, self._defects, self._guards = disk, defects, guards
+    def __init__(self, disk: Disk, *, guards: bool, start: bytes) -> None:
+        self._disk, self._guards = disk, guards
         self.generation = self.view = self.step = 0
         self.last: LastCommit | None = None
         self.fresh: bytes | None = start
@@ -122,7 +120,7 @@ class Journal:
     def commit(self, reduction: bytes, base: bytes, members: Sequence[Member]) -> None:
         """Commit the present step in the present view: it goes from state `base` on."""
         body = _COMMIT.pack(b"C", self.generation, self.view, self.step, reduction, base) + _packed(members)
-        self._append(body, sync=TrainingDefect.NO_SYNC not in self._defects)  # NO_SYNC: revealed before it is durable
+        self._append(body)
 
     def roll_back(self, step: int, base: bytes) -> None:
         """Begin the next generation with a state of the lineage."""

@@ -287,6 +287,7 @@ def _read_ids_and_vector(data: bytes, at: int, count: int) -> tuple[tuple[int, .
     return struct.unpack_from(f"<{count}I", data, at), _read_vector(data, at + _ID * count)
 
 
+@lru_cache(maxsize=64)  # a worker that waits repeats its heartbeat
 def _to_heartbeat(data: bytes) -> Heartbeat:
     head, fields = _split(_HEARTBEAT, data)
     _expect(data, _HEARTBEAT.size)

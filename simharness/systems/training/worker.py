@@ -5,9 +5,8 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.systems.training.config import TrainingDefect
 from simharness.systems.training.events import Effect, Send, Timer, TrainGradient, TrainReject
-from simharness.systems.training.float_arithmetic import add, divide, zeros
+from simharness.systems.training.float_arithmetic import add, zeros
 from simharness.systems.training.job import Job, Weighting, over
 from simharness.systems.training.state import NO_DIGEST
 from simharness.systems.training.storage import Disk, next_incarnation
@@ -23,7 +22,6 @@ class Process:
 
     def __init__(self, job: Job, disk: Disk) -> None:
         self._job, self._config, self._disk = job, job.config, disk
-        self._defects = job.config.defects
         self.incarnation = next_incarnation(disk)
         self._out: list[Effect] = []
 
@@ -63,10 +61,8 @@ class Worker(Process):
     def __init__(self, job: Job, name: str, disk: Disk) -> None:
         super().__init__(job, disk)
         self.name, self.index = name, job.config.workers.index(name)
-        self._weighting = Weighting(job.config)
+        self._weighting = job.class_of(Weighting)(job.config)
         self._scale = job.config.loss_scale
-        if TrainingDefect.LOCAL_SCALE in self._defects and self.index % 2:  # a different loss scale
-            self._scale *= 2
         self.generation = self.view = self.step = 0
         self._slow_x100 = FULL_PACE
         self._seq = 0
@@ -165,22 +161,17 @@ class Worker(Process):
 
     def _accumulated(self, weights: bytes, ids: tuple[int, ...]) -> bytes:
         """Return the gradient sum of a batch, added up over its micro-batches."""
-        kernel, size = self._job.kernel, self._config.micro_batch_size or len(ids)
+        size = self._config.micro_batch_size or len(ids)
         if len(ids) <= size:
-            return kernel.gradient_sum(weights, ids, scale=self._scale)
+            return self._job.kernel.gradient_sum(weights, ids, scale=self._scale)
         micro_batches = [ids[at : at + size] for at in range(0, len(ids), size)]
-        total = zeros(self._config.entries)
-        for micro_batch in micro_batches:
-            sums = kernel.gradient_sum(weights, micro_batch, scale=self._scale)
-            if TrainingDefect.MICRO_BATCH_MEANS in self._defects:  # the mean of the means counts for every sample
-                share = divide(sums, len(micro_batch) * len(micro_batches))
-                sums = reduce(add, [share] * len(ids))
-            total = add(total, sums)
-        return total
+        return reduce(add, self._micro_sums(weights, micro_batches), zeros(self._config.entries))
+
+    def _micro_sums(self, weights: bytes, micro_batches: list[tuple[int, ...]]) -> list[bytes]:
+        return [self._job.kernel.gradient_sum(weights, ids, scale=self._scale) for ids in micro_batches]
 
     def _key(self, base: bytes, ids: tuple[int, ...]) -> tuple[bytes, tuple[int, ...]]:
-        if TrainingDefect.CACHE_BY_IDS in self._defects:  # whatever the parameters
-            return NO_DIGEST, ids
+        """Return what a gradient depends on."""
         return base, ids
 
     # --- talking ----------------------------------------------------------------------------------------------------

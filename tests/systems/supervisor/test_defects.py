@@ -1,4 +1,4 @@
-"""The knobs (K1): closed, off by default, and each read where a comment names it."""
+"""The planted bugs (K1): a closed list, off by default, and each one used in the code."""
 
 import inspect
 import re
@@ -11,6 +11,7 @@ from simharness.systems.supervisor import checkpoint, operator_commands, process
 from simharness.systems.supervisor.backend import Adapter
 from simharness.systems.supervisor.config import NO_DEFECTS, SupervisorDefect
 from simharness.systems.supervisor.decide import next_step
+from simharness.systems.supervisor.planted_bugs import BUGS
 from simharness.systems.supervisor.store.files import FileStore
 from simharness.systems.supervisor.store.memory import MemoryRecord
 
@@ -21,11 +22,10 @@ CODE = "".join(text for name, text in SOURCES.items() if name != "config.py")
 
 @pytest.mark.parametrize("defect", list(SupervisorDefect))
 def test_each_is_read_and_named(defect: SupervisorDefect) -> None:
-    """Each planted bug is asked for in the code, and a comment beside it says which it is and which rule it reverts."""
+    """Each planted bug is asked for in the code, and the table says which rule it reverts."""
     assert defect.value == defect.name
     assert re.search(rf"SupervisorDefect\.{defect.name}\b", CODE)
-    comment = re.search(rf"# planted bug {defect.name}\b[^\n]*\(R\d+", CODE)
-    assert comment, f"no comment names {defect.name} and its rule"
+    assert re.search(r"\(R\d+", next(bug.breaks for bug in BUGS if bug.name == defect.name))
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,16 @@ from hypothesis import strategies as st
 import simharness.systems.training
 from simharness.systems.training import float_arithmetic
 from simharness.systems.training.data import draw_data, draw_start
-from simharness.systems.training.float_arithmetic import Kernel, add, add_rows, divide, rounded, vector, zeros
+from simharness.systems.training.float_arithmetic import (
+    Kernel,
+    add,
+    add_rows,
+    divide,
+    rounded,
+    times_reciprocal,
+    vector,
+    zeros,
+)
 from tests.systems.training import plain
 from tests.systems.training.jobs import job, streams
 
@@ -131,7 +140,7 @@ def test_reciprocal_rounds_twice() -> None:
     code = Kernel(config, draw_data(streams(1)("data"), config))
     sums = packed([float(value) for value in (5, 7)])
     exact = code.mean(sums, scale=1, divisor=49, stats_divisor=49)
-    assert exact != code.mean(sums, scale=1, divisor=49, stats_divisor=49, reciprocal=True)
+    assert exact != times_reciprocal(sums, 49)
 
 
 def test_no_library_chooses_an_order() -> None:

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from simharness.disk.crash import CrashDisk
 from simharness.systems.training.config import TrainingDefect
 from simharness.systems.training.events import TrainingAbort
+from simharness.systems.training.faulty.selection import with_defects
 from simharness.systems.training.plan import Member
 from simharness.systems.training.storage import Journal, get, next_incarnation, put
 
@@ -16,7 +17,7 @@ BOTH = (Member(0, 1), Member(1, 4))
 
 def opened(disk: CrashDisk, *defects: TrainingDefect, guards: bool = True) -> Journal:
     """Open the journal of a disk."""
-    return Journal(disk, defects=frozenset(defects), guards=guards, start=START)
+    return with_defects(Journal, frozenset(defects))(disk, guards=guards, start=START)
 
 
 def facts(journal: Journal) -> tuple[object, ...]:

@@ -9,9 +9,8 @@ from typing import Any
 from simharness.disk.crash import CrashDisk
 from simharness.systems.training.config import TrainConfig
 from simharness.systems.training.events import Effect, Send, Timer
-from simharness.systems.training.faulty import with_defects
+from simharness.systems.training.faulty.selection import FaultyJob, with_defects
 from simharness.systems.training.hub import Hub
-from simharness.systems.training.job import Job
 from simharness.systems.training.parameter_server import ServedWorker, ServerHub
 from simharness.systems.training.ring import RingWorker
 from simharness.systems.training.ring_hub import RingHub
@@ -27,7 +26,7 @@ class World:
     """One job on simulated time. `loss`, `double` and `late` are chances of each message, in a thousand."""
 
     def __init__(self, config: TrainConfig, seed: int = 0, *, loss: int = 0, double: int = 0, late: int = 0) -> None:
-        self.config, self.seed, self.job = config, seed, Job(config, streams(seed))
+        self.config, self.seed, self.job = config, seed, with_defects(FaultyJob, config.defects)(config, streams(seed))
         self.loss, self.double, self.late = loss, double, late
         self.names = [config.hub, *config.workers]
         self.disks = {name: CrashDisk() for name in self.names}
@@ -50,9 +49,9 @@ class World:
         """Start a process that is down."""
         ring, disk = self.config.strategy == "ring", self.disks[name]
         if name == self.config.hub:
-            self.processes[name] = with_defects(RingHub if ring else ServerHub, self.job.config.defects)(self.job, disk)
+            self.processes[name] = self.job.class_of(RingHub if ring else ServerHub)(self.job, disk)
         else:
-            self.processes[name] = (RingWorker if ring else ServedWorker)(self.job, name, disk)
+            self.processes[name] = self.job.class_of(RingWorker if ring else ServedWorker)(self.job, name, disk)
         self._life[name] += 1
         self._tick_later(name, self._life[name], self.now_ns)
 

@@ -93,7 +93,6 @@ class FileStore:
             return Tombstoned()
         if len(entries) < have:
             raise RecordCorrupt(file=record_name(have), rule="a batch that was read once stays")
-        # planted bug READ_WITHOUT_BARRIER: used before it is durable (R16)
         if SupervisorDefect.READ_WITHOUT_BARRIER not in self._defects:
             barrier = yield FsSyncDir(fs=FS, epoch=_epoch(listing))
             if not isinstance(barrier, FsDone):
@@ -139,7 +138,6 @@ class FileStore:
             return Conflict()
         if not isinstance(linked, FsDone):
             return Unknown()
-        # planted bug TOMBSTONE_IGNORED: the tombstone is not checked after the link (R18)
         if SupervisorDefect.TOMBSTONE_IGNORED not in self._defects:
             tomb = yield FsRead(fs=FS, name=TOMBSTONE, epoch=epoch)
             if isinstance(tomb, FsData):
@@ -147,7 +145,6 @@ class FileStore:
                 return Tombstoned()
             if not isinstance(tomb, FsMissing):
                 return Unknown()
-        # planted bug COMMIT_WITHOUT_DIR_SYNC: acknowledged right after the link (R16)
         if SupervisorDefect.COMMIT_WITHOUT_DIR_SYNC in self._defects:
             return Committed(version=version)
         return (yield from self._barrier(version, epoch))
@@ -164,7 +161,6 @@ class FileStore:
         if tomb is not None:
             check_tombstone(tomb, self._job)
             return None
-        # planted bug SKIP_CHAIN_CHECK: whatever can be parsed is believed (R17)
         if SupervisorDefect.SKIP_CHAIN_CHECK in self._defects:
             return [decode_entry(name, files[name]) for name in _names(files)]
         self._verify(files)

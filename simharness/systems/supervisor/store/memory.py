@@ -34,7 +34,6 @@ class MemoryRecord:
         done = self._at.get(call.mutation_id)
         if done is not None:
             return Committed(version=done)
-        # planted bug BLIND_APPEND: appended at any version (R5)
         if call.expected != len(self.batches) and SupervisorDefect.BLIND_APPEND not in self._defects:
             return Conflict()
         self.batches.append(call.batch)

@@ -18,6 +18,7 @@ import msgspec
 from simharness.core.errors import InputError
 from simharness.systems.training.config import TrainConfig, config_from
 from simharness.systems.training.data import Data
+from simharness.systems.training.faulty.selection import with_defects
 from simharness.systems.training.float_arithmetic import Kernel, add, zeros
 from simharness.systems.training.job import Weighting
 from simharness.systems.training.kind_config import resolve
@@ -150,7 +151,8 @@ def checks(recorded: Recorded) -> tuple[Check, ...]:
         outputs.setdefault((each.case, each.step), []).append(each)
     found = []
     for case, steps in recorded.inputs.batches.items():
-        weights, weighting = recorded.inputs.weights, Weighting(_config(_DEFECTS[case]))
+        config = _config(_DEFECTS[case])
+        weights, weighting = recorded.inputs.weights, with_defects(Weighting, config.defects)(config)
         for step, batches in enumerate(steps):
             ranks = outputs[case, step]
             found.append(_check(case, step, weights, batches, ranks, weighting))

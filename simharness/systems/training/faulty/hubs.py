@@ -1,11 +1,10 @@
 """Planted bugs of the hubs. Each class replaces methods of one hub."""
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final, TypeVar, cast
+from collections.abc import Sequence
+from typing import Any
 
 import msgspec
 
-from simharness.systems.training.config import TrainingDefect
 from simharness.systems.training.float_arithmetic import zeros
 from simharness.systems.training.hub import Heard, Hub
 from simharness.systems.training.job import Job
@@ -13,11 +12,8 @@ from simharness.systems.training.parameter_server import Part, ServerHub
 from simharness.systems.training.replica import union
 from simharness.systems.training.ring_hub import RingHub
 from simharness.systems.training.state import TrainState, mask, to_bytes
-from simharness.systems.training.storage import Disk
+from simharness.systems.training.storage import Disk, Journal
 from simharness.systems.training.wire import Holding, Push
-
-_Hub = TypeVar("_Hub", bound=Hub)
-
 
 # --- a restored checkpoint --------------------------------------------------------------------------------------------
 
@@ -143,23 +139,28 @@ class State0Lost(RingHub):
         return [held for held in super()._offers(heard) if held.step]
 
 
-_FAULTY: Final[Mapping[TrainingDefect, type[Hub]]] = {
-    TrainingDefect.CHECKPOINT_NO_MOMENTUM: CheckpointNoMomentum,
-    TrainingDefect.CHECKPOINT_NO_CURSOR: CheckpointNoCursor,
-    TrainingDefect.CURSOR_AHEAD: CursorAhead,
-    TrainingDefect.OLD_CHECKPOINT: OldCheckpoint,
-    TrainingDefect.STALE_PUSH: StalePush,
-    TrainingDefect.OLD_VIEW_PUSH: OldViewPush,
-    TrainingDefect.DUP_PUSH: DupPush,
-    TrainingDefect.LATE_CARRY: LateCarry,
-    TrainingDefect.REPORT_PLANNED: ReportPlanned,
-    TrainingDefect.MARK_ALL_CONSUMED: MarkAllConsumed,
-    TrainingDefect.STATE0_LOST: State0Lost,
-}
-"""Planted bug to the class that contains it."""
+class EagerRollback(RingHub):
+    """The job goes back to the slowest worker's step whenever the workers differ."""
+
+    def _donors(self, candidates: Sequence[int]) -> list[int]:
+        holders = super()._donors(candidates)
+        return holders if len(holders) == len(candidates) else []
+
+    def _newest(self, offers: Sequence[tuple[int, Holding]]) -> Holding:
+        newest = dict(sorted(offers, key=lambda each: each[1].step))
+        return min(newest.values(), key=lambda offer: offer.step)
 
 
-def with_defects(hub: type[_Hub], defects: frozenset[TrainingDefect]) -> type[_Hub]:
-    """Return the class of a hub with the methods of these planted bugs; the class itself if none concerns it."""
-    bases = [faulty for defect, faulty in _FAULTY.items() if defect in defects and issubclass(faulty, hub)]
-    return cast("type[_Hub]", type(hub.__name__, (*bases, hub), {})) if bases else hub
+class LeftForGood(Hub):
+    """A new process of a worker that has left counts as leaving too."""
+
+    def _new_process(self, worker: int, heard: Heard) -> None:
+        heard.leaves = worker in self._heard and self._heard[worker].leaves
+        super()._new_process(worker, heard)
+
+
+class NoSync(Journal):
+    """A commit is announced before it is durable."""
+
+    def _append(self, body: bytes, *, sync: bool = True) -> None:
+        super()._append(body, sync=sync and not body.startswith(b"C"))
