@@ -1,4 +1,4 @@
-"""Build hook: a wheel knows its commit; with SIMHARNESS_COMPILE=1 its hot modules are compiled. Editable installs have neither."""
+"""Build hook: a wheel has its commit and the library properties; with SIMHARNESS_COMPILE=1 its hot modules are compiled."""
 
 import ast
 import os
@@ -40,6 +40,9 @@ class BuildHook(BuildHookInterface):
             return
         self._made = Path(tempfile.mkdtemp(prefix="simharness-build-"))
         self._add_commit(build_data["force_include"])
+        library = Path(self.root, "properties")
+        for path in library.rglob("*.py"):
+            build_data["force_include"][str(path)] = f"simharness/_library/{path.relative_to(library)}"
         if self._compiles():
             build_data["pure_python"], build_data["infer_tag"] = False, True
             self._add_compiled(build_data["force_include"])

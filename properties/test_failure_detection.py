@@ -1,13 +1,115 @@
-"""All peers detect a real death in time; the average detection time matches SWIM."""
+"""Detection of real deaths: the upper bound, and the average time."""
+
+from collections.abc import Iterator
 
 import pytest
 
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.assertions import PeerDetectedDeadWithin as Detected
 from simharness.contracts.mutations import PeerKill
 from simharness.contracts.scenario import Scenario
 from simharness.core.units import NS_PER_MS
+from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS
-from simharness.systems.swim.properties.failure_detection import DetectionTime, KillDetect
+from simharness.properties.space_property import SpaceMachine
+from simharness.properties.spaces import Numbers, Space
+from simharness.properties.topologies import peer_ids
+from simharness.systems.swim.checks import asked_before_dead
+from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
+
+_INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 500, 600, 2_000
+
+
+def _detected(facts: Facts) -> Iterator[Assertion]:
+    """Require that all other peers detect every kill before the end."""
+    for mutation in facts.mutations:
+        if isinstance(mutation, PeerKill):
+            yield Detected(peer=mutation.peer, after_ns=mutation.at_ns, within_ns=facts.end_ns - mutation.at_ns)
+
+
+def _killed(numbers: Numbers) -> Scenario:
+    peers, kill_ms = numbers["peers"], numbers["kill_ms"]
+    deadline_ms = kill_ms + dead_everywhere_ms(peers)
+    victim = peer_ids(peers)[numbers["victim"] % peers]
+    return swim_cluster(
+        numbers,
+        duration_ms=deadline_ms,
+        interval_ms=_INTERVAL_MS,
+        timeout_ms=_TIMEOUT_MS,
+        suspicion_ms=_SUSPICION_MS,
+        script=(PeerKill(at_ns=kill_ms * NS_PER_MS, peer=victim),),
+        snapshots_ms=(deadline_ms,),
+    )
+
+
+class KillDetect(SpaceMachine):
+    """Every other peer holds a killed peer Dead after at most N probe rounds and twice the suspicion timeout.
+
+    The space has three to eight peers, up to 10 % loss, and round trips below the probe timeout. An observer probes the peer once
+    more before it declares it Dead. Exists for DEAD_WITHOUT_ASKING.
+    """
+
+    space = Space(
+        name="kill_detect",
+        numbers={
+            "peers": range(3, 9),
+            "latency_ms": range(5, 101, 5),
+            "jitter_ms": range(0, 21, 5),
+            "loss_ppm": range(0, 100_001, 10_000),
+            "kill_ms": range(500, 5_001, 50),
+            "victim": range(8),
+        },
+        build=_killed,
+        assertions=(Template(_detected), asked_before_dead),
+    )
+    budget = 30
+
+
+def known_everywhere_ms(peers: int, interval_ms: int, timeout_ms: int, suspicion_ms: int) -> int:
+    """Return the latest time after a death at which all hold the peer Dead, if they started together and nothing is lost.
+
+    In each interval every member is probed by another. So the first probe fails after an interval and two probe timeouts, and the
+    first observer declares the peer Dead after a suspicion timeout. Gossip doubles the number of informed members in each interval,
+    and each one verifies the death before it passes it on.
+    """
+    return interval_ms + 2 * timeout_ms + suspicion_ms + (1 + peers.bit_length()) * (interval_ms + timeout_ms // 2)
+
+
+def _noticed(numbers: Numbers) -> Scenario:
+    peers, kill_ms = numbers["peers"], numbers["kill_ms"]
+    victim = peer_ids(peers)[numbers["victim"] % peers]
+    deadline_ms = kill_ms + known_everywhere_ms(peers, 500, 200, _SUSPICION_MS)
+    return swim_cluster(
+        numbers,
+        duration_ms=deadline_ms,
+        timeout_ms=200,
+        suspicion_ms=_SUSPICION_MS,
+        script=(PeerKill(at_ns=kill_ms * NS_PER_MS, peer=victim),),
+        snapshots_ms=(deadline_ms,),
+    )
+
+
+class DetectionTime(SpaceMachine):
+    """All members hold a dead peer Dead within a time that grows only with the logarithm of their number.
+
+    SWIM's paper (Das, Gupta, Motivala 2002) expects the first failed probe after e/(e-1) periods, because targets are random. Here
+    members that start together probe different targets, so it comes in the first period. `known_everywhere_ms` is the bound.
+    """
+
+    space = Space(
+        name="detection_time",
+        numbers={
+            "peers": (*range(3, 13), 30, 60, 100),
+            "latency_ms": range(5, 81, 5),
+            "kill_ms": range(500, 6_001, 50),
+            "victim": range(100),
+        },
+        build=_noticed,
+        assertions=(Template(_detected),),
+    )
+    budget = 30
+
 
 TestKillDetect = KillDetect.TestCase
 TestDetectionTime = DetectionTime.TestCase

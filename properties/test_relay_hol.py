@@ -1,14 +1,75 @@
 """Layer A as a property: at a relay with limited egress no probe is delayed by gossip. Also tests what prevents the delay."""
 
+from collections.abc import Mapping
+from typing import Any, Final
+
 import msgspec
 import pytest
 
-from simharness.contracts.assertions import Verdict
+from simharness.contracts.assertions import (
+    EventCount,
+    MessageSizeBounded,
+    RelayQueueDepthBounded,
+    Verdict,
+)
+from simharness.contracts.links import RelayDecl
 from simharness.contracts.scenario import Scenario
 from simharness.properties import session_options
 from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS, Options
-from simharness.systems.swim.properties.relayed import RelayHol
+from simharness.properties.space_property import SpaceMachine
+from simharness.properties.spaces import Numbers, Space
+from simharness.systems.swim.strategies import RELAY, behind, swim_cluster
+
+MOST_BYTES: Final = 4_096
+DEEPEST_BYTES: Final = 65_536
+
+
+def _talkative(numbers: Numbers) -> Scenario:
+    def own(peer: str) -> Mapping[str, Any]:
+        return {
+            "names": [f"pp-stage-{peer}"],
+            "metadata": {"relay_url": "https://use1-1.relay.example.org./", "node_name": f"stage-{peer}"},
+        }
+
+    cluster = swim_cluster(numbers, duration_ms=15_000, timeout_ms=500, suspicion_ms=3_000, occupancy="wire", own=own)
+    relay = RelayDecl(
+        id=RELAY,
+        ingress_capacity_bps=100_000_000,
+        egress_capacity_bps_per_link=numbers["egress_each_bps"] * numbers["peers"],
+        queue_depth_bytes=524_288,
+    )
+    return behind(relay, cluster)
+
+
+class RelayHol(SpaceMachine):
+    """At a relay with limited egress, no probe is late and the queue stays short, because no message exceeds 4,096 bytes.
+
+    Four to six peers exchange names and metadata through a relay with an egress of 7 to 9 kB a second for each peer. With less
+    egress, the names alone would delay a probe. The round trip is at most a third of the direct timeout, so only the queue can make
+    a probe late. Exists for COMBINED_PIGGYBACK (Layer A): messages of seven kilobytes delay other probes, late probes cause more
+    messages, and the queue never drains.
+    """
+
+    space = Space(
+        name="relay_hol",
+        numbers={
+            "peers": range(4, 7),
+            "latency_ms": range(10, 41, 10),
+            "jitter_ms": range(0, 6, 5),
+            "egress_each_bps": range(7_000, 9_001, 500),
+        },
+        build=_talkative,
+        assertions=(
+            MessageSizeBounded(message_kind="Ping", max_bytes=MOST_BYTES),
+            MessageSizeBounded(message_kind="Ack", max_bytes=MOST_BYTES),
+            RelayQueueDepthBounded(relay=RELAY, max_bytes=DEEPEST_BYTES),
+            EventCount(event_kind="SwimProbeTimedOut", max=0),
+            EventCount(event_kind="SwimTransition", max=0),
+        ),
+    )
+    budget = 20
+
 
 TestRelayHol = RelayHol.TestCase
 

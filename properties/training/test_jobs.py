@@ -1,6 +1,84 @@
-"""Ring and server training under random faults."""
+"""Training jobs under faults: the invariants hold at every step, and the job makes progress after the faults."""
 
-from simharness.systems.training.properties import RingUnderFaults, ServerUnderFaults
+from collections.abc import Iterator
+from typing import Final
+
+from hypothesis import strategies as st
+
+from simharness.contracts.assertions import Assertion, TrainProgress
+from simharness.core.units import NS_PER_MS
+from simharness.properties.assertion_templates import Facts, Template
+from simharness.properties.faults import (
+    CLOCK_DRIFT,
+    CLOCK_OFFSET,
+    DUPLICATE_BURST,
+    HEAL,
+    LATENCY_SPIKE,
+    LOSS_BURST,
+    PARTITION,
+    PEER_KILL,
+    PEER_PAUSE,
+    PEER_RESURRECT,
+    PEER_SLOW,
+    Swarm,
+    swarm,
+)
+from simharness.properties.machine import SimulationMachine
+from simharness.properties.number_strategies import ints
+from simharness.systems.training.strategies import SIX_INVARIANTS, training_jobs
+
+STEP_MS: Final = st.sampled_from((1, 5, 20, 60, 150, 400))
+"""Short steps place faults inside a reduction. Long steps let leases expire."""
+
+FAULTS: Final[Swarm] = swarm(
+    *(PARTITION, HEAL, LOSS_BURST, DUPLICATE_BURST, LATENCY_SPIKE),
+    *(PEER_KILL, PEER_RESURRECT, PEER_PAUSE, PEER_SLOW, CLOCK_OFFSET, CLOCK_DRIFT),
+    duration_ms=ints(10, 500),
+    factor_x100=ints(200, 3_000),
+    offset_ms=st.sampled_from((100, -100, 400, -400)),
+    drift_ppm=st.sampled_from((1_000, -1_000, 50_000, -50_000)),
+    events=None,
+)
+_REQUIRED: Final = tuple([kind for kind in FAULTS.kinds if kind != PEER_SLOW])
+"""`peer_slow` is not required here, since its effect shows only in computing times. The sweep counts it (`computation slowed`)."""
+
+QUIET_MS: Final = 2_000
+
+
+def _go_on(facts: Facts) -> Iterator[Assertion]:
+    """Ask for steps in the quiet phase, once all waits are over: leases, state transfers, joins, and clocks that were ahead."""
+    if facts.quiet_from_ns is not None:
+        after_ns = facts.quiet_from_ns + 800 * NS_PER_MS
+        yield TrainProgress(after_ns=after_ns, within_ns=1_200 * NS_PER_MS, min_steps=8)
+
+
+class RingUnderFaults(SimulationMachine):
+    """Ring training keeps the six invariants under faults of workers, hub, links and clocks, and commits steps again after them.
+
+    Faults may start at time 0, before any worker has a checkpoint. Exists for the defects of the ring, which commit, apply or roll
+    back steps wrongly under certain fault sequences.
+    """
+
+    scenarios = training_jobs(strategy="ring", workers=ints(1, 6))
+    faults = FAULTS
+    requires = _REQUIRED
+    assertions = (*SIX_INVARIANTS, Template(_go_on))
+    quiet_ms = QUIET_MS
+    max_duration_ms = 1_500
+    step_ms = STEP_MS
+    max_steps = 25
+    budget = 16
+
+
+class ServerUnderFaults(RingUnderFaults):
+    """Server training keeps the six invariants under faults of workers, hub, links and clocks, and commits steps again after them.
+
+    Every second job has a backup worker. Checkpoints are written after every step, every second step or every fifth step.
+    """
+
+    scenarios = training_jobs(strategy="ps", workers=ints(1, 6))
+    budget = 20
+
 
 TestRingUnderFaults = RingUnderFaults.TestCase
 TestServerUnderFaults = ServerUnderFaults.TestCase

@@ -23,7 +23,7 @@ def load_reference(reference: str, *, field: str = "(code)") -> Any:
     Raises:
         InputError: If the module cannot be imported or has no such name.
     """
-    module, _, name = reference.partition(":")
+    module, name = _parts(reference)
     here = os.getcwd()  # noqa: PTH109  # `simharness check` does not import pathlib, which is slow
     if here not in sys.path:
         sys.path.insert(0, here)
@@ -38,10 +38,16 @@ def load_reference(reference: str, *, field: str = "(code)") -> Any:
     return found
 
 
+def _parts(reference: str) -> tuple[str, str]:
+    """Return the module or file, and the name. A path may contain colons."""
+    module, _, name = reference.rpartition(":") if ":" in reference else (reference, "", "")
+    return module, name
+
+
 def may_run_code_in(folder: str, reference: str) -> bool:
     """Tell whether `load_reference` could run a file below a folder: the module, one of its packages, or another module."""
     root, here = os.path.realpath(folder), os.getcwd()  # noqa: PTH109  # see above
-    module = reference.partition(":")[0]
+    module = _parts(reference)[0]
     places = [here, module]  # `load_reference` adds the working directory to the search path
     if not module.endswith(".py"):
         parts = module.split(".")

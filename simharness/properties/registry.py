@@ -1,76 +1,58 @@
 """The names of library properties. Their modules are imported on first use."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
+from simharness.core.choices import choose
 from simharness.core.code_reference import load_reference
-from simharness.core.errors import InputError
 from simharness.properties.machine import SimulationMachine
+from simharness.properties.space_property import SpaceMachine
 from simharness.properties.spaces import Space
 
-_SWIM: Final = "simharness.systems.swim.properties"
+_PACKAGE: Final = Path(__file__).parents[1]
+LIBRARY: Final = _PACKAGE / "_library" if _PACKAGE.joinpath("_library").is_dir() else _PACKAGE.with_name("properties")
+"""The folder `properties/` of the repository. A wheel has a copy, for `simharness sweep` and `simharness bugs`."""
 
 PROPERTIES: Final[Mapping[str, str]] = {
-    "asymmetric_loss": f"{_SWIM}.relayed:AsymmetricLoss",
-    "convergence": f"{_SWIM}.clusters:Convergence",
-    "death_during_pauses": f"{_SWIM}.operations:DeathDuringPauses",
-    "death_during_restarts": f"{_SWIM}.operations:DeathDuringRestarts",
-    "demand_served": f"{_SWIM}.probes:DemandServed",
-    "detection_time": f"{_SWIM}.failure_detection:DetectionTime",
-    "gossip_flap": f"{_SWIM}.flap:GossipFlap",
-    "gossip_flap_healthy": f"{_SWIM}.flap:GossipFlapHealthy",
-    "gossip_ends": f"{_SWIM}.operations:GossipEnds",
-    "healthy_cluster": f"{_SWIM}.probes:HealthyCluster",
-    "kill_detect": f"{_SWIM}.failure_detection:KillDetect",
-    "mesh_under_faults": f"{_SWIM}.clusters:MeshUnderFaults",
-    "mesh_under_short_faults": f"{_SWIM}.clusters:MeshUnderShortFaults",
-    "message_size": f"{_SWIM}.clusters:MessageSize",
-    "names_in_operation": f"{_SWIM}.operations:NamesInOperation",
-    "names_survive": f"{_SWIM}.recovery:NamesSurvive",
-    "outage_after_loss": f"{_SWIM}.operations:OutageAfterLoss",
-    "outage_of_one": f"{_SWIM}.operations:OutageOfOne",
-    "outage_settles": f"{_SWIM}.operations:OutageSettles",
-    "short_faults": f"{_SWIM}.operations:ShortFaults",
-    "partition_heal": f"{_SWIM}.recovery:PartitionHeal",
-    "pause_excused": f"{_SWIM}.recovery:PauseExcused",
-    "probes_join": f"{_SWIM}.probes:ProbesJoin",
-    "raft_under_faults": "simharness.systems.raft.properties:RaftUnderFaults",
-    "relay_conn_drop": f"{_SWIM}.relayed:RelayConnDrop",
-    "relay_hol": f"{_SWIM}.relayed:RelayHol",
-    "restart_rejoin": f"{_SWIM}.recovery:RestartRejoin",
-    "ring_under_faults": "simharness.systems.training.properties:RingUnderFaults",
-    "rolling_upgrade": f"{_SWIM}.operations:RollingUpgrade",
-    "rumours_settled": f"{_SWIM}.recovery:RumoursSettled",
-    "server_under_faults": "simharness.systems.training.properties:ServerUnderFaults",
-    "stage_death": "simharness.systems.swim.stage.properties:StageDeath",
-    "suspicion_timers": f"{_SWIM}.probes:SuspicionTimers",
+    "asymmetric_loss": "test_battery.py:AsymmetricLoss",
+    "convergence": "test_clusters.py:Convergence",
+    "death_during_pauses": "test_operations.py:DeathDuringPauses",
+    "death_during_restarts": "test_operations.py:DeathDuringRestarts",
+    "demand_served": "test_probes.py:DemandServed",
+    "detection_time": "test_failure_detection.py:DetectionTime",
+    "gossip_flap": "test_flap.py:GossipFlap",
+    "gossip_flap_healthy": "test_flap.py:GossipFlapHealthy",
+    "gossip_ends": "test_operations.py:GossipEnds",
+    "healthy_cluster": "test_probes.py:HealthyCluster",
+    "kill_detect": "test_failure_detection.py:KillDetect",
+    "mesh_under_faults": "test_clusters.py:MeshUnderFaults",
+    "mesh_under_short_faults": "test_clusters.py:MeshUnderShortFaults",
+    "message_size": "test_clusters.py:MessageSize",
+    "names_in_operation": "test_operations.py:NamesInOperation",
+    "names_survive": "test_recovery.py:NamesSurvive",
+    "outage_after_loss": "test_operations.py:OutageAfterLoss",
+    "outage_of_one": "test_operations.py:OutageOfOne",
+    "outage_settles": "test_operations.py:OutageSettles",
+    "short_faults": "test_operations.py:ShortFaults",
+    "partition_heal": "test_recovery.py:PartitionHeal",
+    "pause_excused": "test_recovery.py:PauseExcused",
+    "probes_join": "test_probes.py:ProbesJoin",
+    "raft_under_faults": "test_raft.py:RaftUnderFaults",
+    "relay_conn_drop": "test_battery.py:RelayConnDrop",
+    "relay_hol": "test_relay_hol.py:RelayHol",
+    "restart_rejoin": "test_recovery.py:RestartRejoin",
+    "ring_under_faults": "training/test_jobs.py:RingUnderFaults",
+    "rolling_upgrade": "test_operations.py:RollingUpgrade",
+    "rumours_settled": "test_recovery.py:RumoursSettled",
+    "server_under_faults": "training/test_jobs.py:ServerUnderFaults",
+    "stage_death": "test_stage_death.py:StageDeath",
+    "suspicion_timers": "test_probes.py:SuspicionTimers",
 }
-"""Library property to its machine."""
+"""Library property to its file and class."""
 
 SPACES: Final = tuple(name for name in PROPERTIES if "_under_" not in name)
 """The properties whose scenarios follow from a seed; the others are driven by rules."""
-
-
-def choose(name: str, choices: Iterable[str], *, what: str, field: str = "(arguments)") -> str:
-    """Return `name`.
-
-    Raises:
-        InputError: If it is not one of the choices. The error lists them.
-    """
-    known = tuple(choices)
-    if name not in known:
-        rule = f"unknown {what} {name!r}; choose from {', '.join(known)}"
-        raise InputError(file="(command line)", field=field, rule=rule)
-    return name
-
-
-def choose_defects(names: Iterable[str], known: Iterable[str]) -> tuple[str, ...]:
-    """Return the defects of the command line, without duplicates. Upper and lower case are equal.
-
-    Raises:
-        InputError: If one is unknown.
-    """
-    return tuple(dict.fromkeys([choose(name.upper(), known, what="defect", field="--defect") for name in names]))
 
 
 def property_named(name: str) -> type[SimulationMachine]:
@@ -79,7 +61,9 @@ def property_named(name: str) -> type[SimulationMachine]:
     Raises:
         InputError: If there is none of that name.
     """
-    found: type[SimulationMachine] = load_reference(PROPERTIES[choose(name, PROPERTIES, what="property")])
+    found: type[SimulationMachine] = load_reference(
+        str(LIBRARY / PROPERTIES[choose(name, PROPERTIES, what="property")])
+    )
     return found
 
 
@@ -89,6 +73,6 @@ def space_named(name: str) -> Space:
     Raises:
         InputError: If there is none of that name.
     """
-    machine = load_reference(PROPERTIES[choose(name, SPACES, what="space", field="SPACE")])
-    space: Space = machine.space
-    return space
+    machine = property_named(choose(name, SPACES, what="space", field="SPACE"))
+    assert issubclass(machine, SpaceMachine)
+    return machine.space

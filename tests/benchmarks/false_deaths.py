@@ -22,8 +22,7 @@ from simharness.properties.topologies import peer_ids
 from simharness.runner import engine_for
 from simharness.scenario.emit import emit
 from simharness.systems.swim.config import Defect
-from simharness.systems.swim.properties.operations import FAULT_KINDS, short_fault
-from simharness.systems.swim.strategies import swim_cluster
+from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster
 
 EPISODES: Final = 50
 MOST_AT_ONCE: Final = 4

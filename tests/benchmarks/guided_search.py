@@ -16,7 +16,7 @@ from simharness.properties.session_options import KINDS, Options
 from simharness.sweep.guided_search import Guide
 from simharness.sweep.seed_run import Source, row_of
 from simharness.systems.raft import planted_bugs as raft
-from simharness.systems.raft.properties import LINK, RaftUnderFaults, clusters
+from simharness.systems.raft.strategies import LINK, clusters
 from simharness.systems.swim import planted_bugs as swim
 
 MOST_RUNS: Final = 300
@@ -46,7 +46,10 @@ def main(names: Sequence[str]) -> None:
     ratios = []
     for bug in [bug for bug in (*raft.BUGS, *swim.BUGS) if bug.name in names or not names]:
         if bug in raft.BUGS:
-            machine, options = type("Raft", (RaftUnderFaults,), {"scenarios": clusters(LINK, bug.name)}), Options()
+            machine, options = (
+                type("Raft", (property_named(bug.searched_with),), {"scenarios": clusters(LINK, bug.name)}),
+                Options(),
+            )
         else:
             machine, options = property_named(bug.searched_with), Options(swim_defects=(bug.name,))
         with session_options.using(options):

@@ -29,10 +29,11 @@ from simharness.systems.raft.planted_bugs import BUGS
 
 ROOT: Final = str(Path(__file__).parents[2])
 WITH_BUG: Final = '''
-from simharness.systems.raft.properties import LINK, RaftUnderFaults, clusters
+from simharness.properties.registry import property_named
+from simharness.systems.raft.strategies import LINK, clusters
 
 
-class RaftWithBug(RaftUnderFaults):
+class RaftWithBug(property_named("raft_under_faults")):
     """Raft with a planted bug."""
 
     scenarios = clusters(LINK, "{bug}")

@@ -11,12 +11,11 @@ from simharness.contracts.checks import MARK, Line, RunTrace
 from simharness.contracts.records import ENGINE_EVENTS, EventRecord
 from simharness.core.errors import InputError
 from simharness.properties import SimulationMachine, chains, meshes, relayed, rings, stars
-from simharness.properties.registry import PROPERTIES, property_named
+from simharness.properties.registry import LIBRARY, PROPERTIES, property_named
 from simharness.properties.run_in_memory import in_bundle_order, play
 from simharness.properties.session_options import KINDS
 from simharness.scenario.loader import load
 from simharness.systems.swim import checks
-from simharness.systems.swim.properties.flap import GossipFlap
 from simharness.systems.swim.strategies import swim_cluster
 from tests.documents import block
 from tests.properties.running import REPO, explore, project, run_pytest
@@ -218,9 +217,7 @@ def test_properties_conclude(name: str) -> None:
 def test_the_deployed_profile_flaps(tmp_path: Path) -> None:
     """P1: with the deployed profile `gossip_flap` fails; the text alone replays it, by the file and by the search."""
     test = tmp_path / "test_flap.py"
-    test.write_text(
-        "from simharness.systems.swim.properties.flap import GossipFlap\nTestGossipFlap = GossipFlap.TestCase\n"
-    )
+    test.write_text(LIBRARY.joinpath("test_flap.py").read_text().partition("TestGossipFlapHealthy")[0])
     tmp_path.joinpath("pytest.ini").write_text("[pytest]\n")
     done = run_pytest(tmp_path, "-q", "--swim-profile=deployed", "--hypothesis-seed=1", "test_flap.py")
     assert done.returncode == 1, done.stdout
@@ -313,7 +310,7 @@ def test_strategies_take_the_kind_first() -> None:
 
 def test_gossip_flap_claims_what_the_design_says() -> None:
     """Four to six peers, 120 to 150 ms, no faults, twenty seconds, a bound of 35."""
-    space = GossipFlap.space
+    space = property_named("gossip_flap").space
     assert (space.numbers["peers"], space.numbers["latency_ms"]) == (range(4, 7), range(120, 151))
     scenario = space.scenario(1)
     assert scenario.mutations == ()

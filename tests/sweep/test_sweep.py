@@ -88,9 +88,8 @@ def test_unknown_names_are_refused_with_the_choices() -> None:
 
 def test_every_registered_name_exists() -> None:
     """Strings are no import edges, so a test follows them: properties and planted bugs."""
-    for table in (registry.PROPERTIES, PLANTED_BUGS):
-        for target in table.values():
-            assert load_reference(target) is not None
+    for target in PLANTED_BUGS.values():
+        assert load_reference(target) is not None
     assert {name: registry.property_named(name).name for name in registry.PROPERTIES} == {
         n: n for n in registry.PROPERTIES
     }

@@ -6,8 +6,9 @@ from msgspec.structs import replace
 
 from simharness.properties.planted_bugs import Found, PlantedBug, search_with_property
 from simharness.properties.profiles import DEV
+from simharness.properties.registry import property_named
 from simharness.properties.session_options import Options
-from simharness.systems.raft.properties import LINK, RaftUnderFaults, clusters
+from simharness.systems.raft.strategies import LINK, clusters
 
 
 class RaftBug(PlantedBug, frozen=True, kw_only=True):
@@ -18,8 +19,10 @@ class RaftBug(PlantedBug, frozen=True, kw_only=True):
 
     def search(self, budget: int) -> Found:
         """Run the property over clusters with the bug. Its failure is not shrunk."""
-        machine = type("RaftUnderFaults", (RaftUnderFaults,), {"scenarios": clusters(LINK, self.name)})
-        machine.__doc__ = RaftUnderFaults.__doc__
+        correct = property_named(self.searched_with)
+        machine = type(
+            correct.__name__, (correct,), {"scenarios": clusters(LINK, self.name), "__doc__": correct.__doc__}
+        )
         runs, failure = search_with_property(machine, Options(profile=replace(DEV, shrinks=False)), budget)
         if failure is None:
             return Found(runs=runs)

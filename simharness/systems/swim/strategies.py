@@ -7,9 +7,9 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.contracts.host import PeerFacts
-from simharness.contracts.links import LinkPolicy, Occupancy, RelayDecl
-from simharness.contracts.mutations import Mutation
-from simharness.contracts.scenario import MeshDecl, MeshShape, Scenario, SnapshotDecl
+from simharness.contracts.links import LinkPolicy, LinkRef, Occupancy, RelayDecl
+from simharness.contracts.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
+from simharness.contracts.scenario import LinkDecl, MeshDecl, MeshShape, Scenario, SnapshotDecl
 from simharness.core.units import NS_PER_MS
 from simharness.properties.number_strategies import Number, value_of
 from simharness.properties.spaces import Numbers
@@ -151,3 +151,46 @@ def swim_cluster(
 
 _BANDWIDTH_BPS: Final = 25_000_000
 """Bytes a second of the reference's links between regions."""
+
+
+RELAY: Final = "R"
+OWN_RELAY: Final = RelayDecl(
+    id=RELAY, ingress_capacity_bps=1_000_000_000, egress_capacity_bps_per_link=100_000_000, queue_depth_bytes=65_536
+)
+"""The relay of the later N3 runs. Its capacity is so high that it never queues."""
+
+
+def behind(relay: RelayDecl, scenario: Scenario) -> Scenario:
+    """Route every pair of a scenario through one relay instead of its meshes; each leg has the default policy."""
+    ids = [peer.id for peer in scenario.peers]
+    legs = [LinkDecl(source=peer, target=relay.id) for peer in ids]
+    legs += [LinkDecl(source=relay.id, target=peer) for peer in ids]
+    return msgspec.structs.replace(scenario, relays=(relay,), meshes=(), links=tuple(legs))
+
+
+FAULT_KINDS: Final = ("outage", "inbound", "outbound", "pause", "restart")
+
+
+def short_fault(
+    kind: str, at_ms: int, length_ms: int, victims: tuple[str, ...], others: tuple[str, ...]
+) -> list[Mutation]:
+    """Return one fault of some peers: a pause, a restart, or an outage of their links in one direction or both."""
+    at_ns, duration_ns = at_ms * NS_PER_MS, length_ms * NS_PER_MS
+    if kind == "pause":
+        return [PeerPause(at_ns=at_ns, peer=peer, duration_ns=duration_ns) for peer in victims]
+    if kind == "restart":
+        kills: list[Mutation] = [PeerKill(at_ns=at_ns, peer=peer) for peer in victims]
+        return kills + [PeerResurrect(at_ns=at_ns + duration_ns, peer=peer) for peer in victims]
+    pairs = [(victim, other) for victim in victims for other in others]
+    links = [LinkRef(source=victim, target=other) for victim, other in pairs if kind != "inbound"]
+    links += [LinkRef(source=other, target=victim) for victim, other in pairs if kind != "outbound"]
+    return [LossBurst(at_ns=at_ns, links=tuple(links), prob_ppm=1_000_000, duration_ns=duration_ns)]
+
+
+def dead_everywhere_ms(peers: int, interval_ms: int = 500, timeout_ms: int = 600, suspicion_ms: int = 2_000) -> int:
+    """Return the latest time after a kill at which every observer holds the peer Dead. Valid up to 10 % loss.
+
+    The bound is (N - 1) rounds until the peer is probed, one round for the probe, and twice the suspicion timeout. A round is the
+    longer of the probe interval and twice the probe timeout. Round trips must be shorter than the probe timeout.
+    """
+    return peers * max(interval_ms, 2 * timeout_ms) + 2 * suspicion_ms

@@ -8,9 +8,9 @@ import pytest
 from simharness.properties.number_strategies import ints
 from simharness.properties.planted_bugs import replay_fault
 from simharness.properties.profiles import FIX
+from simharness.properties.registry import property_named
 from simharness.properties.session_options import KINDS
 from simharness.shrink.shrinker import Shrinker
-from simharness.systems.training.properties import RingUnderFaults, ServerUnderFaults
 from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job, training_jobs, workers_named
 from tests.properties.running import explore
 
@@ -18,8 +18,8 @@ from tests.properties.running import explore
 @pytest.mark.parametrize(
     ("base", "strategy", "defect", "caught_by"),
     [
-        (RingUnderFaults, "ring", "RECIPROCAL", "train_replicas_identical"),
-        (ServerUnderFaults, "ps", "PAD_SHORT_BATCH", "train_weights"),
+        (property_named("ring_under_faults"), "ring", "RECIPROCAL", "train_replicas_identical"),
+        (property_named("server_under_faults"), "ps", "PAD_SHORT_BATCH", "train_weights"),
     ],
 )
 @pytest.mark.slow

@@ -15,9 +15,9 @@ from simharness.cli.seed_options import chosen_seeds
 from simharness.cli.sweep_command import exit_code, what_is_wrong
 from simharness.contracts.records import EventRecord, MutationRecord
 from simharness.contracts.scenario import Scenario
+from simharness.core.choices import choose
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_S
-from simharness.properties.registry import choose
 from simharness.properties.run_in_memory import Played, attempt
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit

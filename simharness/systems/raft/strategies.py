@@ -1,16 +1,12 @@
-"""Raft: the property that must hold under all faults."""
+"""Generated clusters of Raft servers and clients."""
 
 from hypothesis import strategies as st
 
 from simharness.contracts.links import LinkPolicy
 from simharness.contracts.scenario import MeshDecl, Scenario
-from simharness.core.units import NS_PER_MS, PPM
-from simharness.properties.consistency import linearizable
-from simharness.properties.faults import LOSS_BURST, PEER_PAUSE, RESTART, aimed_at, swarm
-from simharness.properties.machine import SimulationMachine
+from simharness.core.units import NS_PER_MS
 from simharness.properties.number_strategies import ints, seeds
 from simharness.properties.topologies import PLACEHOLDER_NS, links, resolved_peers, use_kind
-from simharness.systems.raft.checks import leader_stays, one_leader_per_term, same_commands_applied
 
 SERVERS = ("a", "b", "c")
 CLIENTS = ("x", "y")
@@ -44,28 +40,3 @@ def clusters(draw: st.DrawFn, link: st.SearchStrategy[LinkPolicy], planted_bug: 
 
 
 LINK = links(latency_ms=ints(5, 20), jitter_ms=ints(0, 10), reorder_ppm=ints(0, 200_000, step=50_000), occupancy="wire")
-
-
-class RaftUnderFaults(SimulationMachine):
-    """The store behaves like a single copy (it is linearizable) while servers and clients are isolated, restarted and paused.
-
-    No term has two leaders. No two servers execute different commands at the same index. After the faults there are no more
-    elections.
-    """
-
-    scenarios = clusters(LINK)
-    faults = swarm(
-        *(LOSS_BURST, RESTART, PEER_PAUSE, aimed_at("BecameLeader")),
-        duration_ms=st.sampled_from((1_000, 2_000, 3_000)),
-        loss_ppm=st.just(PPM),
-    )
-    assertions = (
-        one_leader_per_term,
-        same_commands_applied,
-        linearizable,
-        leader_stays,
-    )
-    step_ms = ints(50, 1_000, step=50)
-    max_duration_ms = 10_000
-    quiet_ms = 4_000
-    budget = 400
