@@ -11,12 +11,14 @@ from pathlib import Path
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 _SETUP = """
-import sys
+import os, sys
 from mypyc.build import mypycify
 from setuptools import setup
 
 options = ["--follow-imports=silent", "--ignore-missing-imports", "--disable-error-code=unused-ignore"]
-modules = mypycify([*options, *sys.argv[1:]], opt_level="1", debug_level="0")
+modules = mypycify([*options, *sys.argv[1:]], opt_level=os.environ.get("MYPYC_OPT_LEVEL", "1"), debug_level="0")
+for module in modules:
+    module.extra_compile_args.append("-fwrapv")  # the random streams rely on it
 setup(name="compiled", packages=[], ext_modules=modules, script_args=["build_ext", "--inplace"])
 """
 

@@ -30,7 +30,7 @@ def _detected(facts: Facts) -> Iterator[Assertion]:
 
 def _killed(numbers: Numbers) -> Scenario:
     peers, kill_ms = numbers["peers"], numbers["kill_ms"]
-    deadline_ms = kill_ms + dead_everywhere_ms(peers)
+    deadline_ms = kill_ms + dead_everywhere_ms(peers, _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS)
     victim = peer_ids(peers)[numbers["victim"] % peers]
     return swim_cluster(
         numbers,

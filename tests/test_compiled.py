@@ -34,6 +34,7 @@ def bundles(place: Path, package: Path) -> dict[str, bytes]:
     """Run the scenarios with the package in a directory; return the files of their bundles."""
     files = [str(ROOT / "scenarios" / f"{name}.toml") for name in SCENARIOS]
     command = [sys.executable, "-P", "-m", "simharness", "run", *files, "--out", str(place)]
+    command += ["--messages", "4000"]  # some runs have more, and stop tracing on the way
     done = subprocess.run(
         command, env={**os.environ, "PYTHONPATH": str(package)}, capture_output=True, text=True, check=False
     )
@@ -45,7 +46,7 @@ def bundles(place: Path, package: Path) -> dict[str, bytes]:
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler")
 def test_compiled_and_pure_runs_are_equal(tmp_path: Path) -> None:
-    """Builds the compiled wheel, and compares whole bundles."""
+    """Builds the compiled wheel, and compares whole bundles. Without optimisation it builds faster; `.ci/wheels` optimises."""
     build = [
         sys.executable,
         "-m",
@@ -58,7 +59,7 @@ def test_compiled_and_pure_runs_are_equal(tmp_path: Path) -> None:
         tmp_path,
         ROOT,
     ]
-    subprocess.run(build, env={**os.environ, "SIMHARNESS_COMPILE": "1"}, check=True)
+    subprocess.run(build, env={**os.environ, "SIMHARNESS_COMPILE": "1", "MYPYC_OPT_LEVEL": "0"}, check=True)
     (wheel,) = tmp_path.glob("*.whl")
     zipfile.ZipFile(wheel).extractall(tmp_path / "compiled")
     assert list(tmp_path.joinpath("compiled", "simharness", "engine").glob("engine.*.so"))

@@ -4,104 +4,9 @@ A stream's address is a tagged tuple under the scenario seed. SipHash-2-4 of the
 state words of a xoshiro256** generator (Blackman and Vigna 2018); the simulator has no other source of randomness.
 """
 
-from typing import Final
+from simharness.core.xoshiro import Stream, siphash
 
-from siphash24 import siphash24
-
-from simharness.core.units import U64_MAX
-
-_KEY: Final = (0x0123456789ABCDEF).to_bytes(8, "little") + (0xFEDCBA9876543210).to_bytes(8, "little")
-
-
-def siphash(message: bytes, key: bytes = _KEY) -> int:
-    """Return SipHash-2-4 of `message` as an unsigned 64-bit integer (Aumasson and Bernstein 2012)."""
-    signed: int = siphash24(message, key=key).intdigest()
-    return signed & U64_MAX
-
-
-class Stream:
-    """One xoshiro256** stream. Integers only; never seeded from anything but its address."""
-
-    __slots__ = ("_a", "_b", "_c", "_d")
-
-    def __init__(self, address: bytes) -> None:
-        self._a = siphash(address)
-        self._b = siphash(address + b"\x01")
-        self._c = siphash(address + b"\x02")
-        self._d = siphash(address + b"\x03")
-        if not (self._a | self._b | self._c | self._d):
-            self._a = 1  # the all-zero state is a fixed point of the generator
-
-    @property
-    def state(self) -> tuple[int, int, int, int]:
-        """The four state words, for tests."""
-        return self._a, self._b, self._c, self._d
-
-    def u64(self) -> int:
-        """Draw 64 bits."""
-        b = self._b
-        x = (b * 5) & U64_MAX
-        result = (((x << 7) | (x >> 57)) * 9) & U64_MAX
-        c = self._c ^ self._a
-        d = self._d ^ b
-        self._b = b ^ c
-        self._a ^= d
-        self._c = c ^ ((b << 17) & U64_MAX)
-        self._d = ((d << 45) | (d >> 19)) & U64_MAX
-        return result
-
-    def words(self, count: int) -> list[int]:
-        """Draw 64 bits `count` times. One call is faster than many in code that draws at every step."""
-        a, b, c, d = self._a, self._b, self._c, self._d
-        found: list[int] = []
-        for _ in range(count):
-            x = (b * 5) & U64_MAX
-            found.append((((x << 7) | (x >> 57)) * 9) & U64_MAX)
-            c ^= a
-            d ^= b
-            t, b, a = b << 17, b ^ c, a ^ d
-            c, d = c ^ (t & U64_MAX), ((d << 45) | (d >> 19)) & U64_MAX
-        self._a, self._b, self._c, self._d = a, b, c, d
-        return found
-
-    def triple(self) -> tuple[int, int, int]:
-        """Draw three times 64 bits, as each send on a link needs. One call keeps sends fast."""
-        a, b, c, d = self._a, self._b, self._c, self._d
-        x = (b * 5) & U64_MAX
-        one = (((x << 7) | (x >> 57)) * 9) & U64_MAX
-        c ^= a
-        d ^= b
-        t, b, a = b << 17, b ^ c, a ^ d
-        c, d = c ^ (t & U64_MAX), ((d << 45) | (d >> 19)) & U64_MAX
-        x = (b * 5) & U64_MAX
-        two = (((x << 7) | (x >> 57)) * 9) & U64_MAX
-        c ^= a
-        d ^= b
-        t, b, a = b << 17, b ^ c, a ^ d
-        c, d = c ^ (t & U64_MAX), ((d << 45) | (d >> 19)) & U64_MAX
-        x = (b * 5) & U64_MAX
-        three = (((x << 7) | (x >> 57)) * 9) & U64_MAX
-        c ^= a
-        d ^= b
-        self._b, self._a = b ^ c, a ^ d
-        self._c, self._d = c ^ ((b << 17) & U64_MAX), ((d << 45) | (d >> 19)) & U64_MAX
-        return one, two, three
-
-    def u32(self) -> int:
-        """Draw the upper 32 of 64 bits."""
-        return self.u64() >> 32
-
-    def below(self, bound: int) -> int:
-        """Draw an unbiased integer in [0, bound), 1 <= bound <= 2**32 (Lemire 2019: multiply, reject the short tail)."""
-        assert 1 <= bound <= 1 << 32
-        product = (self.u64() >> 32) * bound
-        low = product & 0xFFFFFFFF
-        if low < bound:
-            threshold = (1 << 32) % bound
-            while low < threshold:
-                product = (self.u64() >> 32) * bound
-                low = product & 0xFFFFFFFF
-        return product >> 32
+__all__ = ["HostRng", "RedrawnRoot", "Root", "Stream", "siphash"]
 
 
 class HostRng:
@@ -198,4 +103,4 @@ class RedrawnRoot(Root):
         """Give every stream a new state that depends on `seed`; later streams have it as their seed."""
         self._seed = seed.to_bytes(8, "little")
         for number, stream in enumerate(self._streams):
-            stream.__init__(self._seed + b"redrawn\0" + number.to_bytes(8, "little"))  # type: ignore[misc]  # in place: its owner keeps it
+            stream.reset(self._seed + b"redrawn\0" + number.to_bytes(8, "little"))

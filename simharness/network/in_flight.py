@@ -5,7 +5,7 @@ from typing import Final
 
 from simharness.contracts.untracked import Untracked
 
-_FEW: Final = 8
+_FEW: Final = 16
 
 
 class InFlight(Untracked):

@@ -104,11 +104,14 @@ class Leg:
         if self.effects:
             policy, spike_x100, floor = self._apply_effects(sent_ns, now_ns)
         if self._noisy or policy.loss_prob_ppm:
-            loss_draw, jitter_draw, reorder_draw = self._borrowed or self._caught_up().triple()
-            if (loss_draw >> 32) % PPM < policy.loss_prob_ppm:
+            stream = self._stream
+            loss_draw, jitter_draw, reorder_draw = (
+                self._borrowed or (self._caught_up() if stream is None or self._skipped else stream).triple()
+            )
+            if loss_draw % PPM < policy.loss_prob_ppm:
                 return None
-            jitter = sample_ns(jitter_draw >> 56, policy.jitter_stddev_ns)
-            swapped = (reorder_draw >> 32) % PPM < policy.reorder_prob_ppm
+            jitter = sample_ns(jitter_draw >> 24, policy.jitter_stddev_ns)
+            swapped = reorder_draw % PPM < policy.reorder_prob_ppm
         else:
             self._skipped += _DRAWS
             jitter, swapped = 0, False
@@ -197,7 +200,7 @@ class Leg:
             stream = self._stream = self._root.link(self.source, self.target)
         if self._skipped:
             for _ in range(self._skipped):
-                stream.u64()
+                stream.u32()
             self._skipped = 0
         return stream
 

@@ -29,6 +29,7 @@ def test_the_strategies_cover_the_catalogue() -> None:
 @pytest.mark.spec("§10.5", "Per-kind soundness")
 @pytest.mark.parametrize("kind", OF_KIND, ids=lambda kind: kind.__struct_config__.tag)
 @given(run=runs(), data=st.data(), peers=CAST, end=ENDS)
+@pytest.mark.slow
 def test_every_kind_means_what_it_says(
     kind: type[Assertion], run: Run, data: st.DataObject, peers: tuple[PeerDecl, ...], end: tuple[str, int]
 ) -> None:

@@ -38,6 +38,7 @@ def test_streaming_agrees_with_post_run(
 @pytest.mark.spec("§10.5", "Streaming agrees with post-run")
 @settings(max_examples=60)
 @given(run=runs(), assertions=st.lists(ASSERTIONS, min_size=1, max_size=4), peers=CAST, data=st.data())
+@pytest.mark.slow
 def test_a_final_verdict_is_that_of_the_prefix_and_of_the_whole(
     run: Run, assertions: list[Assertion], peers: tuple[PeerDecl, ...], data: st.DataObject
 ) -> None:
@@ -170,6 +171,7 @@ def joined(prefix: list[Record], tail: Run) -> list[Record]:
 @pytest.mark.parametrize("kind", OF_KIND, ids=lambda kind: kind.__struct_config__.tag)
 @settings(max_examples=10)
 @given(run=runs(max_instants=6), data=st.data(), peers=CAST)
+@pytest.mark.slow
 def test_resolves_as_early_as_possible(
     kind: type[Assertion], run: Run, data: st.DataObject, peers: tuple[PeerDecl, ...]
 ) -> None:

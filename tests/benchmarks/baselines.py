@@ -6,10 +6,43 @@ from itertools import count, permutations
 from typing import Any
 
 from simharness.core.rng import Root, Stream
+from simharness.core.units import U64_MAX
 from simharness.network.jitter import TABLE
 
 LATENCY_NS, STDDEV_NS, LOSS_PPM, BANDWIDTH = 5_000_000, 500_000, 100, 100_000_000
 PERIOD_NS, PAYLOAD = 10_000_000, 64
+
+
+class PlainStream:
+    """The random numbers of the baselines. It is a copy, so that a faster or compiled `Stream` does not change them."""
+
+    __slots__ = ("_a", "_b", "_c", "_d")
+
+    def __init__(self, stream: Stream) -> None:
+        self._a, self._b, self._c, self._d = stream.state
+
+    def triple(self) -> tuple[int, int, int]:
+        """Draw three times 64 bits, as each send on a link needs. One call keeps sends fast."""
+        a, b, c, d = self._a, self._b, self._c, self._d
+        x = (b * 5) & U64_MAX
+        one = (((x << 7) | (x >> 57)) * 9) & U64_MAX
+        c ^= a
+        d ^= b
+        t, b, a = b << 17, b ^ c, a ^ d
+        c, d = c ^ (t & U64_MAX), ((d << 45) | (d >> 19)) & U64_MAX
+        x = (b * 5) & U64_MAX
+        two = (((x << 7) | (x >> 57)) * 9) & U64_MAX
+        c ^= a
+        d ^= b
+        t, b, a = b << 17, b ^ c, a ^ d
+        c, d = c ^ (t & U64_MAX), ((d << 45) | (d >> 19)) & U64_MAX
+        x = (b * 5) & U64_MAX
+        three = (((x << 7) | (x >> 57)) * 9) & U64_MAX
+        c ^= a
+        d ^= b
+        self._b, self._a = b ^ c, a ^ d
+        self._c, self._d = c ^ ((b << 17) & U64_MAX), ((d << 45) | (d >> 19)) & U64_MAX
+        return one, two, three
 
 
 class Link:
@@ -18,7 +51,7 @@ class Link:
     __slots__ = ("last_arrive", "stream")
 
     def __init__(self, stream: Stream) -> None:
-        self.stream, self.last_arrive = stream, 0
+        self.stream, self.last_arrive = PlainStream(stream), 0
 
     def arrival(self, now: int) -> int | None:
         """Return the arrival time of a message sent now, or None if it is lost."""

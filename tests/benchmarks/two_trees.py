@@ -40,14 +40,15 @@ def work(): [row_of(case, Space(), KINDS) for seed in (1, 2, 3, 4) for case in S
 """Source code that defines `work`. It is text, because each tree runs it with its own modules."""
 
 _REPEAT: Final = """
-import os, sys, time
+import resource, sys, time
 from tests.benchmarks.meshes import *
 {work}
+def used(): return time.process_time() + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 end = time.monotonic() + {seconds}
 while True:
-    before = sum(os.times()[:4])
+    before = used()
     work()
-    print(sum(os.times()[:4]) - before)
+    print(used() - before)
     if time.monotonic() > end: break
 """
 

@@ -50,6 +50,7 @@ def test_layout(tmp_path: Path, records: Sequence[Record]) -> None:
 @pytest.mark.spec("§9.6", "Envelope conformance")
 @settings(max_examples=40)
 @given(records=record_lists())
+@pytest.mark.slow
 def test_envelope_conformance(records: Sequence[Record]) -> None:
     """Every line is one JSON object with the four keys of §9.2 in order, and the payload comes back as it went in."""
     data = written(records)["events.ndjson"]
@@ -71,6 +72,7 @@ def test_envelope_conformance(records: Sequence[Record]) -> None:
 @pytest.mark.spec("§9.6", "Hash integrity")
 @settings(max_examples=40)
 @given(records=record_lists(), memory_limit=st.sampled_from((2, 5, 65_536)))
+@pytest.mark.slow
 def test_hash_integrity(records: Sequence[Record], memory_limit: int) -> None:
     """Every hash of the manifest is that of the file it names, and every file but the manifest is named."""
     files = written(records, memory_limit)
@@ -85,6 +87,7 @@ def test_hash_integrity(records: Sequence[Record], memory_limit: int) -> None:
 @pytest.mark.spec("§9.6", "Snapshot organization")
 @settings(max_examples=40)
 @given(records=record_lists())
+@pytest.mark.slow
 def test_snapshot_organization(records: Sequence[Record]) -> None:
     """Each snapshot is one file, numbered per host from 0 by (time, sequence), an indented envelope (ruling B3)."""
     files = {path: data for path, data in written(records).items() if path.startswith("snapshots/")}
@@ -108,6 +111,7 @@ def test_snapshot_organization(records: Sequence[Record]) -> None:
 @pytest.mark.spec("§9.6", "Ordering is deterministic and documented")
 @settings(max_examples=40)
 @given(records=record_lists())
+@pytest.mark.slow
 def test_ordering(records: Sequence[Record]) -> None:
     """Lines stand by (time, sequence), ruling B1, and the memory sink computes the same digest without a disk."""
     sink = MemorySink()

@@ -152,7 +152,7 @@ def test_check_counts_what_a_file_declares(simharness: Terminal) -> None:
 
 
 @pytest.mark.parametrize(
-    "argv", [(), ("run",), ("check",), ("replay",), ("diff", "a"), ("nonsense",), ("run", "x", "--no")]
+    "argv", [(), ("run",), ("check",), ("replay",), ("diff", "a"), ("nonsense",), ("run", "x", "--nonsense")]
 )
 def test_a_wrong_command_line_exits_with_2(simharness: Terminal, argv: tuple[str, ...]) -> None:
     """Usage goes to standard error; what is wrong is named in the three-line form where there is something to name."""

@@ -143,6 +143,7 @@ def test_a_bundle_with_a_part_missing_is_refused(simharness: Terminal, part: str
         assert (said.code, said.out, said.err[:7]) == (2, "", "file: x"), argv
 
 
+@pytest.mark.slow
 def test_a_check_that_cannot_read_a_bundle_refuses_it(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """The configuration in its scenario has not been checked, and a record may have other types than its system writes."""
     scenario = ROOT / "scenarios/training/clean_own.toml"

@@ -13,6 +13,7 @@ from tests.cli.support import BREAKS, HOLDS, Terminal, command, environment
 from tests.documents import ROOT
 
 
+@pytest.mark.slow
 def test_runs_at_once_with_one_place(simharness: Terminal) -> None:
     """Each gives its own verdict and exit code; the bundle that stays is one of theirs, whole, with nothing beside it."""
     files = [simharness.write("holds.toml", HOLDS), simharness.write("breaks.toml", BREAKS)]

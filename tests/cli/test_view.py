@@ -169,6 +169,7 @@ def test_a_state_has_one_colour_on_a_page(simharness: Terminal) -> None:
     assert len({*colours}) == 3
 
 
+@pytest.mark.slow
 def test_another_time_can_be_chosen(simharness: Terminal) -> None:
     """The page opens with the messages of that time."""
     file = simharness.write("x.toml", BREAKS, duration_ns=100_000_000_000)

@@ -48,6 +48,7 @@ def test_the_rule_is_a_list_of_characters(text: str) -> None:
     assert is_valid_id(text) == (1 <= len(text) <= 64 and text[0] != "." and set(text) <= allowed)
 
 
+@pytest.mark.slow
 def test_an_id_holds_no_separator_of_an_address() -> None:
     """Ruling L9 keeps the tuple encoding of §7.2 injective: no id holds a NUL."""
     assert [

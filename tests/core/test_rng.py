@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.core import rng as streams
 from simharness.core.rng import HostRng, Root, Stream, siphash
 
 MASK: Final = 2**64 - 1
@@ -183,22 +182,22 @@ def test_a_triple_is_three_draws(before: int, times: int) -> None:
     for _ in range(before):
         assert at_once.u64() == singly.u64()
     for _ in range(times):
-        assert at_once.triple() == (singly.u64(), singly.u64(), singly.u64())
+        assert at_once.triple() == (singly.u64() >> 32, singly.u64() >> 32, singly.u64() >> 32)
     assert at_once.state == singly.state
 
 
 @given(counts=st.lists(st.integers(0, 5), max_size=4))
-def test_words_are_draws(counts: list[int]) -> None:
-    """Drawing several at once gives the values, and leaves the state, of drawing one by one."""
+def test_halves_are_draws(counts: list[int]) -> None:
+    """The two halves are those of one draw."""
     at_once, singly = Root(2).link("a", "b"), Root(2).link("a", "b")
     for count in counts:
-        assert at_once.words(count) == [singly.u64() for _ in range(count)]
+        assert [at_once.halves() for _ in range(count)] == [divmod(singly.u64(), 2**32) for _ in range(count)]
         assert at_once.state == singly.state
 
 
 def test_an_all_zero_state_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     """The generator never leaves the state 0, 0, 0, 0, so that state starts at 1, 0, 0, 0."""
-    monkeypatch.setattr(streams, "siphash", lambda _message: 0)
+    monkeypatch.setattr("simharness.core.xoshiro.siphash", lambda _message: 0)
     stream = Stream(b"any")
     assert stream.state == (1, 0, 0, 0)
     assert any(stream.u64() for _ in range(8))
@@ -211,7 +210,7 @@ class Scripted(Stream):
         super().__init__(b"")
         self.draws = list(draws)
 
-    def u64(self) -> int:
+    def _next(self) -> int:
         """Return the next given draw."""
         return self.draws.pop(0) << 32
 

@@ -14,7 +14,7 @@ _CLOCKS: Final = ("now", "start")
 """`now`, `w.now`; `start`, `f.start`: the instant at which a Find began."""
 
 _STREAMS: Final = "simharness.core.rng."
-_DRAWS: Final = ("u64", "u32", "triple", "substream", "shared", "host_rng")
+_DRAWS: Final = ("u64", "u32", "triple", "halves", "substream", "shared", "host_rng")
 _HOME_OF_DRAWS: Final = "simharness/systems/supervisor/world/schedule_source.py"
 _DEFECT_CLASS: Final = re.compile(r"(?:[A-Z]\w*)?Defect")
 _SETS: Final = ("set", "frozenset")

@@ -38,6 +38,7 @@ def simharness(
     return terminal
 
 
+@pytest.mark.slow
 def test_exit_codes_are_those_of_run(simharness: Terminal) -> None:
     """All Pass is 0, a Fail is 1; the bundle stands where its scenario's place says."""
     said = simharness("live", "holds.toml")

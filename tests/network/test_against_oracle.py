@@ -19,6 +19,7 @@ STEPS = st.integers(0, 30)
 @pytest.mark.spec("§5.7", "Mutation invalidation is exact")
 @settings(max_examples=50)
 @given(rng=RANDOMS, steps=STEPS)
+@pytest.mark.slow
 def test_every_answer_equals_the_oracles(rng: Random, steps: int) -> None:
     """Rulings N1 to N18, R1 to R11, E1 and E13: owed draws equal eager draws, and a plain list of all deliveries agrees."""
     drawn, calls = scenario(rng), script(rng, steps)

@@ -71,6 +71,7 @@ def test_editing_one_field_moves_no_other_draw(rng: Random, steps: int, loss: in
 
 @settings(max_examples=60)
 @given(rng=RANDOMS, steps=st.integers(0, 25), leg=st.sampled_from(["a>R", "R>b"]), lost=st.booleans())
+@pytest.mark.slow
 def test_both_legs_draw_whatever_becomes_of_the_other(rng: Random, steps: int, leg: str, lost: bool) -> None:
     """Losing messages on one leg, or in a full queue, moves no draw of the other leg of the route."""
     drawn, calls = random_scenario(rng), script(rng, steps, faults=False)

@@ -133,6 +133,7 @@ def test_the_draws_are_those_of_the_pairs_own_stream() -> None:
 @pytest.mark.spec("§5.7", "Substream isolation")
 @settings(max_examples=60)
 @given(rng=RANDOMS, steps=st.integers(0, 25))
+@pytest.mark.slow
 def test_a_burst_moves_no_draw_of_any_link(rng: Random, steps: int) -> None:
     """With copies about, each message meets the same loss, jitter and reorder as without, on direct and relayed routes."""
     drawn, calls = random_scenario(rng), script(rng, steps, faults=False)

@@ -244,7 +244,7 @@ def test_every_term_adds_up() -> None:
     outcome = arrive(network.send("a", "b", 10, 0))
     terms = Delay(base_latency=400, serialisation=10, jitter=-575, clamp=175, dial=50, reorder=10 + 400 + 3 * 1024 + 1)
     assert outcome.delay == terms
-    assert outcome.at_ns == sum(terms)
+    assert outcome.at_ns == sum(astuple(terms))
     later = arrive(network.send("a", "b", 10, 53))
     assert later.delay.occupancy_wait == 60 - 53
     assert sum(astuple(later.delay)) == later.at_ns - 53

@@ -76,6 +76,7 @@ def schedule(rng: Random) -> list[Step]:
 
 @pytest.mark.spec("§5A.5", "Mutation invalidation is exact")
 @pytest.mark.parametrize("batch", range(BATCHES))
+@pytest.mark.slow
 def test_a_kill_invalidates_exactly_the_oracles_set(batch: int) -> None:
     """Ruling R6 over 2,000 schedules: deliveries, cancelled relay records and every other answer equal the oracle's."""
     taken = spared = ahead = 0

@@ -25,6 +25,7 @@ assert run("covered.node:main", peers=("a", "b"), seconds=3).printed() == ["awak
 """
 
 
+@pytest.mark.slow
 def test_lines_that_programs_run_are_counted(tmp_path: Path) -> None:
     """`coverage run` also measures the peers, though they are killed at the end of the run."""
     pytest.importorskip("coverage")

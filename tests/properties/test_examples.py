@@ -1,5 +1,6 @@
 """What the examples of a property look like: independent of each other, with faults that leave the system time to work."""
 
+import pytest
 from hypothesis import find
 
 from simharness.contracts.assertions import EventCount
@@ -48,6 +49,7 @@ def examples() -> list[object]:
     return found
 
 
+@pytest.mark.slow
 def test_only_the_first_example_is_empty() -> None:
     """The first example lasts the whole time and has no faults. The others have faults, and none repeats another one."""
     first, *others = examples()

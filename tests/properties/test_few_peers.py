@@ -50,6 +50,7 @@ class OnlyTheServer(Few):
 
 
 @pytest.mark.parametrize("machine", [Alone, OneOfEach, OnlyTheServer])
+@pytest.mark.slow
 def test_faults_after_events_have_a_target(machine):
     """Otherwise, the scenario file of an example would be refused."""
     ledger, error = explore(machine, twice=True)

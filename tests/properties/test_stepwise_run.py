@@ -35,6 +35,7 @@ def again(played):
     whole=scenarios(meshes(peers=4, tick_ms=100), faults=swarm(*FAULTS), duration_ms=2_000, snapshot_every_ms=300),
     pauses=st.lists(st.sampled_from((1, 50, 333, 1_000)), max_size=4),
 )
+@pytest.mark.slow
 def test_driving_gives_what_the_file_gives(whole, pauses):
     """The step-by-step law: whenever time stops in between, the records are those of the declared scenario."""
     import msgspec

@@ -92,6 +92,7 @@ ALL = swarm(*FAULTS)
         assertions=(NoFlapWhileProbesOk.each_peer(kind="swim"),),
     )
 )
+@pytest.mark.slow
 def test_a_whole_scenario_passes_the_loader(whole):
     """Random faults of every kind, snapshots and assertions: what is drawn is what a file could say (§8.2)."""
     assert loads(emit(whole), KINDS) == whole

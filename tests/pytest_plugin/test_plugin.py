@@ -248,6 +248,7 @@ def test_an_unknown_name_ends_the_session_before_anything_runs(tmp_path):
 
 
 @pytest.mark.parametrize("workers", ["0", pytest.param("2", marks=pytest.mark.slow)])
+@pytest.mark.slow
 def test_a_machine_that_cannot_be_run_is_refused_where_it_stands(tmp_path, workers):
     """No assertion, no peers, an unknown counter: collection errors with file and line, under workers too."""
     text = STREAM_PROPERTY + (
@@ -285,6 +286,7 @@ TestSilent, TestUnsure = Silent.TestCase, Unsure.TestCase
 
 
 @pytest.mark.parametrize("workers", ["0", pytest.param("2", marks=pytest.mark.slow)])
+@pytest.mark.slow
 def test_vacuous_properties_fail(tmp_path, workers):
     """An assertion that judged nothing fails the property. Faults without effect and missing events are named."""
     place = project(tmp_path, test_vacuous=VACUOUS, test_same_names=VACUOUS)
@@ -315,6 +317,7 @@ def test_a_silent_counter_fails_only_when_coverage_is_asked_for(tmp_path):
     assert done.returncode == 1
 
 
+@pytest.mark.slow
 def test_the_fixture_runs_a_scenario(tmp_path):
     """`scenario(path)` loads, runs in memory, and gives records, verdicts and digest; `--swim-*` options reach it."""
     body = (

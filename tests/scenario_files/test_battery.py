@@ -60,6 +60,7 @@ def judged_as(name: str, run: Played) -> list[str]:
 
 
 @pytest.mark.parametrize("name", [name for family in (A, C, D, E, F) for name in members(family)])
+@pytest.mark.slow
 def test_nothing_differs_before_the_fault(name: str) -> None:
     """Up to the first mutation a run is its twin's, byte for byte: the fault is the only difference.
 

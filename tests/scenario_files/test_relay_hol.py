@@ -47,13 +47,13 @@ def outcomes(name: str) -> dict[str, str]:
 @pytest.mark.parametrize(
     ("name", "figures"),
     [
-        (HOL, Figures(688, 11, 274, 13_497, 524_258)),
+        (HOL, Figures(685, 11, 268, 13_521, 524_288)),
         (WIDE, Figures(480, 476, 0, 7_267, 7_289)),
         (CAPPED, Figures(480, 476, 0, 1_449, 14_860)),
     ],
 )
 def test_figures_side_by_side(name: str, figures: Figures) -> None:
-    """Probe success 11 of 688 with the queue full at 524 kB; 476 of 480, the last four open at the end, in both remedies."""
+    """Probe success 11 of 685 with the queue full at 524 kB; 476 of 480, the last four open at the end, in both remedies."""
     assert measured(finished(name)) == figures
 
 

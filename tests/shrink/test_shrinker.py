@@ -140,6 +140,7 @@ def few_late_echoes(run: RunTrace) -> Finding:
     return Finding(1, received[:1] if len(received) < 85 else [])
 
 
+@pytest.mark.slow
 def test_several_delays_become_one() -> None:
     """None of them is long enough. One that lasts as long as all of them is."""
     calm = replace(noisy(), mutations=(), assertions=(with_parameters(few_late_echoes),))

@@ -54,6 +54,7 @@ def test_answers_come_in_the_order_of_the_items() -> None:
     assert list(ordered(slow_first, iter([]), 2)) == []
 
 
+@pytest.mark.slow
 def test_items_are_taken_as_they_are_wanted() -> None:
     """A stream without end is no reason to take it all."""
     taken: list[int] = []

@@ -230,6 +230,7 @@ def test_a_foreign_row_file_is_refused(
         (lambda lines: [b"words of somebody else"], 1, "it is no row of a sweep"),
     ],
 )
+@pytest.mark.slow
 def test_a_row_that_was_changed_is_refused(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], change: Any, line: int, why: str
 ) -> None:
@@ -253,6 +254,7 @@ def test_a_file_without_a_whole_line_is_kept(tmp_path: Path) -> None:
     assert file.read_bytes() == b"words"
 
 
+@pytest.mark.slow
 def test_a_failing_seed_is_named_written_and_shrunk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

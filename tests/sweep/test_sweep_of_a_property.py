@@ -96,6 +96,7 @@ def test_a_seed_runs_one_example() -> None:
     assert emit(one) == emit(again) != emit(other)
 
 
+@pytest.mark.slow
 def test_a_property_without_examples_is_refused() -> None:
     """A filter that nothing passes ends in one structured error."""
     none = type("NoExample", (Idle,), {"__doc__": "Has none.", "scenarios": meshes(peers=2).filter(lambda _: False)})

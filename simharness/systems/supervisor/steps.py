@@ -1,7 +1,7 @@
 """Decisions, what they are taken from, and the steps that running and cleaning up share (§5.3 of the design)."""
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -46,7 +46,7 @@ class Done(msgspec.Struct, frozen=True):
 Decision = Commit | Send | Resolve | Wait | Done
 
 
-class Look(NamedTuple):
+class Look(msgspec.Struct, frozen=True, gc=False):
     """All that one decision looks at. `found`: the Find that counts, if any."""
 
     s: State

@@ -162,6 +162,7 @@ def run(under_test: type[Verified], examples: int, steps: int = 40) -> None:
     run_state_machine_as_test(under_test, settings=options)  # type: ignore[no-untyped-call]
 
 
+@pytest.mark.slow
 def test_a_verified_object_never_lives_again() -> None:
     """All call orders, two supervisors, cut-off requeues."""
     run(machine(), 40, 30)

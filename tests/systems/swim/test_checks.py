@@ -151,6 +151,7 @@ def late_demands(defect: str | None) -> tuple[int, int]:
     return busy, late
 
 
+@pytest.mark.slow
 def test_a_failed_send_is_followed_up_when_the_open_probe_ends() -> None:
     """B7's law: within one tick of it; with `DEMAND_QUEUE_STUCK` not."""
     busy, late = late_demands(None)
@@ -177,6 +178,7 @@ def round_trips(defect: str | None) -> list[int]:
     ]
 
 
+@pytest.mark.slow
 def test_no_probe_is_answered_faster_than_light() -> None:
     """B8's law: an ack comes a round trip of 40 ms after its Ping or later; `PROBE_KEY_SHARED` credits another's ack."""
     assert min(round_trips(None)) == 40 * MS

@@ -102,6 +102,7 @@ def test_r1_one_suspicion_costs_one_incarnation(count: int, defects: frozenset[D
     assert {forced_suspicion(count, seed, defects) for seed in range(8)} == {1}
 
 
+@pytest.mark.slow
 def test_r1_with_stale_refutes() -> None:
     """R1, R1b, bug on: copies of one claim that are still queued are answered again and again.
 
@@ -264,6 +265,7 @@ def test_a21_a_resumed_node_blames_nobody(kill_ms: int) -> None:
     assert only_alive(cluster, "a")
 
 
+@pytest.mark.slow
 def test_a27_a_year_later_a_restarted_node_is_taken_back() -> None:
     """Case A27: hourly ticks, down for more than a year: nothing depends on elapsed time, and cost follows ticks."""
     hour = 3_600 * S

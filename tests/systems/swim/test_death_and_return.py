@@ -32,6 +32,7 @@ def death(peers: int, latency_ms: int, loss_ppm: int, seed: int) -> Document:
     seed=st.integers(0, 1_000),
 )
 @example(peers=12, latency_ms=240, loss_ppm=100_000, seed=0)
+@pytest.mark.slow
 def test_a_real_death_is_detected_in_time(peers: int, latency_ms: int, loss_ppm: int, seed: int) -> None:
     """Design: Dead at every observer by kill + (N - 1) rounds + 2 suspicion timeouts + 1 round, at loss up to 10 %."""
     document = death(peers, latency_ms, loss_ppm, seed)

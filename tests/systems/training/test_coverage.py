@@ -113,6 +113,7 @@ def test_every_counter_has_a_suppression() -> None:
 
 
 @pytest.mark.parametrize("name", EFFECTS)
+@pytest.mark.slow
 def test_no_effect_no_count(name: str) -> None:
     """Rulings K8 and G12: the run raises the counter; the same records without its effect do not, though all faults are there."""
     shown = EFFECTS[name]

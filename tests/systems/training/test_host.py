@@ -355,6 +355,7 @@ def test_swim_needs_no_numpy(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["clean_own", "clean_own_ps", "clean_reshard", "clean_reshard_ps"])
+@pytest.mark.slow
 def test_runs_are_deterministic(name: str, tmp_path: Path) -> None:
     """Two runs of a file have one digest; the server's twin differs from it in strategy alone."""
     path = ROOT / "scenarios" / "training" / f"{name}.toml"

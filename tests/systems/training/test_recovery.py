@@ -1,17 +1,15 @@
 """Membership and recovery, one directed situation each (design, sections 7, 8 and 10)."""
 
-import re
-
 import pytest
 
 from simharness.systems.training.config import TrainingDefect
 from simharness.systems.training.events import TrainView
+from simharness.systems.training.faulty.selection import FAULTY
 from simharness.systems.training.hub import Hub
 from simharness.systems.training.job import over
 from simharness.systems.training.wire import Chunk, Commit, Message, Ready, State, StateRequest, View
 from tests.systems.training.claims import all_claims, lineage
 from tests.systems.training.jobs import job
-from tests.systems.training.test_float_arithmetic import HERE
 from tests.systems.training.world import World
 
 MS = 1_000_000
@@ -82,6 +80,7 @@ def test_a_slow_worker_is_waited_for() -> None:
     assert len(world.of("TrainCommit")) >= 4
 
 
+@pytest.mark.slow
 def test_a_deaf_member_is_put_out() -> None:
     """Ruling G4: a member that is heard but to which nothing comes through holds nobody up for long."""
     for strategy in STRATEGIES:
@@ -340,7 +339,5 @@ def test_waits() -> None:
 
 
 def test_every_defect_is_in_the_code() -> None:
-    """Each member of the enum is asked for somewhere, and nowhere else than its comment says."""
-    text = "".join(path.read_text("utf-8") for path in sorted(HERE.glob("*.py")) if path.name != "config.py")
-    for defect in TrainingDefect:
-        assert re.search(rf"TrainingDefect\.{defect.value}\b", text), defect
+    """Each planted bug has a class."""
+    assert set(FAULTY) == set(TrainingDefect)

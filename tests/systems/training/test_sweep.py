@@ -85,6 +85,7 @@ def test_at_most_so_many_workers() -> None:
     assert {len(scenario_of(Case(seed, "ps", "own"), Mix(workers=(7,))).peers) for seed in range(5)} == {8}
 
 
+@pytest.mark.slow
 def test_a_row_is_its_seeds() -> None:
     """The same row every time, in the form that the report reads; another order of runs changes nothing."""
     row = row_of(CASE, SMALL, KINDS)
@@ -97,6 +98,7 @@ def test_a_row_is_its_seeds() -> None:
     assert 0 < read.ratio < 1
 
 
+@pytest.mark.slow
 def test_the_emitted_file_is_the_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Section 17: `--emit` writes a file whose run has the row's digest; `--trace` shows faults and steps."""
     file = tmp_path / "case.toml"

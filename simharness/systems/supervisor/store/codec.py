@@ -1,6 +1,7 @@
 """The form of a record on disk: one file a batch, each chained to the one before (§8.2 of the design), and the tombstone."""
 
 import hashlib
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -107,6 +108,18 @@ def verify_entry(name: str, data: bytes, entry: Entry, previous: str) -> None:
         raise RecordCorrupt(file=name, rule="a batch names the digest of the batch before it")
     if encode_entry(chain(previous, entry.e, entry.m)) != data:
         raise RecordCorrupt(file=name, rule="a batch's bytes are canonical and match its digest")
+
+
+@lru_cache(maxsize=256)  # each new process reads the whole record again
+def verified_entry(name: str, data: bytes, previous: str) -> Entry:
+    """Decode and verify a file.
+
+    Raises:
+        RecordCorrupt: If it is no entry, or not the one that followed `previous`.
+    """
+    entry = decode_entry(name, data)
+    verify_entry(name, data, entry, previous)
+    return entry
 
 
 def check_owner(name: str, entry: Entry, job: str) -> None:

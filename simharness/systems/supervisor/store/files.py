@@ -50,7 +50,7 @@ from simharness.systems.supervisor.store.codec import (
     encode_tombstone,
     record_name,
     temporary_name,
-    verify_entry,
+    verified_entry,
     version_of,
 )
 
@@ -181,8 +181,7 @@ class FileStore:
         del known[same:]
         for name in _names(files, same):
             data = files[name]
-            entry = decode_entry(name, data)
-            verify_entry(name, data, entry, self.head)
+            entry = verified_entry(name, data, self.head)
             if not known:
                 check_owner(name, entry, self._job)
             known.append((name, data, entry))

@@ -26,10 +26,12 @@ class NoIncarnationCheck(Job):
 
 
 _CLASSES: Final = {**vars(hubs), **vars(samples), **vars(workers), "NoIncarnationCheck": NoIncarnationCheck}
-_FAULTY: Final = {defect: _CLASSES[defect.name.title().replace("_", "")] for defect in TrainingDefect}
+_DEFECTS: Final = {defect.name.title().replace("_", ""): defect for defect in TrainingDefect}
+FAULTY: Final = {_DEFECTS[name]: _CLASSES[name] for name in reversed(_CLASSES) if name in _DEFECTS}
+"""Planted bug to its class. If two replace one method, the one that is defined later is called first."""
 
 
 def with_defects(part: type[Part], defects: frozenset[TrainingDefect]) -> type[Part]:
     """Return the class of a part with the methods of these planted bugs; the class itself if none concerns it."""
-    bases = [faulty for defect, faulty in _FAULTY.items() if defect in defects and issubclass(part, faulty.__base__)]
+    bases = [faulty for defect, faulty in FAULTY.items() if defect in defects and issubclass(part, faulty.__base__)]
     return cast("type[Part]", type(part.__name__, (*bases, part), {})) if bases else part

@@ -17,7 +17,6 @@ A step discriminates if a known wrong weighting gives an update that is more tha
 """
 
 from collections.abc import Callable, Sequence
-from math import lcm
 from typing import Final, Literal, NamedTuple
 
 from simharness.systems.training.reference.gradients import (
@@ -282,7 +281,10 @@ def _wrong_weightings(sizes: Sequence[Sequence[int]], divisors: Sequence[int]) -
 
 
 def _over_one_number(fractions: Sequence[tuple[int, int]]) -> Weighting:
-    below = lcm(*[down for _, down in fractions])
+    below = 1
+    for _, down in fractions:
+        if below % down:
+            below *= down
     return Weighting(below, [up * below // down for up, down in fractions])
 
 

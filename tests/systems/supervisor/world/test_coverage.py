@@ -142,6 +142,7 @@ def sighting(counter: str) -> int:
 
 
 @pytest.mark.parametrize("counter", SUPPRESSED)
+@pytest.mark.slow
 def test_without_the_effect_a_counter_stays_zero(counter: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The very run that saw it sees it no more; the faults are drawn as before."""
     seed = sighting(counter)

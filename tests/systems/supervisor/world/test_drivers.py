@@ -35,6 +35,7 @@ def test_a_seed_is_clean_and_gives_one_hash(shape: Shape) -> None:
     assert len(set(hashes)) == len(hashes)
 
 
+@pytest.mark.slow
 def test_the_order_of_hashes_does_not_matter() -> None:
     """Fresh interpreters with different hash seeds agree on every trace."""
     code = "from simharness.systems.supervisor.world.runner import run; print(*[run(s, 'slurm').trace_hash for s in range(8)])"

@@ -32,6 +32,7 @@ def shortened(corpus: Path, name: str, seconds: int) -> None:
     corpus.joinpath(f"{name}.toml").write_text(body.split("[[assertions]]")[0], "utf-8")
 
 
+@pytest.mark.slow
 def test_a_pair_by_its_name(simharness: Terminal, corpus: Path) -> None:
     """The shape of the JSON; a failing pair exits with 1; JSON, page and bundle are where it says."""
     shortened(corpus, "n3_own_relay_stub", 20)

@@ -137,6 +137,7 @@ def stormy(workers: int, seed: int, until_ms: int = 700, **fields: Any) -> Watch
         {"model": "sqhinge", "checkpoint_every": 1},
     ],
 )
+@pytest.mark.slow
 def test_clean_runs_pass(strategy: str, fields: dict[str, Any]) -> None:
     """No fault: six passes, discriminating steps, and a ratio that comes near the bound but stays within."""
     watched = Watched(4, 1, strategy=strategy, **fields)
@@ -148,6 +149,7 @@ def test_clean_runs_pass(strategy: str, fields: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("strategy", ["ring", "ps"])
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
 def test_storms_pass(strategy: str, seed: int) -> None:
     """Whatever happens, nothing is violated: a small piece of what sweeps and properties do at large."""
     chances = {"loss": 30, "double": 100, "late": 50} if seed % 2 else {}

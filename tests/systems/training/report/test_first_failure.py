@@ -71,6 +71,7 @@ def shown(bug: TrainingBug) -> Any:
 
 
 @pytest.mark.parametrize("bug", [shown(bug) for bug in BUGS if not bug.guards])
+@pytest.mark.slow
 def test_it_broke_when_a_fold_turned(bug: TrainingBug) -> None:
     """For every planted bug: a verdict's record is the one with which its fold turned to Fail, the headline's the earliest."""
     played, verdicts = failing(bug)
@@ -234,6 +235,7 @@ def test_the_command_goes_where_the_sweep_sends_you(
     assert "broke at step 7, " in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_record_that_no_bundle_takes_is_an_abort(monkeypatch: pytest.MonkeyPatch) -> None:
     """A float in an event (ruling B10): the row says so, has no digest, and the sweep goes on."""
     plain = TrainView.record

@@ -67,6 +67,7 @@ def test_a_number_that_does_not_fit_is_refused_wherever_it_stands() -> None:
             reports.decode(with_leaf(place, HUGE), "report.json")
 
 
+@pytest.mark.slow
 def test_the_largest_seed_is_one() -> None:
     """A seed has 64 bits; one more is refused like any other number."""
     place = ("pairs", 0, "ring", "seed")
@@ -118,6 +119,7 @@ def marked(value: Any) -> tuple[Any, int]:
     return value, 0
 
 
+@pytest.mark.slow
 def test_no_word_of_a_report_is_markup() -> None:
     """A marker behind every string never stands in the page as it is, in text, in an attribute or in a script."""
     made, count = marked(trimmed())

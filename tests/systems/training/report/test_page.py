@@ -75,6 +75,7 @@ def test_the_markup_is_whole() -> None:
     assert {address for address in found.addresses if address.removeprefix("#") not in found.ids} == set()
 
 
+@pytest.mark.slow
 def test_parts_stand_in_their_order() -> None:
     """The result comes first, then the runs, then how they are judged."""
     parts = re.findall(r'<section id="([^"]+)"', text())
@@ -224,6 +225,7 @@ def test_both_policies_of_a_seed_are_drawn() -> None:
     assert '"dtick":1' in figure
 
 
+@pytest.mark.slow
 def test_the_size() -> None:
     """The page stays within its budget: 8 MB, of which 2 MB for a report of some twenty schedules and 2,000 runs of a sweep."""
     assert len(text().encode()) < 8_000_000

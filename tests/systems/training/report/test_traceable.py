@@ -8,6 +8,7 @@ from html.parser import HTMLParser
 from typing import Any
 
 import msgspec
+import pytest
 
 from simharness.systems.training.report import report as reports
 from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, sightings
@@ -115,11 +116,13 @@ def untraced(report: Report, shown: Report) -> list[str]:
     return found
 
 
+@pytest.mark.slow
 def test_every_number_is_in_the_document() -> None:
     """Tables, sentences, headings: nothing on the page was computed from anything but the report."""
     assert untraced(small(), small()) == []
 
 
+@pytest.mark.slow
 def test_a_number_from_elsewhere_is_noticed() -> None:
     """The check on the check: a page on which one loss is another."""
     report = small()
