@@ -55,6 +55,8 @@ def run(args: argparse.Namespace) -> int:
         for row in rows(task, first, last, args.jobs or os.cpu_count() or 1, file, args.dask):
             totals.add(row)
             failing = totals.first_failing
+            if failing == row and not (args.json or sys.stderr.isatty()) and totals.seeds < last - first:
+                progress.step(f"seed {row['seed']} is {row['outcome']}; the sweep goes on")  # a log has no bar
             failure = "" if failing is None else f", seed {failing['seed']} is {failing['outcome']}"
             show(totals.seeds, f"{totals.seeds} of {last - first}{failure}")
     _report(args, task, totals)

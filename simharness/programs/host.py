@@ -23,6 +23,7 @@ from simharness.contracts.host import (
     TimerFired,
     Wire,
 )
+from simharness.contracts.program_events import PROGRAM_KIND
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, InputError
 from simharness.programs.coverage_settings import coverage_settings
@@ -48,7 +49,7 @@ class Breakpoint(msgspec.Struct):
 class ProgramHost:
     """One process of a program, from `start` to `close`."""
 
-    kind_tag = "program"
+    kind_tag = PROGRAM_KIND
 
     def __init__(
         self,

@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 
 from simharness.contracts.disk import Disk  # noqa: TC001  # the types of a run are loaded anyway
 from simharness.contracts.host import Complaint, Host, HostContext, PeerFacts, Validated
+from simharness.contracts.program_events import PROGRAM_FAILED, PROGRAM_KIND
 from simharness.core.errors import InputError
 from simharness.programs.host import Breakpoint, ProgramHost
 from simharness.programs.module_search import missing_module, packages_imported_by, search_path
@@ -41,8 +42,8 @@ class ProgramKind:
     format (none).
     """
 
-    kind_tag = "program"
-    table = "program"
+    kind_tag = PROGRAM_KIND
+    table = PROGRAM_KIND
     codec = PacketCodec()
     ticks = False
     initial_state = "ready"
@@ -50,7 +51,7 @@ class ProgramKind:
     live_process = None
     dispatch_cost = 20
     accepts_worker_exit = False
-    event_kinds = ("ProgramPrinted", "ProgramLogged", "ProgramFailed", "ProgramEnded")
+    event_kinds = ("ProgramPrinted", "ProgramLogged", PROGRAM_FAILED, "ProgramEnded")
     records_other_events = True
     accepts = (
         *("peer_kill", "peer_resurrect", "peer_pause", "peer_slow", "process_exit", "process_signal"),

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable, Sequence
 
-from tests.benchmarks import engine, histories, lifeguard, live, network, peers, processes, swim, training
+from tests.benchmarks import cluster, engine, histories, lifeguard, live, network, peers, processes, swim, training
 from tests.benchmarks.measuring import Row, Scale
 
 BENCHMARKS: dict[str, Callable[[Scale], list[Row]]] = {
@@ -12,6 +12,8 @@ BENCHMARKS: dict[str, Callable[[Scale], list[Row]]] = {
     "growth": engine.growth,
     "network": network.sends,
     "swim": swim.node_seconds,
+    "large_swim": swim.large_cluster,
+    "dask": cluster.two_workers,
     "lifeguard": lifeguard.lifeguard,
     "check": processes.check,
     "run": processes.run,

@@ -1,7 +1,10 @@
 """SWIM: node-seconds of virtual time a processor second, events recorded."""
 
-from tests.benchmarks.measuring import Row, Scale, Spread, rounds
+import sys
+
+from tests.benchmarks.measuring import Row, Scale, Spread, child, rounds
 from tests.benchmarks.meshes import loaded, scratch, swim_text
+from tests.documents import ROOT
 
 _UNIT = " node-seconds a second"
 
@@ -25,3 +28,19 @@ def node_seconds(scale: Scale) -> list[Row]:
             else:
                 rows.append(Row(what, rates.shown(_UNIT)))
     return rows
+
+
+def large_cluster(scale: Scale) -> list[Row]:
+    """1,000 peers for a minute, with `--huge` also for ten, events recorded; each in a process of its own."""
+    peers, rows = scale.of(1_000, 5), []
+    for virtual_s in (60, 600) if scale.huge else (scale.of(60, 2),):
+        spent = child(["-m", "tests.benchmarks.swim", str(peers), str(virtual_s)], ROOT)
+        assert spent.code == 0, spent.output
+        measured = f"{peers * virtual_s / spent.processor_s:,.0f}{_UNIT}, {spent.memory_mib:,.0f} MiB"
+        rows.append(Row(f"SWIM, {peers:,} peers, {virtual_s} s", measured))
+    return rows
+
+
+if __name__ == "__main__":
+    with scratch() as place:
+        place.run_recording(loaded(swim_text(int(sys.argv[1]), int(sys.argv[2]) * 10**9, snapshots=False)))
