@@ -7,26 +7,24 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+import simharness as sim
 from simharness.contracts.assertions import (
     AllAliveAt,
     Assertion,
     ConvergenceAfter,
-    EventCount,
     NameResolvesWithin,
     NoDeadWhenProbesOk,
     NoFlapWhileProbesOk,
 )
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import Heal, LossBurst, Mutation, Partition, RelayPeerConnDown
-from simharness.contracts.scenario import Scenario
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.properties import session_options
 from simharness.properties.assertion_templates import Facts, Template
-from simharness.properties.number_strategies import ints, seeds
+from simharness.properties.number_strategies import seeds
 from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS, Options
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Numbers, Space
+from simharness.properties.spaces import Numbers
 from simharness.scenario.emit import emit
 from simharness.systems.swim.strategies import OWN_RELAY, RELAY, behind, swim_cluster
 
@@ -39,7 +37,7 @@ _SETTLED_MS: Final = 5_000
 _DIRECTIONS: Final = (("a", "c"),), (("c", "a"),), (("a", "c"), ("c", "a"))
 
 
-def _cut_off(numbers: Numbers) -> Scenario:
+def _cut_off(numbers: Numbers) -> sim.Scenario:
     start_ms, length_ms = numbers["cut_ms"], numbers["length_ms"]
     script: list[Mutation] = []
     if numbers["in_heal"]:
@@ -84,14 +82,14 @@ def _calm_outside_the_cut(facts: Facts) -> Iterator[Assertion]:
     yield ConvergenceAfter(after_ns=last_ns, within_ns=20_000 * NS_PER_MS, peers=facts.peers("swim"))
 
 
-class RelayConnDrop(SpaceMachine):
+class RelayConnDrop(sim.SpaceMachine):
     """When a connection through the relay fails and returns, no peer flaps or dies, however long it was down.
 
     Battery, family A: the fault hits one ordered pair or both directions, for 100 ms to 30 s, alone or at the instant in which a
     partition heals. An indirect probe always remains possible, so no peer even changes state.
     """
 
-    space = Space(
+    space = sim.Space(
         name="relay_conn_drop",
         numbers={
             "peers": (3,),
@@ -103,7 +101,7 @@ class RelayConnDrop(SpaceMachine):
             "in_heal": (0, 1),
         },
         build=_cut_off,
-        assertions=(Template(_calm_outside_the_cut), EventCount(event_kind="SwimTransition", max=0)),
+        assertions=(Template(_calm_outside_the_cut), sim.EventCount(event_kind="SwimTransition", max=0)),
     )
     budget = 30
 
@@ -115,7 +113,7 @@ _LOSS_PPM_MS: Final = 14_400_000_000
 """Loss times duration of a burst. It is constant, so that low loss lasts longer: 8 % for three minutes, 40 % for 36 seconds."""
 
 
-def _flaky(numbers: Numbers) -> Scenario:
+def _flaky(numbers: Numbers) -> sim.Scenario:
     leg = LinkRef(source="c", target=RELAY)
     length_ms = _LOSS_PPM_MS // numbers["prob_ppm"]
     burst = LossBurst(
@@ -133,7 +131,7 @@ def _flaky(numbers: Numbers) -> Scenario:
     return behind(OWN_RELAY, cluster)
 
 
-class AsymmetricLoss(SpaceMachine):
+class AsymmetricLoss(sim.SpaceMachine):
     """If one host has a lossy uplink, only its own messages are lost, and only its own probes time out.
 
     Battery, family D: the leg from one host to the relay loses between 8 % for three minutes and 40 % for 36 seconds. With two
@@ -141,7 +139,7 @@ class AsymmetricLoss(SpaceMachine):
     other hosts are never lost.
     """
 
-    space = Space(
+    space = sim.Space(
         name="asymmetric_loss",
         numbers={
             "peers": (3, 4),
@@ -151,10 +149,10 @@ class AsymmetricLoss(SpaceMachine):
         },
         build=_flaky,
         assertions=(
-            EventCount(event_kind="DropOnSend", peer="c", min=1),
-            EventCount(event_kind="DropOnSend", peer="a", max=0),
-            EventCount(event_kind="DropOnSend", peer="b", max=0),
-            EventCount(event_kind="SwimProbeTimedOut", peer="c", min=1),
+            sim.EventCount(event_kind="DropOnSend", peer="c", min=1),
+            sim.EventCount(event_kind="DropOnSend", peer="a", max=0),
+            sim.EventCount(event_kind="DropOnSend", peer="b", max=0),
+            sim.EventCount(event_kind="SwimProbeTimedOut", peer="c", min=1),
         ),
     )
     budget = 20
@@ -173,7 +171,12 @@ Times = Mapping[str, int]
 """The start and the duration of each fault, in seconds."""
 
 TIMES = st.fixed_dictionaries(
-    {"cut_s": ints(2, 12), "cut_length_s": ints(1, 20), "down_s": ints(2, 35), "down_length_s": ints(1, 20)}
+    {
+        "cut_s": sim.ints(2, 12),
+        "cut_length_s": sim.ints(1, 20),
+        "down_s": sim.ints(2, 35),
+        "down_length_s": sim.ints(1, 20),
+    }
 )
 
 
@@ -201,7 +204,7 @@ def claims(last_ns: int) -> tuple[Assertion, ...]:
     return (*guarded, agreement, AllAliveAt(at_ns=end_ns, peers=PEERS), names)
 
 
-def scenario_of(times: Times, script: tuple[Mutation, ...], seed: int) -> Scenario:
+def scenario_of(times: Times, script: tuple[Mutation, ...], seed: int) -> sim.Scenario:
     """Return a scenario of three peers behind one relay, with the given faults and the claims as assertions."""
     last_s = max(times["cut_s"] + times["cut_length_s"], times["down_s"] + times["down_length_s"])
     cluster = swim_cluster(
@@ -219,7 +222,7 @@ def scenario_of(times: Times, script: tuple[Mutation, ...], seed: int) -> Scenar
     return msgspec.structs.replace(scenario, name="compound", seed=seed, assertions=claims(last_s * NS_PER_S))
 
 
-def violated(scenario: Scenario) -> set[str]:
+def violated(scenario: sim.Scenario) -> set[str]:
     """Return which claims a run violates, as `a<index>`; Inconclusive ones do not count."""
     return {verdict.name for verdict in play(scenario, KINDS).verdicts() if verdict.outcome == "Fail"}
 

@@ -2,25 +2,18 @@
 
 from collections.abc import Iterator
 
-from simharness.contracts.assertions import Assertion, ConvergenceAfter, MessageSizeBounded
-from simharness.contracts.scenario import Scenario
+import simharness as sim
+from simharness.contracts.assertions import Assertion, ConvergenceAfter
 from simharness.core.units import NS_PER_MS
 from simharness.properties import assertion_templates
 from simharness.properties.assertion_templates import Facts, Template
-from simharness.properties.faults import HEAL, LATENCY_SPIKE, LOSS_BURST, PARTITION, PEER_KILL, PEER_RESURRECT, swarm
-from simharness.properties.machine import SimulationMachine
-from simharness.properties.number_strategies import ints
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Numbers, Space
-from simharness.systems.swim.strategies import (
-    swim_cluster,
-    swim_meshes,
-)
+from simharness.properties.spaces import Numbers
+from simharness.systems.swim.strategies import swim_cluster, swim_meshes
 
 _JOINED_MS, _END_MS = 10_000, 25_000
 
 
-def _joining(numbers: Numbers) -> Scenario:
+def _joining(numbers: Numbers) -> sim.Scenario:
     spread_ms = numbers["spread_ms"]
 
     def own(peer: str) -> dict[str, object]:
@@ -41,14 +34,14 @@ def _everybody_in(facts: Facts) -> Iterator[Assertion]:
     yield ConvergenceAfter(after_ns=_JOINED_MS * NS_PER_MS, within_ns=within_ns, peers=facts.peers("swim"))
 
 
-class Convergence(SpaceMachine):
+class Convergence(sim.SpaceMachine):
     """Nodes that know only one seed node, and join at different times under loss, eventually all hold each other Alive.
 
     One snapshot within fifteen seconds must show agreement. Not every snapshot can, because loss may cause a suspicion at any time.
     A lost JoinRequest is repeated after ten intervals. Members that are missing in the seed's answer become known by gossip.
     """
 
-    space = Space(
+    space = sim.Space(
         name="convergence",
         numbers={
             "peers": range(2, 8),
@@ -66,7 +59,7 @@ MOST_BYTES = 4_096
 _TEXT_BYTES = 120
 
 
-def _talkative(numbers: Numbers) -> Scenario:
+def _talkative(numbers: Numbers) -> sim.Scenario:
     def own(peer: str) -> dict[str, object]:
         return {
             "names": [f"{peer}-{place}-".ljust(_TEXT_BYTES, "x") for place in range(numbers["names"])],
@@ -76,15 +69,15 @@ def _talkative(numbers: Numbers) -> Scenario:
     return swim_cluster(numbers, duration_ms=8_000, timeout_ms=200, own=own)
 
 
-class MessageSize(SpaceMachine):
+class MessageSize(sim.SpaceMachine):
     """No message is longer than 4,096 bytes, however many names and however much metadata the members have.
 
     Loss causes suspicions, so the gossip queues are never empty. Exists for COMBINED_PIGGYBACK: with this defect every message
     carries names and metadata as nested arrays of numbers. A Ping then has nine kilobytes, and such messages delay each other at
-    the relay (Layer A).
+    the relay.
     """
 
-    space = Space(
+    space = sim.Space(
         name="message_size",
         numbers={
             "peers": range(3, 8),
@@ -94,14 +87,14 @@ class MessageSize(SpaceMachine):
         },
         build=_talkative,
         assertions=(
-            MessageSizeBounded(message_kind="Ping", max_bytes=MOST_BYTES),
-            MessageSizeBounded(message_kind="Ack", max_bytes=MOST_BYTES),
+            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MOST_BYTES),
+            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MOST_BYTES),
         ),
     )
     budget = 30
 
 
-class MeshUnderFaults(SimulationMachine):
+class MeshUnderFaults(sim.SimulationMachine):
     """No peer flaps while its probes succeed, whatever faults hit links and peers. After the faults all peers agree on every state.
 
     Each example injects partitions, loss, latency and kills. Then all faults end, killed peers restart, and twenty seconds pass. A
@@ -110,8 +103,10 @@ class MeshUnderFaults(SimulationMachine):
     one example in one process must give the same bytes.
     """
 
-    scenarios = swim_meshes(peers=ints(3, 6), latency_ms=ints(10, 150), loss_ppm=ints(0, 30_000))
-    faults = swarm(PARTITION, HEAL, LOSS_BURST, LATENCY_SPIKE, PEER_KILL, PEER_RESURRECT, events=None)
+    scenarios = swim_meshes(peers=sim.ints(3, 6), latency_ms=sim.ints(10, 150), loss_ppm=sim.ints(0, 30_000))
+    faults = sim.swarm(
+        sim.PARTITION, sim.HEAL, sim.LOSS_BURST, sim.LATENCY_SPIKE, sim.PEER_KILL, sim.PEER_RESURRECT, events=None
+    )
     assertions = (
         assertion_templates.NoFlapWhileProbesOk.each_peer(),
         assertion_templates.ConvergenceAfter.in_quiet_phase(within_ms=20_000),
@@ -122,16 +117,18 @@ class MeshUnderFaults(SimulationMachine):
     budget = 60
 
 
-class MeshUnderShortFaults(SimulationMachine):
+class MeshUnderShortFaults(sim.SimulationMachine):
     """Link faults that are shorter than the suspicion timeout cause no flap and no false death.
 
     The faults are bursts of loss and spikes of latency of at most 1.5 seconds. The suspicion timeout is 5 seconds.
     """
 
     scenarios = swim_meshes(
-        peers=ints(3, 6), latency_ms=ints(10, 100), loss_ppm=ints(0, 20_000), suspicion_timeout_ms=5_000
+        peers=sim.ints(3, 6), latency_ms=sim.ints(10, 100), loss_ppm=sim.ints(0, 20_000), suspicion_timeout_ms=5_000
     )
-    faults = swarm(LOSS_BURST, LATENCY_SPIKE, duration_ms=ints(100, 1_500), factor_x100=ints(150, 600), events=None)
+    faults = sim.swarm(
+        sim.LOSS_BURST, sim.LATENCY_SPIKE, duration_ms=sim.ints(100, 1_500), factor_x100=sim.ints(150, 600), events=None
+    )
     assertions = (
         assertion_templates.NoFlapWhileProbesOk.each_peer(),
         assertion_templates.NoDeadWhenProbesOk.each_peer(),

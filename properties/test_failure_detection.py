@@ -4,16 +4,15 @@ from collections.abc import Iterator
 
 import pytest
 
+import simharness as sim
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.assertions import PeerDetectedDeadWithin as Detected
 from simharness.contracts.mutations import PeerKill
-from simharness.contracts.scenario import Scenario
 from simharness.core.units import NS_PER_MS
 from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Numbers, Space
+from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import peer_ids
 from simharness.systems.swim.checks import asked_before_dead
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
@@ -28,7 +27,7 @@ def _detected(facts: Facts) -> Iterator[Assertion]:
             yield Detected(peer=mutation.peer, after_ns=mutation.at_ns, within_ns=facts.end_ns - mutation.at_ns)
 
 
-def _killed(numbers: Numbers) -> Scenario:
+def _killed(numbers: Numbers) -> sim.Scenario:
     peers, kill_ms = numbers["peers"], numbers["kill_ms"]
     deadline_ms = kill_ms + dead_everywhere_ms(peers, _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS)
     victim = peer_ids(peers)[numbers["victim"] % peers]
@@ -43,14 +42,14 @@ def _killed(numbers: Numbers) -> Scenario:
     )
 
 
-class KillDetect(SpaceMachine):
+class KillDetect(sim.SpaceMachine):
     """Every other peer holds a killed peer Dead after at most N probe rounds and twice the suspicion timeout.
 
     The space has three to eight peers, up to 10 % loss, and round trips below the probe timeout. An observer probes the peer once
     more before it declares it Dead. Exists for DEAD_WITHOUT_ASKING.
     """
 
-    space = Space(
+    space = sim.Space(
         name="kill_detect",
         numbers={
             "peers": range(3, 9),
@@ -76,7 +75,7 @@ def known_everywhere_ms(peers: int, interval_ms: int, timeout_ms: int, suspicion
     return interval_ms + 2 * timeout_ms + suspicion_ms + (1 + peers.bit_length()) * (interval_ms + timeout_ms // 2)
 
 
-def _noticed(numbers: Numbers) -> Scenario:
+def _noticed(numbers: Numbers) -> sim.Scenario:
     peers, kill_ms = numbers["peers"], numbers["kill_ms"]
     victim = peer_ids(peers)[numbers["victim"] % peers]
     deadline_ms = kill_ms + known_everywhere_ms(peers, 500, 200, _SUSPICION_MS)
@@ -90,14 +89,14 @@ def _noticed(numbers: Numbers) -> Scenario:
     )
 
 
-class DetectionTime(SpaceMachine):
+class DetectionTime(sim.SpaceMachine):
     """All members hold a dead peer Dead within a time that grows only with the logarithm of their number.
 
     SWIM's paper (Das, Gupta, Motivala 2002) expects the first failed probe after e/(e-1) periods, because targets are random. Here
     members that start together probe different targets, so it comes in the first period. `known_everywhere_ms` is the bound.
     """
 
-    space = Space(
+    space = sim.Space(
         name="detection_time",
         numbers={
             "peers": (*range(3, 13), 30, 60, 100),
@@ -117,7 +116,7 @@ TestDetectionTime = DetectionTime.TestCase
 PERIOD_MS = 500
 
 
-def periods_to_first_detection(scenario: Scenario) -> int:
+def periods_to_first_detection(scenario: sim.Scenario) -> int:
     """Return the number of the period after the kill in which the dead peer is first probed. This probe is the first to fail."""
     (kill,) = scenario.mutations
     assert isinstance(kill, PeerKill)

@@ -1,29 +1,25 @@
-"""The gossip flap (Layer B), and the same cluster with a sufficient probe budget."""
+"""The gossip flap: with a short probe timeout, healthy peers change between Alive and Suspect without end."""
 
 from functools import partial
 
-from simharness.properties.assertion_templates import NoFlapWhileProbesOk, SelfIncarnationBounded
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Space
-from simharness.systems.swim.strategies import (
-    swim_cluster,
-)
+import simharness as sim
+from simharness.systems.swim.strategies import swim_cluster
 
 
-class GossipFlap(SpaceMachine):
+class GossipFlap(sim.SpaceMachine):
     """No peer flaps while probes succeed both ways, and no incarnation number exceeds 35 in 20 seconds.
 
     Four to six peers have links of 120 to 150 ms, with a direct timeout of 200 ms. This is below the round trip, and the whole
     probe budget of 400 ms is only slightly above it. So jitter, cold dials and loss make many probes fail while every process is
     alive.
 
-    Each failed probe causes one genuine suspicion and one new incarnation number. In the reference's samples, these alone gave
+    Each failed probe causes one genuine suspicion and one new incarnation number. In measured runs, these alone gave
     numbers up to 19. If stale suspicions were refuted too, the numbers reached 60 or more. The bound of 35 lies between them. It is
     valid only for this space, which has no faults and lasts 20 seconds. Exists for REFUTE_STALE_CLAIM (the bound) and
     HEARSAY_OVER_EVIDENCE (the flap).
     """
 
-    space = Space(
+    space = sim.Space(
         name="gossip_flap",
         numbers={
             "peers": range(4, 7),
@@ -32,18 +28,18 @@ class GossipFlap(SpaceMachine):
             "loss_ppm": range(5_000, 30_001, 500),
         },
         build=partial(swim_cluster, duration_ms=20_000, cold_dial_ms=200, timeout_ms=200),
-        assertions=(NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=35)),
+        assertions=(sim.NoFlapWhileProbesOk.each_peer(), sim.SelfIncarnationBounded.each_peer(max_value=35)),
     )
     budget = 45
 
 
-class GossipFlapHealthy(SpaceMachine):
+class GossipFlapHealthy(sim.SpaceMachine):
     """With a probe budget well above the round trip, the same cluster has no flap, and loss causes at most two new incarnations.
 
     This control shows that the flap comes from the probe budget and not from the harness.
     """
 
-    space = Space(
+    space = sim.Space(
         name="gossip_flap_healthy",
         numbers={
             "peers": (3, 5, 8),
@@ -52,7 +48,7 @@ class GossipFlapHealthy(SpaceMachine):
             "loss_ppm": range(5_000, 30_001, 500),
         },
         build=partial(swim_cluster, duration_ms=20_000, cold_dial_ms=200, timeout_ms=600),
-        assertions=(NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=2)),
+        assertions=(sim.NoFlapWhileProbesOk.each_peer(), sim.SelfIncarnationBounded.each_peer(max_value=2)),
     )
     budget = 30
 

@@ -3,40 +3,26 @@
 from collections.abc import Iterator
 from typing import Final
 
+import simharness as sim
 from simharness.contracts.assertions import (
     AllAliveAt,
     Assertion,
-    EventCount,
     NameResolvesWithin,
     NoDeadWhenProbesOk,
     PeerDetectedDeadWithin,
     SelfIncarnationBounded,
 )
-from simharness.contracts.mutations import (
-    Heal,
-    Mutation,
-    Partition,
-    PeerKill,
-    PeerPause,
-    PeerResurrect,
-    Restart,
-)
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect, Restart
 from simharness.core.units import NS_PER_MS
 from simharness.properties.assertion_templates import Facts, Template
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Numbers, Space
+from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import peer_ids
 from simharness.systems.swim.checks import (
     gossip_outlives_failed_sends,
     only_dead_peers_declared_dead,
     probed_in_every_round,
 )
-from simharness.systems.swim.strategies import (
-    FAULT_KINDS,
-    short_fault,
-    swim_cluster,
-)
+from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster
 
 _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 500, 200, 2_000
 _START_MS = 1_000
@@ -54,7 +40,7 @@ def detection_ms(peers: int, suspicion_ms: int = _SUSPICION_MS) -> int:
 
 def _cluster(
     numbers: Numbers, duration_ms: int, script: list[Mutation], suspicion_ms: int = _SUSPICION_MS, **more: object
-) -> Scenario:
+) -> sim.Scenario:
     return swim_cluster(
         numbers,
         duration_ms=duration_ms,
@@ -68,7 +54,7 @@ def _cluster(
     )
 
 
-def _paused(numbers: Numbers) -> Scenario:
+def _paused(numbers: Numbers) -> sim.Scenario:
     """Kill the first peer, and pause the others repeatedly."""
     first, *others = peer_ids(numbers["peers"])
     every_ms = numbers["pause_ms"] + numbers["run_ms"]
@@ -90,14 +76,14 @@ def _found_dead(facts: Facts) -> Iterator[Assertion]:
     yield PeerDetectedDeadWithin(peer=facts.peers("swim")[0], after_ns=after_ns, within_ns=facts.end_ns - after_ns)
 
 
-class DeathDuringPauses(SpaceMachine):
+class DeathDuringPauses(sim.SpaceMachine):
     """All observers detect a death, even if they are paused many times.
 
     A pause delays detection only by its own length, because a suspicion timeout continues after it and does not restart. Exists for
     PAUSE_RESTARTS_SUSPICIONS.
     """
 
-    space = Space(
+    space = sim.Space(
         name="death_during_pauses",
         numbers={
             "peers": range(3, 6),
@@ -114,7 +100,7 @@ class DeathDuringPauses(SpaceMachine):
 _SHORT_SUSPICION_MS: Final = 600
 
 
-def _churning(numbers: Numbers) -> Scenario:
+def _churning(numbers: Numbers) -> sim.Scenario:
     """Kill the first peer, and restart the last ones in turn until all others must have detected the death."""
     first, *others = peer_ids(numbers["peers"])
     restarting = others[-numbers["restarting"] :]
@@ -132,14 +118,14 @@ def _churning(numbers: Numbers) -> Scenario:
     return _cluster(numbers, duration_ms, script, _SHORT_SUSPICION_MS)
 
 
-class DeathDuringRestarts(SpaceMachine):
+class DeathDuringRestarts(sim.SpaceMachine):
     """While some peers restart, the others detect a death within SWIM's bound and probe every peer in each round.
 
     A changed member list must not restart the probe round: the last peers of the list would then never be probed. Exists for
     CHANGE_RESTARTS_ROUND.
     """
 
-    space = Space(
+    space = sim.Space(
         name="death_during_restarts",
         numbers={
             "peers": range(8, 17),
@@ -153,7 +139,7 @@ class DeathDuringRestarts(SpaceMachine):
     budget = 20
 
 
-def _cut_off(numbers: Numbers, after_ms: int = 12_000, suspicion_ms: int = _SUSPICION_MS) -> Scenario:
+def _cut_off(numbers: Numbers, after_ms: int = 12_000, suspicion_ms: int = _SUSPICION_MS) -> sim.Scenario:
     """Cut the first peer off for a while."""
     ids = peer_ids(numbers["peers"])
     heal_ms = _START_MS + numbers["cut_ms"]
@@ -171,13 +157,13 @@ def _nobody_else_suffers(facts: Facts) -> Iterator[Assertion]:
         yield NoDeadWhenProbesOk(peer=peer, window_start_ns=0, window_end_ns=facts.end_ns)
 
 
-class OutageOfOne(SpaceMachine):
+class OutageOfOne(sim.SpaceMachine):
     """An outage of one peer causes at most one refutation for each peer, and no healthy peer becomes Dead.
 
     The outage is shorter or longer than a suspicion timeout. Exists for DEATH_RUMOUR_BELIEVED and OLD_PROBE_ACCUSES.
     """
 
-    space = Space(
+    space = sim.Space(
         name="outage_of_one",
         numbers={"peers": range(3, 9), "latency_ms": range(5, 81, 5), "cut_ms": range(400, 8_001, 20)},
         build=_cut_off,
@@ -186,7 +172,7 @@ class OutageOfOne(SpaceMachine):
     budget = 60
 
 
-def _suspicious(numbers: Numbers) -> Scenario:
+def _suspicious(numbers: Numbers) -> sim.Scenario:
     """Cut the first peer off until it suspects the others, but for less than a suspicion timeout."""
     return _cut_off(numbers, _SETTLED_MS, _LONG_SUSPICION_MS)
 
@@ -195,14 +181,14 @@ def _settled(facts: Facts) -> Iterator[Assertion]:
     yield AllAliveAt(at_ns=facts.end_ns, peers=facts.peers("swim"))
 
 
-class OutageSettles(SpaceMachine):
+class OutageSettles(sim.SpaceMachine):
     """Soon after an outage no peer is suspected any more.
 
     During the outage the isolated peer suspects the others. Its gossip reaches them once its sends succeed again, and they refute
     it. A failed send must not count as a transmission of gossip. Exists for FAILED_SEND_SPENDS_GOSSIP.
     """
 
-    space = Space(
+    space = sim.Space(
         name="outage_settles",
         numbers={"peers": range(7, 10), "latency_ms": range(5, 61, 5), "cut_ms": range(5_000, 7_001, 100)},
         build=_suspicious,
@@ -215,7 +201,7 @@ _FAULTS: Final = 3
 _SHORT_FAULT_SUSPICION_MS: Final = 3_000
 
 
-def _disturbed(numbers: Numbers) -> Scenario:
+def _disturbed(numbers: Numbers) -> sim.Scenario:
     """Cause several faults, one after another, with time to recover between them."""
     ids = peer_ids(numbers["peers"])
     script: list[Mutation] = []
@@ -230,14 +216,14 @@ def _disturbed(numbers: Numbers) -> Scenario:
     return _cluster(numbers, at_ms, script, _SHORT_FAULT_SUSPICION_MS)
 
 
-class ShortFaults(SpaceMachine):
+class ShortFaults(sim.SpaceMachine):
     """Faults that are shorter than a suspicion timeout make no peer Dead, whatever their kind and the size of the cluster.
 
     Each fault hits one peer or a fifth of them: an outage in one direction or both, a pause, or a restart. Before a node
     believes that a peer is Dead, it must ping the peer itself. Also finds DEATH_RUMOUR_BELIEVED.
     """
 
-    space = Space(
+    space = sim.Space(
         name="short_faults",
         numbers={
             "peers": (*range(3, 17), 30, 60),
@@ -257,7 +243,7 @@ class ShortFaults(SpaceMachine):
     budget = 40
 
 
-def _lost_then_cut_off(numbers: Numbers) -> Scenario:
+def _lost_then_cut_off(numbers: Numbers) -> sim.Scenario:
     """Lose one probe of the second peer. Cut that peer off soon after its own next Ping, for nearly a suspicion timeout."""
     observer, victim = ((peer,) for peer in peer_ids(numbers["peers"]))
     probe_ms = numbers["probe"] * _INTERVAL_MS
@@ -270,14 +256,14 @@ def _lost_then_cut_off(numbers: Numbers) -> Scenario:
     return _cluster(numbers, outage_ms + _SUSPICION_MS + _SETTLED_MS, script)
 
 
-class OutageAfterLoss(SpaceMachine):
+class OutageAfterLoss(sim.SpaceMachine):
     """An outage that is shorter than a suspicion timeout makes no peer Dead, even if a probe was lost just before it.
 
     The peer is heard in between, so the suspicion must count from then. With two peers no relay saves the probe. Exists for
     SIGN_OF_LIFE_IGNORED.
     """
 
-    space = Space(
+    space = sim.Space(
         name="outage_after_loss",
         numbers={
             "peers": (2,),
@@ -296,7 +282,7 @@ class OutageAfterLoss(SpaceMachine):
 _TRANSMITS: Final = 3
 
 
-def _several_die(numbers: Numbers) -> Scenario:
+def _several_die(numbers: Numbers) -> sim.Scenario:
     ids = peer_ids(numbers["peers"])
     dead = min(numbers["dead"], len(ids) - 2)
     script: list[Mutation] = [PeerKill(at_ns=_START_MS * NS_PER_MS, peer=peer) for peer in ids[:dead]]
@@ -310,16 +296,16 @@ def _gossip_ends(facts: Facts) -> Iterator[Assertion]:
     """
     peers = len(facts.peers("swim"))
     messages = _TRANSMITS * (peers - 1).bit_length()
-    yield EventCount(event_kind="GossipReceived", max=peers * peers // 2 * messages)
+    yield sim.EventCount(event_kind="GossipReceived", max=peers * peers // 2 * messages)
 
 
-class GossipEnds(SpaceMachine):
+class GossipEnds(sim.SpaceMachine):
     """After deaths the gossip ends, although dead peers are still probed regularly to see whether they are back.
 
     A probe of a dead peer must not put its death into the gossip queue again. Exists for REPROBE_SPREADS_DEATH.
     """
 
-    space = Space(
+    space = sim.Space(
         name="gossip_ends",
         numbers={"peers": range(3, 9), "latency_ms": range(5, 61, 5), "dead": (1, 2, 3)},
         build=_several_die,
@@ -328,7 +314,7 @@ class GossipEnds(SpaceMachine):
     budget = 20
 
 
-def _named(numbers: Numbers) -> Scenario:
+def _named(numbers: Numbers) -> sim.Scenario:
     """Register a common name on all peers, and a separate one on each.
 
     Cut off the first peer at the start, and kill the last later. Then restart the others in turn, so quickly that no peer notices.
@@ -354,7 +340,7 @@ def _names_resolve(facts: Facts) -> Iterator[Assertion]:
         )
 
 
-class NamesInOperation(SpaceMachine):
+class NamesInOperation(sim.SpaceMachine):
     """A name resolves on every peer, even if it was registered during an outage, or if one of its owners has died.
 
     Peers that have restarted know all names again.
@@ -362,7 +348,7 @@ class NamesInOperation(SpaceMachine):
     When an owner dies, the name passes to a live peer that also registered it. Exists for NAME_DIES_WITH_ONE_OWNER.
     """
 
-    space = Space(
+    space = sim.Space(
         name="names_in_operation",
         numbers={
             "peers": range(2, 7),
@@ -376,7 +362,7 @@ class NamesInOperation(SpaceMachine):
     budget = 20
 
 
-def _upgraded(numbers: Numbers) -> Scenario:
+def _upgraded(numbers: Numbers) -> sim.Scenario:
     """Let each peer except the first leave, end its process and start a new one, in turn. The first dies long before."""
     first, *ids = peer_ids(numbers["peers"])
     step_ms = numbers["leave_ms"] + numbers["down_ms"] + 2_000
@@ -406,14 +392,14 @@ def _all_back(facts: Facts) -> Iterator[Assertion]:
         yield PeerDetectedDeadWithin(peer=first, after_ns=max(returns), within_ns=1_500 * NS_PER_MS)
 
 
-class RollingUpgrade(SpaceMachine):
+class RollingUpgrade(sim.SpaceMachine):
     """After an upgrade in which each peer leaves, restarts and returns, all peers hold each other Alive.
 
     A peer that died before the upgrade stays Dead for all, including the peers that return. Exists for RESTART_LEAVES_AGAIN and
     RESTART_ASKS_NOBODY.
     """
 
-    space = Space(
+    space = sim.Space(
         name="rolling_upgrade",
         numbers={
             "peers": range(3, 7),

@@ -2,11 +2,10 @@
 
 from functools import partial
 
+import simharness as sim
 from simharness.contracts.mutations import PeerKill
-from simharness.contracts.scenario import Scenario
 from simharness.core.units import NS_PER_MS
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Numbers, Space
+from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import peer_ids
 from simharness.systems.swim.checks import (
     acks_answer_their_probe,
@@ -15,12 +14,10 @@ from simharness.systems.swim.checks import (
     healthy_cluster,
     suspicion_runs_its_time,
 )
-from simharness.systems.swim.strategies import (
-    swim_cluster,
-)
+from simharness.systems.swim.strategies import swim_cluster
 
 
-class HealthyCluster(SpaceMachine):
+class HealthyCluster(sim.SpaceMachine):
     """In a cluster without faults, every probe is acknowledged (acked == sent), no peer changes state, and none refutes.
 
     Round trips take 10 to 150 ms, plus two cold dials for the first one. The probe budget is 600 ms, and a link is free again when
@@ -28,7 +25,7 @@ class HealthyCluster(SpaceMachine):
     probes was ever acknowledged, and no assertion noticed.
     """
 
-    space = Space(
+    space = sim.Space(
         name="healthy_cluster",
         numbers={"peers": range(3, 13), "latency_ms": range(5, 76, 5)},
         build=partial(swim_cluster, duration_ms=6_000, cold_dial_ms=200, occupancy="wire"),
@@ -37,14 +34,14 @@ class HealthyCluster(SpaceMachine):
     budget = 30
 
 
-class DemandServed(SpaceMachine):
+class DemandServed(sim.SpaceMachine):
     """After a failed send to a live peer, the sender probes that peer as soon as its current probe is over.
 
     Loss makes sends fail during other probes. No peer can die in the run of fifteen seconds, because the suspicion timeout is
     twenty. Exists for DEMAND_QUEUE_STUCK: requested probes never leave their queue, and no assertion of the catalogue would notice.
     """
 
-    space = Space(
+    space = sim.Space(
         name="demand_served",
         numbers={"peers": range(3, 7), "latency_ms": range(20, 121, 10), "loss_ppm": range(100_000, 250_001, 10_000)},
         build=partial(
@@ -60,7 +57,7 @@ class DemandServed(SpaceMachine):
     budget = 30
 
 
-class ProbesJoin(SpaceMachine):
+class ProbesJoin(sim.SpaceMachine):
     """Each acknowledged probe was really answered: its Ping was sent, and the round trip is not shorter than the latency.
 
     Loss makes indirect probes frequent. So a helper often has two probes of one target: its own, and one for another peer. Exists
@@ -68,7 +65,7 @@ class ProbesJoin(SpaceMachine):
     wrong.
     """
 
-    space = Space(
+    space = sim.Space(
         name="probes_join",
         numbers={"peers": range(4, 8), "latency_ms": range(20, 91, 10), "loss_ppm": range(100_000, 300_001, 10_000)},
         build=partial(swim_cluster, duration_ms=20_000, timeout_ms=200, suspicion_ms=30_000),
@@ -77,7 +74,7 @@ class ProbesJoin(SpaceMachine):
     budget = 45
 
 
-def _refuting(numbers: Numbers) -> Scenario:
+def _refuting(numbers: Numbers) -> sim.Scenario:
     kill = PeerKill(at_ns=6_000 * NS_PER_MS, peer=peer_ids(numbers["peers"])[-1])
     return swim_cluster(
         numbers,
@@ -90,7 +87,7 @@ def _refuting(numbers: Numbers) -> Scenario:
     )
 
 
-class SuspicionTimers(SpaceMachine):
+class SuspicionTimers(sim.SpaceMachine):
     """No peer is declared Dead before the full suspicion timeout has passed, or after it has answered.
 
     Loss and a short probe budget cause many suspicions that are refuted. One peer is killed after six seconds, so that every
@@ -98,7 +95,7 @@ class SuspicionTimers(SpaceMachine):
     TIMER_SURVIVES_REFUTATION, where the timer of a refuted suspicion ends the next one too early, and for TIMER_SURVIVES_ACK.
     """
 
-    space = Space(
+    space = sim.Space(
         name="suspicion_timers",
         numbers={
             "updates": (6, 1, 2),

@@ -2,35 +2,35 @@
 
 from hypothesis import strategies as st
 
+import simharness as sim
 from simharness.core.units import PPM
-from simharness.properties.consistency import linearizable
-from simharness.properties.faults import LOSS_BURST, PEER_PAUSE, RESTART, aimed_at, swarm
-from simharness.properties.machine import SimulationMachine
-from simharness.properties.number_strategies import ints
 from simharness.systems.raft.checks import leader_stays, one_leader_per_term, same_commands_applied
 from simharness.systems.raft.strategies import LINK, clusters
 
 
-class RaftUnderFaults(SimulationMachine):
+class RaftUnderFaults(sim.SimulationMachine):
     """The store behaves like a single copy (it is linearizable) while servers and clients are isolated, restarted and paused.
 
     No term has two leaders. No two servers execute different commands at the same index. After the faults there are no more
     elections.
     """
 
-    scenarios = clusters(LINK)
-    faults = swarm(
-        *(LOSS_BURST, RESTART, PEER_PAUSE, aimed_at("BecameLeader")),
+    scenarios = clusters(LINK)  # three servers and two clients, on links with jitter and reordering
+    faults = sim.swarm(
+        sim.LOSS_BURST,
+        sim.RESTART,
+        sim.PEER_PAUSE,
+        sim.aimed_at("BecameLeader"),
         duration_ms=st.sampled_from((1_000, 2_000, 3_000)),
-        loss_ppm=st.just(PPM),
+        loss_ppm=st.just(PPM),  # a burst loses every message, which isolates a peer
     )
     assertions = (
         one_leader_per_term,
         same_commands_applied,
-        linearizable,
+        sim.linearizable,
         leader_stays,
     )
-    step_ms = ints(50, 1_000, step=50)
+    step_ms = sim.ints(50, 1_000, step=50)
     max_duration_ms = 10_000
     quiet_ms = 4_000
     budget = 400

@@ -2,21 +2,17 @@
 
 from collections.abc import Iterator
 
+import simharness as sim
 from simharness.contracts.assertions import Assertion, ConvergenceAfter
 from simharness.contracts.assertions import DeadPeerResurrectsWithin as Resurrects
 from simharness.contracts.assertions import NameResolvesWithin as Resolves
 from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect
-from simharness.contracts.scenario import Scenario
 from simharness.core.units import NS_PER_MS
 from simharness.properties.assertion_templates import Facts, Template
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Numbers, Space
+from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import peer_ids
 from simharness.systems.swim.checks import answered_is_not_accused, back_in_two_refutes, pause_is_excused
-from simharness.systems.swim.strategies import (
-    dead_everywhere_ms,
-    swim_cluster,
-)
+from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 
 _REPROBE_MS = 2_500
 """The interval between probes of dead peers: five probe intervals."""
@@ -32,7 +28,7 @@ def back_everywhere_ms(dead: int) -> int:
     return 2 * (dead + 1) * _REPROBE_MS
 
 
-def _cut(numbers: Numbers, **more: object) -> Scenario:
+def _cut(numbers: Numbers, **more: object) -> sim.Scenario:
     """Partition the last `away` peers until both sides hold each other Dead, then heal."""
     peers = numbers["peers"]
     ids, away = peer_ids(peers), min(numbers["away"], peers - 1)
@@ -60,14 +56,14 @@ def _after_heal(facts: Facts) -> Iterator[Assertion]:
                 yield Resurrects(peer=peer, after_ns=mutation.at_ns, within_ns=within_ns)
 
 
-class PartitionHeal(SpaceMachine):
+class PartitionHeal(sim.SpaceMachine):
     """After a partition in which both sides declared each other Dead, all peers hold each other Alive again.
 
     Only the regular probes of dead peers can reconnect the two sides. The Ping carries the claim that the peer is Dead, and the Ack
     carries its refutation.
     """
 
-    space = Space(
+    space = sim.Space(
         name="partition_heal",
         numbers={
             "peers": range(3, 8),
@@ -81,7 +77,7 @@ class PartitionHeal(SpaceMachine):
     budget = 30
 
 
-def _cut_with_names(numbers: Numbers) -> Scenario:
+def _cut_with_names(numbers: Numbers) -> sim.Scenario:
     return _cut(numbers, own=lambda peer: {"names": [f"service-{peer}"]})
 
 
@@ -97,14 +93,14 @@ def _names_resolve(facts: Facts) -> Iterator[Assertion]:
                 )
 
 
-class NamesSurvive(SpaceMachine):
+class NamesSurvive(sim.SpaceMachine):
     """A name resolves on every peer again, once its owner, which was falsely declared Dead, is known to be alive.
 
     The last snapshot is judged, so the name must also remain. Exists for FALSE_DEATH_ERASES_NAMES: the tombstone has priority over
     the owner's registration, and the owner never registers again.
     """
 
-    space = Space(
+    space = sim.Space(
         name="names_survive",
         numbers={
             "peers": range(3, 7),
@@ -121,7 +117,7 @@ class NamesSurvive(SpaceMachine):
 _KILL_MS = 1_000
 
 
-def _restarted(numbers: Numbers) -> Scenario:
+def _restarted(numbers: Numbers) -> sim.Scenario:
     peers = numbers["peers"]
     victim = peer_ids(peers)[numbers["victim"] % peers]
     back_ms = _KILL_MS + dead_everywhere_ms(peers)
@@ -145,14 +141,14 @@ def _after_restart(facts: Facts) -> Iterator[Assertion]:
             yield Resurrects(peer=mutation.peer, after_ns=mutation.at_ns, within_ns=within_ns)
 
 
-class RestartRejoin(SpaceMachine):
+class RestartRejoin(sim.SpaceMachine):
     """A process that restarts without memory is Alive on every peer again after at most two refutations.
 
     This holds for every earlier incarnation number up to the highest that can be refuted. Exists for ONE_STEP_REFUTE: if each
     refutation only adds one to the number, a restarted peer needs as many rounds as its old number.
     """
 
-    space = Space(
+    space = sim.Space(
         name="restart_rejoin",
         numbers={
             "peers": range(3, 7),
@@ -166,7 +162,7 @@ class RestartRejoin(SpaceMachine):
     budget = 30
 
 
-def _frozen(numbers: Numbers) -> Scenario:
+def _frozen(numbers: Numbers) -> sim.Scenario:
     """Pause a peer. If `lost_ms` is not 0, another peer died this long before."""
     ids, victim = peer_ids(numbers["peers"]), numbers["victim"]
     asleep, lost = ids[victim % len(ids)], ids[(victim + 1) % len(ids)]
@@ -184,7 +180,7 @@ def _frozen(numbers: Numbers) -> Scenario:
     )
 
 
-class PauseExcused(SpaceMachine):
+class PauseExcused(sim.SpaceMachine):
     """A node that was paused during a probe does not suspect other peers because it missed their answers.
 
     The Ack that arrived during the pause is lost, so the node repeats the probe. In most examples a suspicion is about to time out
@@ -192,7 +188,7 @@ class PauseExcused(SpaceMachine):
     where the time of the pause counts as waiting time and the open probe fails, and for TIMER_SURVIVES_PAUSE.
     """
 
-    space = Space(
+    space = sim.Space(
         name="pause_excused",
         numbers={
             "peers": range(2, 6),
@@ -208,7 +204,7 @@ class PauseExcused(SpaceMachine):
     budget = 40
 
 
-def _whispering(numbers: Numbers) -> Scenario:
+def _whispering(numbers: Numbers) -> sim.Scenario:
     """Isolate the last peer until it suspects the others, let it send gossip for a moment, and isolate it again."""
     ids = peer_ids(numbers["peers"])
     heal_ms = _CUT_MS + numbers["cut_ms"]
@@ -223,7 +219,7 @@ def _whispering(numbers: Numbers) -> Scenario:
     )
 
 
-class RumoursSettled(SpaceMachine):
+class RumoursSettled(sim.SpaceMachine):
     """When a peer answers a probe, the prober drops all older suspicions about it and never spreads them.
 
     The third of three peers is isolated, too briefly for a death, and suspects the others. It sends this suspicion to one of them
@@ -231,7 +227,7 @@ class RumoursSettled(SpaceMachine):
     and goes out with the next Ping. It is believed if the answer to that Ping is late.
     """
 
-    space = Space(
+    space = sim.Space(
         name="rumours_settled",
         numbers={
             "peers": (3,),

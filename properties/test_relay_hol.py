@@ -1,4 +1,4 @@
-"""Layer A as a property: at a relay with limited egress no probe is delayed by gossip. Also tests what prevents the delay."""
+"""At a relay with limited egress no probe is delayed by gossip. Also tests what prevents the delay."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -6,26 +6,20 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.contracts.assertions import (
-    EventCount,
-    MessageSizeBounded,
-    RelayQueueDepthBounded,
-    Verdict,
-)
+import simharness as sim
+from simharness.contracts.assertions import RelayQueueDepthBounded
 from simharness.contracts.links import RelayDecl
-from simharness.contracts.scenario import Scenario
 from simharness.properties import session_options
 from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS, Options
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Numbers, Space
+from simharness.properties.spaces import Numbers
 from simharness.systems.swim.strategies import RELAY, behind, swim_cluster
 
 MOST_BYTES: Final = 4_096
 DEEPEST_BYTES: Final = 65_536
 
 
-def _talkative(numbers: Numbers) -> Scenario:
+def _talkative(numbers: Numbers) -> sim.Scenario:
     def own(peer: str) -> Mapping[str, Any]:
         return {
             "names": [f"pp-stage-{peer}"],
@@ -42,16 +36,16 @@ def _talkative(numbers: Numbers) -> Scenario:
     return behind(relay, cluster)
 
 
-class RelayHol(SpaceMachine):
+class RelayHol(sim.SpaceMachine):
     """At a relay with limited egress, no probe is late and the queue stays short, because no message exceeds 4,096 bytes.
 
     Four to six peers exchange names and metadata through a relay with an egress of 7 to 9 kB a second for each peer. With less
     egress, the names alone would delay a probe. The round trip is at most a third of the direct timeout, so only the queue can make
-    a probe late. Exists for COMBINED_PIGGYBACK (Layer A): messages of seven kilobytes delay other probes, late probes cause more
+    a probe late. Exists for COMBINED_PIGGYBACK: messages of seven kilobytes delay other probes, late probes cause more
     messages, and the queue never drains.
     """
 
-    space = Space(
+    space = sim.Space(
         name="relay_hol",
         numbers={
             "peers": range(4, 7),
@@ -61,11 +55,11 @@ class RelayHol(SpaceMachine):
         },
         build=_talkative,
         assertions=(
-            MessageSizeBounded(message_kind="Ping", max_bytes=MOST_BYTES),
-            MessageSizeBounded(message_kind="Ack", max_bytes=MOST_BYTES),
+            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MOST_BYTES),
+            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MOST_BYTES),
             RelayQueueDepthBounded(relay=RELAY, max_bytes=DEEPEST_BYTES),
-            EventCount(event_kind="SwimProbeTimedOut", max=0),
-            EventCount(event_kind="SwimTransition", max=0),
+            sim.EventCount(event_kind="SwimProbeTimedOut", max=0),
+            sim.EventCount(event_kind="SwimTransition", max=0),
         ),
     )
     budget = 20
@@ -77,7 +71,7 @@ DEPLOYED = Options(seed=0, swim_defects=("COMBINED_PIGGYBACK",))
 WIDE_BPS = 100_000_000
 
 
-def failed(verdicts: tuple[Verdict, ...]) -> set[str]:
+def failed(verdicts: tuple[sim.Verdict, ...]) -> set[str]:
     """Return the failed assertions: by message or event kind if there is one, else by assertion kind."""
     names = (
         verdict.parameters.get("message_kind") or verdict.parameters.get("event_kind") or verdict.kind
@@ -87,7 +81,7 @@ def failed(verdicts: tuple[Verdict, ...]) -> set[str]:
     return set(names)
 
 
-def widened(scenario: Scenario) -> Scenario:
+def widened(scenario: sim.Scenario) -> sim.Scenario:
     """Return the scenario with a high egress capacity at the relay."""
     relays = tuple(msgspec.structs.replace(relay, egress_capacity_bps_per_link=WIDE_BPS) for relay in scenario.relays)
     return msgspec.structs.replace(scenario, relays=relays)

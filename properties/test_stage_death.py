@@ -1,4 +1,4 @@
-"""Stages whose worker process exits (Layer C)."""
+"""Stages whose worker process exits."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
@@ -6,10 +6,10 @@ from typing import Any, Final
 import msgspec
 import pytest
 
+import simharness as sim
 from simharness.contracts.assertions import (
     Assertion,
     ConvergenceAfter,
-    EventCount,
     NameResolvesWithin,
     PeerDetectedDeadWithin,
     WorkerAliveThroughout,
@@ -17,13 +17,12 @@ from simharness.contracts.assertions import (
 from simharness.contracts.host import PeerFacts
 from simharness.contracts.links import LinkPolicy
 from simharness.contracts.mutations import WorkerExit
-from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario, SnapshotDecl
+from simharness.contracts.scenario import MeshDecl, PeerDecl, SnapshotDecl
 from simharness.core.units import NS_PER_MS
 from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.run_in_memory import Played, play
 from simharness.properties.session_options import KINDS
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Numbers, Space
+from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import resolved_peer, use_kind
 from simharness.systems.swim.strategies import OWN_RELAY, behind
 
@@ -51,7 +50,7 @@ def _peer(kind: str, peer_id: str, raw: Mapping[str, Any], ids: tuple[str, ...])
     return resolved_peer(use_kind(kind), raw, facts)
 
 
-def _dying(numbers: Numbers) -> Scenario:
+def _dying(numbers: Numbers) -> sim.Scenario:
     stages = tuple(f"stage-{place}" for place in range(numbers["peers"] - 1))
     ids = (_ORCHESTRATOR, *stages)
     exit_ms = numbers["exit_ms"]
@@ -75,7 +74,7 @@ def _dying(numbers: Numbers) -> Scenario:
     fault = WorkerExit(
         at_ns=exit_ms * NS_PER_MS, peer=victim, reason="worker process exited", status_code=numbers["code"]
     )
-    cluster = Scenario(
+    cluster = sim.Scenario(
         name="dying",
         seed=0,
         duration_ns=end_ms * NS_PER_MS,
@@ -99,11 +98,11 @@ def _observed(facts: Facts) -> Iterator[Assertion]:
         within_ns = dead_everywhere_ms(len(ids)) * NS_PER_MS
         yield PeerDetectedDeadWithin(peer=fault.peer, after_ns=fault.at_ns, within_ns=within_ns)
         yield ConvergenceAfter(after_ns=fault.at_ns, within_ns=within_ns, peers=others)
-        yield EventCount(event_kind="worker_exited", peer=fault.peer, min=1, max=1)
+        yield sim.EventCount(event_kind="worker_exited", peer=fault.peer, min=1, max=1)
         for stage in facts.peers("stage"):
-            yield EventCount(event_kind="register_name", peer=stage, min=1, max=1)
+            yield sim.EventCount(event_kind="register_name", peer=stage, min=1, max=1)
             if stage != fault.peer:
-                yield EventCount(event_kind="worker_exited", peer=stage, max=0)
+                yield sim.EventCount(event_kind="worker_exited", peer=stage, max=0)
                 yield WorkerAliveThroughout(
                     peer=stage, window_start_ns=_TICK_MS * NS_PER_MS, window_end_ns=facts.end_ns
                 )
@@ -112,14 +111,14 @@ def _observed(facts: Facts) -> Iterator[Assertion]:
                 )
 
 
-class StageDeath(SpaceMachine):
+class StageDeath(sim.SpaceMachine):
     """A stage whose worker exits records this once and halts. All others declare it Dead in time; they and their names stay alive.
 
-    Layer C: two to four stages and their orchestrator use one relay. The exit comes at any time after the first second, before or
+    Two to four stages and their orchestrator use one relay. The exit comes at any time after the first second, before or
     after convergence. The time limit is that of a killed peer: a round for each peer and two suspicion timeouts.
     """
 
-    space = Space(
+    space = sim.Space(
         name="stage_death",
         numbers={
             "peers": range(3, 6),

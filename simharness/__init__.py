@@ -18,6 +18,8 @@ _MODULES = ("simharness.api", "simharness.properties.api")
 
 def __getattr__(name: str) -> "Any":
     """Return a name of the public API."""
+    if name == "__all__":
+        return __dir__()
     if not name.startswith("_"):
         for module in map(import_module, _MODULES):
             if name in module.__all__:
@@ -28,4 +30,4 @@ def __getattr__(name: str) -> "Any":
 
 def __dir__() -> list[str]:
     """Return the names of the public API."""
-    return sorted(name for module in _MODULES for name in import_module(module).__all__)
+    return sorted({name for module in _MODULES for name in import_module(module).__all__})

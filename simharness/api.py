@@ -9,29 +9,37 @@ from typing import NamedTuple
 
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.checks import Finding, Line, RunTrace, agree, check, with_parameters
-from simharness.contracts.disk import append, put
+from simharness.contracts.disk import DiskFullError, append, put
 from simharness.contracts.host import (
     App,
+    Complaint,
     Halt,
     HostContext,
+    ProcessExited,
     RecordEvent,
     ScheduleTimer,
     Send,
     SendFailed,
+    Slow,
+    TerminationRequested,
     TimerFired,
     Validated,
     Wire,
+    WorkerExited,
 )
 from simharness.contracts.json_kind import JsonKind
 from simharness.contracts.scenario import Scenario
 
 __all__ = [
     "App",
+    "Complaint",
+    "DiskFullError",
     "Finding",
     "Halt",
     "HostContext",
     "JsonKind",
     "Line",
+    "ProcessExited",
     "RecordEvent",
     "Run",
     "RunTrace",
@@ -39,10 +47,13 @@ __all__ = [
     "ScheduleTimer",
     "Send",
     "SendFailed",
+    "Slow",
+    "TerminationRequested",
     "TimerFired",
     "Validated",
     "Verdict",
     "Wire",
+    "WorkerExited",
     "agree",
     "append",
     "check",

@@ -5,41 +5,26 @@ from typing import Final
 
 from hypothesis import strategies as st
 
+import simharness as sim
 from simharness.contracts.assertions import Assertion, TrainProgress
 from simharness.core.units import NS_PER_MS
 from simharness.properties.assertion_templates import Facts, Template
-from simharness.properties.faults import (
-    CLOCK_DRIFT,
-    CLOCK_OFFSET,
-    DUPLICATE_BURST,
-    HEAL,
-    LATENCY_SPIKE,
-    LOSS_BURST,
-    PARTITION,
-    PEER_KILL,
-    PEER_PAUSE,
-    PEER_RESURRECT,
-    PEER_SLOW,
-    Swarm,
-    swarm,
-)
-from simharness.properties.machine import SimulationMachine
-from simharness.properties.number_strategies import ints
+from simharness.properties.faults import Swarm
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_jobs
 
 STEP_MS: Final = st.sampled_from((1, 5, 20, 60, 150, 400))
 """Short steps place faults inside a reduction. Long steps let leases expire."""
 
-FAULTS: Final[Swarm] = swarm(
-    *(PARTITION, HEAL, LOSS_BURST, DUPLICATE_BURST, LATENCY_SPIKE),
-    *(PEER_KILL, PEER_RESURRECT, PEER_PAUSE, PEER_SLOW, CLOCK_OFFSET, CLOCK_DRIFT),
-    duration_ms=ints(10, 500),
-    factor_x100=ints(200, 3_000),
+FAULTS: Final[Swarm] = sim.swarm(
+    *(sim.PARTITION, sim.HEAL, sim.LOSS_BURST, sim.DUPLICATE_BURST, sim.LATENCY_SPIKE),
+    *(sim.PEER_KILL, sim.PEER_RESURRECT, sim.PEER_PAUSE, sim.PEER_SLOW, sim.CLOCK_OFFSET, sim.CLOCK_DRIFT),
+    duration_ms=sim.ints(10, 500),
+    factor_x100=sim.ints(200, 3_000),
     offset_ms=st.sampled_from((100, -100, 400, -400)),
     drift_ppm=st.sampled_from((1_000, -1_000, 50_000, -50_000)),
     events=None,
 )
-_REQUIRED: Final = tuple([kind for kind in FAULTS.kinds if kind != PEER_SLOW])
+_REQUIRED: Final = tuple([kind for kind in FAULTS.kinds if kind != sim.PEER_SLOW])
 """`peer_slow` is not required here, since its effect shows only in computing times. The sweep counts it (`computation slowed`)."""
 
 QUIET_MS: Final = 2_000
@@ -52,14 +37,14 @@ def _go_on(facts: Facts) -> Iterator[Assertion]:
         yield TrainProgress(after_ns=after_ns, within_ns=1_200 * NS_PER_MS, min_steps=8)
 
 
-class RingUnderFaults(SimulationMachine):
+class RingUnderFaults(sim.SimulationMachine):
     """Ring training keeps the six invariants under faults of workers, hub, links and clocks, and commits steps again after them.
 
     Faults may start at time 0, before any worker has a checkpoint. Exists for the defects of the ring, which commit, apply or roll
     back steps wrongly under certain fault sequences.
     """
 
-    scenarios = training_jobs(strategy="ring", workers=ints(1, 6))
+    scenarios = training_jobs(strategy="ring", workers=sim.ints(1, 6))
     faults = FAULTS
     requires = _REQUIRED
     assertions = (*SIX_INVARIANTS, Template(_go_on))
@@ -76,7 +61,7 @@ class ServerUnderFaults(RingUnderFaults):
     Every second job has a backup worker. Checkpoints are written after every step, every second step or every fifth step.
     """
 
-    scenarios = training_jobs(strategy="ps", workers=ints(1, 6))
+    scenarios = training_jobs(strategy="ps", workers=sim.ints(1, 6))
     budget = 20
 
 

@@ -3,9 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-import msgspec
-
-from simharness.contracts.call_trace import Message
+from simharness.contracts.call_trace import UNDECODABLE, Message, decoded_content
 from simharness.core import canonical_json
 from simharness.core.safe_repr import shown
 from simharness.core.units import U64_MAX
@@ -30,17 +28,14 @@ def message_lines(messages: Iterable[Message], peers: Sequence[str]) -> Iterator
 
 def _content(message: Message, peers: Sequence[str]) -> Any:
     """Return the text of the codec's `describe`, or else the message as plain data; None if it cannot be decoded."""
-    codec = message.kind.codec
     if message.reading is not None:
         return _plain(
             {"source": message.reading.source, "target": message.reading.target, "text": message.reading.text}
         )
+    content = decoded_content(message, peers)
     try:
-        decoded = codec.decode(message.wire)
-        if hasattr(codec, "describe"):
-            return _plain(codec.describe(decoded, peers))
-        return _plain(msgspec.to_builtins(decoded, builtin_types=(bytes,), order="deterministic", enc_hook=shown))
-    except (ValueError, RecursionError):
+        return None if content is UNDECODABLE else _plain(content)
+    except RecursionError:
         return None
 
 

@@ -18,7 +18,7 @@ from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.seed_options import add_seed_options, chosen_seeds
 from simharness.contracts.scenario import Scenario
 from simharness.properties.example_id import ExampleId
-from simharness.properties.registry import SPACES
+from simharness.properties.registry import PROPERTIES
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable
@@ -35,7 +35,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "target",
         metavar="SPACE",
-        help="a library property's space, a scenario file, or a property (tests/test_x.py::TestX)",
+        help="the name of a library property, a scenario file, or a property (tests/test_x.py::TestX)",
     )
     add_seed_options(parser)
     parser.add_argument("--guided", action="store_true", help="vary the examples that reached rare event patterns")
@@ -90,6 +90,8 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
         print(f"effects      {_counts(totals.faults)}")
     for kind in totals.silent:
         print(f"silent       {kind} was injected and never had an effect")
+    if first is None and totals.undecided is not None:
+        print(f"undecided    seed {totals.undecided} is the first with an Inconclusive verdict, so the exit code is 3")
     if first is not None:
         print(f"first        seed {first['seed']}: {_what_failed(first)}", flush=True)  # shrinking may take long
         print("\n".join(_replay_lines(first, *_write_failing(args, task, first))))
@@ -123,7 +125,7 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
     """Write the scenario of the first failing seed, shrunk on request; return the command that replays it, and the file."""
     example = msgspec.convert(row["example"], ExampleId) if task.is_guided else ExampleId(row["seed"])
     scenario = task.source().example(example).scenario
-    stem = f"{task.name if task.name in SPACES else default_name(task.target)}-{row['seed']}"
+    stem = f"{task.name if task.name in PROPERTIES else default_name(task.target)}-{row['seed']}"
     shown_by_file = _shown_by_file(row)
     origin = f"a guided sweep of {task.name}" if task.is_guided else task.name
     about = f"# Seed {row['seed']} of {origin}.\n#\n# reproduces: {_what_failed(row)}\n"

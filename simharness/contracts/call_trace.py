@@ -1,12 +1,18 @@
 """The calls and messages of a run, as the engines of `traced_engine` note them."""
 
-from collections.abc import Sequence
-from typing import NamedTuple
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import redirect_stdout
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from simharness.contracts.host import HostKind, Wire
 from simharness.contracts.scenario import Scenario
+from simharness.core.safe_repr import describe_exception, shown
+
+UNDECODABLE: Final = object()
+"""The content of a message that its codec refuses."""
 
 
 class Call(NamedTuple):
@@ -74,5 +80,35 @@ def read_messages(messages: Sequence[Message], scenario: Scenario) -> Sequence[M
     configs = {peer.id: peer.kind_config for peer in scenario.peers}
     for tag, kind in {message.kind.kind_tag: message.kind for message in messages}.items():
         if hasattr(kind.codec, "read_messages"):
-            kind.codec.read_messages([message for message in messages if message.kind.kind_tag == tag], configs)
+            own = [message for message in messages if message.kind.kind_tag == tag]
+            error = _guarded(kind.codec.read_messages, own, configs)
+            for message in own if isinstance(error, str) else ():
+                message.reading = message.reading or Reading(message.source, message.target, error)
     return messages
+
+
+def decoded_content(message: Message, peers: Sequence[str]) -> Any:
+    """Return the text of the codec's `describe`, or else the message as plain data. An error of the codec becomes text."""
+    return _guarded(_decoded, message.kind.codec, message.wire, peers)
+
+
+def _decoded(codec: Any, wire: Wire, peers: Sequence[str]) -> Any:
+    try:
+        decoded = codec.decode(wire)
+    except ValueError:
+        return UNDECODABLE
+    if hasattr(codec, "describe"):
+        return codec.describe(decoded, peers)
+    try:
+        return msgspec.to_builtins(decoded, builtin_types=(bytes,), order="deterministic", enc_hook=shown)
+    except TypeError:  # keys of several types have no order
+        return shown(decoded)
+
+
+def _guarded(call: Callable[..., Any], *arguments: Any) -> Any:
+    """Call code of a codec that only shows messages. It must change neither the verdict nor the output of a command."""
+    try:
+        with redirect_stdout(sys.stderr):
+            return call(*arguments)
+    except (Exception, SystemExit) as error:  # noqa: BLE001  # code of the user
+        return f"cannot be shown: {describe_exception(error)}"

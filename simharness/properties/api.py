@@ -4,7 +4,7 @@ A property is a subclass of `SimulationMachine`; its `TestCase` is what pytest c
 """
 
 from simharness.assertions.histories.models import Model
-from simharness.contracts.assertions import EventCount, EventRate, MessageSizeBounded
+from simharness.contracts.assertions import AllAliveAt, EventCount, EventRate, MessageSizeBounded
 from simharness.contracts.checks import Finding, Line, RunTrace, agree, check, with_parameters
 from simharness.properties.assertion_templates import (
     AllAliveThroughout,
@@ -53,6 +53,8 @@ from simharness.properties.faults import (
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.number_strategies import ints
 from simharness.properties.scenario_strategies import fault_timelines, scenarios
+from simharness.properties.space_property import SpaceMachine
+from simharness.properties.spaces import Space
 from simharness.properties.topologies import chains, links, meshes, relayed, relays, rings, stars
 
 __all__ = [
@@ -82,6 +84,7 @@ __all__ = [
     "RELAY_PEER_CONN_DOWN",
     "RESTART",
     "WORKER_EXIT",
+    "AllAliveAt",
     "AllAliveThroughout",
     "ConvergenceAfter",
     "DeadPeerResurrectsWithin",
@@ -100,6 +103,8 @@ __all__ = [
     "RunTrace",
     "SelfIncarnationBounded",
     "SimulationMachine",
+    "Space",
+    "SpaceMachine",
     "WorkerAliveThroughout",
     "agree",
     "aimed_at",

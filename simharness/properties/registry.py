@@ -7,8 +7,6 @@ from typing import Final
 from simharness.core.choices import choose
 from simharness.core.code_reference import load_reference
 from simharness.properties.machine import SimulationMachine
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Space
 
 _PACKAGE: Final = Path(__file__).parents[1]
 LIBRARY: Final = _PACKAGE / "_library" if _PACKAGE.joinpath("_library").is_dir() else _PACKAGE.with_name("properties")
@@ -51,9 +49,6 @@ PROPERTIES: Final[Mapping[str, str]] = {
 }
 """Library property to its file and class."""
 
-SPACES: Final = tuple(name for name in PROPERTIES if "_under_" not in name)
-"""The properties whose scenarios follow from a seed; the others are driven by rules."""
-
 
 def property_named(name: str) -> type[SimulationMachine]:
     """Return a library property.
@@ -65,14 +60,3 @@ def property_named(name: str) -> type[SimulationMachine]:
         str(LIBRARY / PROPERTIES[choose(name, PROPERTIES, what="property")])
     )
     return found
-
-
-def space_named(name: str) -> Space:
-    """Return the space of a library property.
-
-    Raises:
-        InputError: If there is none of that name.
-    """
-    machine = property_named(choose(name, SPACES, what="space", field="SPACE"))
-    assert issubclass(machine, SpaceMachine)
-    return machine.space

@@ -54,6 +54,8 @@ def read_file(real: str, shown: str) -> SourceFile:
 def _read_bytes(real: str, shown: str) -> bytes:
     try:
         about = os.stat(real)  # noqa: PTH116  # before opening: opening a FIFO would block (ruling L16)
+        if stat.S_ISDIR(about.st_mode):
+            raise refuse(shown, "(io)", "is a directory; name a scenario file, such as the scenario.toml of a bundle")
         if not stat.S_ISREG(about.st_mode):
             raise refuse(shown, "(io)", "not a regular file")
         if about.st_size > MAX_FILE_BYTES:

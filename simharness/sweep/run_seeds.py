@@ -9,8 +9,8 @@ from simharness.core.errors import InputError
 from simharness.core.safe_repr import printable
 from simharness.properties import session_options
 from simharness.properties.example_id import ExampleId
-from simharness.properties.registry import SPACES, space_named
-from simharness.properties.seeded_examples import SEPARATOR, SpaceExamples, examples_of
+from simharness.properties.registry import PROPERTIES, property_named
+from simharness.properties.seeded_examples import SEPARATOR, examples_of, examples_of_machine
 from simharness.properties.session_options import KINDS, Options
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
@@ -64,12 +64,12 @@ class Task(NamedTuple):
 @lru_cache(maxsize=1)
 def _source(task: Task) -> Source:
     session_options.start(session_options.Session(Options(swim_profile=task.profile, swim_defects=task.defects)))
-    if task.target in SPACES:
-        return SpaceExamples(space_named(task.target))
+    if task.target in PROPERTIES:
+        return examples_of_machine(task.target, property_named(task.target))
     if SEPARATOR in task.target:
         return examples_of(task.target)
     if not Path(task.target).exists() and not task.target.endswith(".toml"):
-        rule = f"{task.target!r} is neither a scenario file, a space nor a property; the spaces are {', '.join(SPACES)}"
+        rule = f"{task.target!r} is neither a scenario file, a space nor a property; the library has {', '.join(PROPERTIES)}"
         raise InputError(file="(command line)", field="SPACE", rule=rule)
     loaded = load(task.target, KINDS, reconfigure=task.options.reconfigure)
     task.options.refuse_if_unused([loaded.scenario])

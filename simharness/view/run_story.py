@@ -8,7 +8,7 @@ import msgspec
 
 from simharness.assertions.claims import claim_of
 from simharness.contracts.assertions import Evidence, Verdict
-from simharness.contracts.call_trace import Call, CallTrace, Message, read_messages
+from simharness.contracts.call_trace import UNDECODABLE, Call, CallTrace, Message, decoded_content, read_messages
 from simharness.contracts.checks import Line, RunTrace
 from simharness.contracts.fault_ends import LASTING, ends
 from simharness.contracts.host import KindRegistry
@@ -16,7 +16,7 @@ from simharness.contracts.mutations import Mutation
 from simharness.contracts.program_events import program_output
 from simharness.contracts.scenario import Scenario
 from simharness.core.canonical_json import readable
-from simharness.core.safe_repr import printable, shown
+from simharness.core.safe_repr import printable
 from simharness.properties.run_in_memory import attempt
 
 _WORDS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}
@@ -198,14 +198,9 @@ def content_of(message: Message, peers: Sequence[str]) -> str:
     """Return the decoded message as text: that of its codec's `describe`, or else its fields."""
     if message.reading is not None:
         return _cut(message.reading.text)
-    codec = message.kind.codec
-    try:
-        decoded = codec.decode(message.wire)
-    except ValueError:
+    plain = decoded_content(message, peers)
+    if plain is UNDECODABLE:
         return f"{len(message.wire.payload)} bytes that cannot be decoded"
-    if hasattr(codec, "describe"):
-        return _cut(codec.describe(decoded, peers))
-    plain = msgspec.to_builtins(decoded, builtin_types=(bytes,), order="deterministic", enc_hook=shown)
     if not isinstance(plain, dict):
         return _cut(readable(plain))
     return details({name: value for name, value in plain.items() if (name, value) != ("type", message.wire.tag)})

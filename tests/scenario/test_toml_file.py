@@ -150,7 +150,9 @@ def test_deep_nesting() -> None:
 def test_missing_and_irregular_files(tmp_path: Path) -> None:
     """L12: what cannot be read is an `(io)` error; a FIFO is refused without being opened."""
     assert refused(tmp_path / "nope.toml") == [("(io)", "cannot be read: No such file or directory")]
-    assert refused(tmp_path) == [("(io)", "not a regular file")]
+    assert refused(tmp_path) == [
+        ("(io)", "is a directory; name a scenario file, such as the scenario.toml of a bundle")
+    ]
     os.mkfifo(tmp_path / "pipe")
     assert refused(tmp_path / "pipe") == [("(io)", "not a regular file")]
 

@@ -32,7 +32,7 @@ from simharness.contracts.mutations import (
 )
 from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.properties import session_options
-from simharness.properties.registry import space_named
+from simharness.properties.registry import property_named
 from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS, Options
 from simharness.shrink import passes
@@ -216,7 +216,7 @@ def test_too_few_events_need_time_and_peers() -> None:
 def test_what_is_left_of_a_defect_passes_without_it(defect: str, space: str, seed: int) -> None:
     """Every defect that an assertion catches, on a seed of each space that shows it: the shrunk file fails with it alone."""
     with session_options.using(Options(seed=0, swim_defects=(defect,))):
-        found = space_named(space).scenario(seed)
+        found = property_named(space).space.scenario(seed)
     small = Shrinker(found, KINDS).run().scenario
     healthy = tuple(replace(peer, kind_config={**peer.kind_config, "defects": []}) for peer in small.peers)
     assert [verdict.outcome for verdict in play(small, KINDS).verdicts()] == ["Fail"]
@@ -231,7 +231,7 @@ def test_what_is_left_of_a_defect_passes_without_it(defect: str, space: str, see
 )
 def test_a_missing_end_is_no_bug(monkeypatch: pytest.MonkeyPatch, space: str, kinds: list[type[Mutation]]) -> None:
     """A node that refutes without outbidding the claim never comes back; the fault that shows it keeps its end."""
-    found = space_named(space).scenario(0)
+    found = property_named(space).space.scenario(0)
 
     def refute(members: MemberList, claim: int) -> bool:
         members.self_incarnation = max(members.self_incarnation, claim)

@@ -52,10 +52,10 @@ def echo_file(path: Path, assertion: str) -> Path:
 # --- the scenario of a seed ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("name", registry.SPACES)
+@pytest.mark.parametrize("name", [name for name in registry.PROPERTIES if "_under_" not in name])
 def test_a_space_is_a_function_of_the_seed(name: str) -> None:
     """Every space: the same scenario each time, another for another seed, numbers within their ranges, a file that loads."""
-    space = registry.space_named(name)
+    space = registry.property_named(name).space
     scenario = space.scenario(5)
     assert scenario == space.scenario(5)
     assert scenario != space.scenario(6)
@@ -81,9 +81,8 @@ def test_numbers_of_a_seed_come_from_its_mutation_stream() -> None:
 
 def test_unknown_names_are_refused_with_the_choices() -> None:
     """A property, a space: the error names what there is."""
-    for call in (registry.property_named, registry.space_named):
-        with pytest.raises(InputError, match=r"choose from .*gossip_flap"):
-            call("nonesuch")
+    with pytest.raises(InputError, match=r"choose from .*gossip_flap"):
+        registry.property_named("nonesuch")
 
 
 def test_every_registered_name_exists() -> None:
@@ -93,7 +92,6 @@ def test_every_registered_name_exists() -> None:
     assert {name: registry.property_named(name).name for name in registry.PROPERTIES} == {
         n: n for n in registry.PROPERTIES
     }
-    assert [n for n in registry.PROPERTIES if hasattr(registry.property_named(n), "space")] == list(registry.SPACES)
 
 
 # --- rows ------------------------------------------------------------------------------------------------------------------
@@ -294,7 +292,7 @@ def test_a_failure_of_a_check_is_written_and_shrunk(
     "words",
     [
         ("nonesuch", "--seeds", "0..3"),
-        ("mesh_under_faults", "--seeds", "0..3"),
+        ("mesh_under_fault", "--seeds", "0..3"),
         (SPACE, "--seeds", "3..3"),
         (SPACE, "--seeds", "5..3"),
         (SPACE, "--seeds=-1..3"),
@@ -324,3 +322,14 @@ def test_exit_codes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     silent = tmp_path / "silent.toml"
     silent.write_text(held.read_text() + '\n[[mutations]]\nkind = "heal"\nat_ns = 1\n')
     assert sweep(str(silent), "--seeds", "0..3", "--jobs", "1") == 3
+
+
+@pytest.mark.slow
+def test_a_library_property_with_rules_can_be_swept(capsys: pytest.CaptureFixture[str]) -> None:
+    assert sweep("mesh_under_faults", "--seeds", "0..3", "--jobs", "1") == 0
+    assert "3 Pass" in capsys.readouterr().out
+
+
+def test_an_inconclusive_seed_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+    assert sweep("rumours_settled", "--seeds", "9004..9006", "--jobs", "1") == 3
+    assert "undecided    seed 9005" in capsys.readouterr().out

@@ -113,7 +113,8 @@ def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatc
     monkeypatch.setattr("simharness.shrink.shrinker.Shrinker.run", interrupt)
     said = simharness("sweep", write(simharness, "test_stopped", most=3), "--seeds", "0..3", "--shrink")
     assert said.out.startswith("violation")
-    assert simharness("run", said.err.split()[2], "--json").code == 1
+    assert said.err.splitlines()[0].endswith("is Fail; the sweep goes on")
+    assert simharness("run", said.err.splitlines()[1].split()[2], "--json").code == 1
 
 
 def test_failing_rows_of_fixed_code_are_refused(tmp_path: Path) -> None:

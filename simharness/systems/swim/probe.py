@@ -307,7 +307,7 @@ class ProbeCycle:
 
         The probe then failed by loss, and an outage began later. The extension is granted once and is at most as long as a probe,
         and only if the peer has been silent since the first Ping of the suspicion. Otherwise its answers are lost or late, and more
-        Pings would only add to a congestion (ruling S20).
+        Pings would only add to a congestion (ruling S22).
         """
         if suspicion.extended or peer not in self._heard_at or self._unverified.death_reported_at(peer) is not None:
             return
