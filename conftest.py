@@ -1,6 +1,8 @@
 """Makes the pytest plugin known in a checkout that is not installed, and sets what every test of the project runs under."""
 
 import os
+import re
+import sys
 from collections.abc import Generator
 from typing import TypeVar
 
@@ -8,7 +10,7 @@ import pytest
 from hypothesis import settings
 
 from simharness.properties import profiles
-from simharness.pytest_plugin import plugin
+from simharness.pytest_plugin import plugin, session_state
 
 Report = TypeVar("Report", pytest.CollectReport, pytest.TestReport)
 
@@ -29,35 +31,43 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     )
     if not pluginmanager.has_plugin("simharness"):
         pluginmanager.register(plugin, "simharness")
-        plugin.add_options(parser)
+        session_state.add_options(parser)
 
 
 @pytest.hookimpl(trylast=True)  # after the plugin has checked the name
 def pytest_configure(config: pytest.Config) -> None:
-    """Let `--sim-profile` also hold for tests with `@given`."""
-    profile = plugin.option(config, "--sim-profile")
+    """Let `--sim-profile` also hold for tests with `@given`. Apply `--without`."""
+    if config.getoption("--without"):
+        config.pluginmanager.register(WithoutSystem(config.getoption("--without")))
+    profile = session_state.option(config, "--sim-profile")
     if profile is not None:
         settings.load_profile(f"sim-{profile}")
 
 
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_make_collect_report(
-    collector: pytest.Collector,
-) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
-    """Skip a file that imports the system of `--without`."""
-    return _skipped(collector.config, (yield))
+class WithoutSystem:
+    """Skips the tests that fail after they asked for a deleted system: by an import, by its path, or in another process."""
 
+    def __init__(self, system: str) -> None:
+        self._system, self._asked = system, False
+        sys.meta_path.append(self)
 
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Skip a test that fails because the system of `--without` is not there."""
-    return _skipped(item.config, (yield))
+    def find_spec(self, name: str, *_: object) -> None:
+        """Note an import that no other finder could serve."""
+        self._asked |= name.endswith(f".systems.{self._system}")
 
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_make_collect_report(self) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+        """Skip a file."""
+        return self._skipped((yield))
 
-def _skipped(config: pytest.Config, report: Report) -> Report:
-    """Return the report of a failure as that of a skipped test, if the reason is a missing system."""
-    system = config.getoption("--without")
-    reason = f"No module named 'simharness.systems.{system}"
-    if system is not None and report.failed and reason in report.longreprtext + report.capstdout + report.capstderr:
-        report.outcome, report.longrepr = "skipped", (report.nodeid, 0, f"Skipped: needs {system}")
-    return report
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Skip a test."""
+        return self._skipped((yield))
+
+    def _skipped(self, report: Report) -> Report:
+        asked, self._asked = self._asked, False
+        named = rf"systems[./]{self._system}\b"
+        if report.failed and (asked or re.search(named, report.longreprtext + report.capstdout + report.capstderr)):
+            report.outcome, report.longrepr = "skipped", (report.nodeid, 0, f"Skipped: needs {self._system}")
+        return report

@@ -12,7 +12,6 @@ from typing import Final, NamedTuple
 import pytest
 
 from tests.lint.check import ROOT, package_files
-from tests.lint.source import Source
 
 _TABLE: Final = tomllib.loads(Path(__file__).with_name("layers.toml").read_text("utf-8"))
 HARNESS: Final[Mapping[str, list[str]]] = _TABLE["harness"]
@@ -72,16 +71,11 @@ def _allowed_in_system(first: str, target: list[str], *, system: str, modules: l
 
 
 def module_graph(files: Mapping[str, str]) -> dict[str, list[str]]:
-    """Return module -> modules it imports when it is loaded: what stands in a function or is for types only is left out."""
-    modules = {file.removesuffix(".py").removesuffix("/__init__").replace("/", "."): file for file in files}
-    graph: dict[str, list[str]] = {}
-    for module, file in modules.items():
-        source = Source(file, files[file])
-        graph[module] = []
-        for node, stem in source.imports():
-            if source.qualname(node) == "<module>":
-                taken = [f"{stem}.{alias.name}" for alias in node.names] if isinstance(node, ast.ImportFrom) else [stem]
-                graph[module] += [name if name in modules else stem for name in taken if stem.startswith("simharness")]
+    """Return module -> modules it imports, also in a function or for types only."""
+    modules = {file: file.removesuffix(".py").removesuffix("/__init__").replace("/", ".") for file in files}
+    graph: dict[str, list[str]] = {module: [] for module in modules.values()}
+    for file, _, target in edges(files):
+        graph[modules[file]].append(target if target in graph else target.rpartition(".")[0])
     return graph
 
 
@@ -148,13 +142,14 @@ def test_the_check_sees(file: str, line: str, *, good: bool) -> None:
 
 
 def test_a_cycle_is_seen() -> None:
-    """Two modules that load each other are a cycle; deferring one import breaks it."""
+    """Two modules that load each other are a cycle, also if one import is deferred."""
     one, two = "simharness/core/one.py", "simharness/core/two.py"
     pair = {one: "from simharness.core import two", two: "from simharness.core.one import x"}
     with pytest.raises(CycleError):
         list(TopologicalSorter(module_graph(pair)).static_order())
     deferred = {**pair, two: "def f():\n    from simharness.core.one import x"}
-    assert list(TopologicalSorter(module_graph(deferred)).static_order())
+    with pytest.raises(CycleError):
+        list(TopologicalSorter(module_graph(deferred)).static_order())
 
 
 @pytest.mark.parametrize(

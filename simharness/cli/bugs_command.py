@@ -4,6 +4,7 @@ import argparse
 import os
 import time
 from collections.abc import Iterator, Sequence
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -77,7 +78,8 @@ def _chosen(args: argparse.Namespace) -> list[tuple[str, PlantedBug]]:
         InputError: If a system or a bug is unknown.
     """
     system = choose(args.system, (*PLANTED_BUGS, "all"), what="system", field="--system")
-    bugs = bugs_of(PLANTED_BUGS if system == "all" else [system])
+    installed = [name for name in PLANTED_BUGS if find_spec(f"simharness.systems.{name}")]
+    bugs = bugs_of(installed if system == "all" else [system])
     names = {bug.name.upper(): bug.name for _, bug in bugs}
     wanted = [choose(names.get(name.upper(), name), names.values(), what="bug", field="--bug") for name in args.bug]
     return [(system, bug) for system, bug in bugs if not wanted or bug.name in wanted]

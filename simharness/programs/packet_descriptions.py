@@ -7,9 +7,9 @@ from itertools import takewhile
 from typing import Final
 
 from simharness.contracts.call_trace import Message, Reading
+from simharness.programs.net.names import ADDRESS_LENGTH
 from simharness.programs.net.segments import FIN, RST, SYN, Segment
 from simharness.programs.net.segments import decode as decode_packet
-from simharness.programs.packets import ADDRESS_LENGTH
 from simharness.programs.payloads import Decoder, Frame, cut_frames, decode, describe_payload
 
 _CYCLE: Final = 1 << 32

@@ -8,11 +8,10 @@ import msgspec
 from simharness.contracts.call_trace import Message
 from simharness.contracts.host import Wire
 from simharness.core.code_reference import load_reference
-from simharness.programs.net.names import Names
+from simharness.programs.net.names import ADDRESS_LENGTH, Names
 
 TAG_LENGTH: Final = 3
 """Length of the tag at the start of a packet: `udp` or `tcp`."""
-ADDRESS_LENGTH: Final = 4
 _TAGS: Final = ("tcp", "udp")
 _IP_HEADER: Final = 20
 

@@ -57,6 +57,6 @@ def property_named(name: str) -> type[SimulationMachine]:
         InputError: If there is none of that name.
     """
     found: type[SimulationMachine] = load_reference(
-        str(LIBRARY / PROPERTIES[choose(name, PROPERTIES, what="property")])
+        str(LIBRARY.joinpath(PROPERTIES[choose(name, PROPERTIES, what="property")]))
     )
     return found

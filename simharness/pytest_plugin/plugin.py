@@ -4,9 +4,7 @@ So it imports no large module and changes nothing. `session_hooks` has the rest;
 """
 
 import re
-import secrets
 import sys
-from argparse import ArgumentError
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -14,29 +12,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
+from simharness.pytest_plugin.session_state import OPTIONS, SENT_SEED, add_options, option, reported, seed
+
 if TYPE_CHECKING:
     from simharness.pytest_plugin.session_hooks import Recorder
 
 SCENARIOS: Final = "simharness_scenarios"
 """The configuration option that names the files and directories whose TOML files are tests."""
-SEED: Final = pytest.StashKey[int]()
-"""The random seed of the session's machines. The workers of pytest-xdist receive it from the controller."""
-REPORTED: Final = "_simharness"
-"""The attribute of a test report that holds the summaries of the properties that ran."""
-
 _MACHINES: Final = "simharness.properties.machine"
 """This module is loaded if a test module defines a property."""
 _RECORDER: Final = "simharness-recorder"
-_SENT_SEED: Final = "simharness_seed"
 _HEADER: Final = re.compile(rb"^#[# ]*reproduces *:", re.MULTILINE)
-_OPTIONS: Final[dict[str, dict[str, Any]]] = {
-    "--sim-profile": {"metavar": "NAME", "help": "how much to try: fix, dev, ci, nightly (dev)"},
-    "--sim-twice": {"action": "store_true", "help": "run every example twice and compare the digests"},
-    "--sim-coverage": {"action": "store_true", "help": "fail if a required counter of a property stays zero"},
-    "--sim-artefacts": {"metavar": "DIR", "help": "where failures are written (.simharness)"},
-    "--swim-profile": {"metavar": "NAME", "help": "profile of every SWIM peer: current, deployed"},
-    "--swim-defect": {"metavar": "NAME", "action": "append", "help": "switch a defect on, repeatable"},
-}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -50,43 +36,18 @@ def pytest_load_initial_conftests(parser: pytest.Parser) -> None:
     add_options(parser)
 
 
-def add_options(parser: pytest.Parser) -> None:
-    """Add the command-line options, except those whose name the project already uses."""
-    group = parser.getgroup("simharness", "deterministic simulation")
-    for name, form in _OPTIONS.items():
-        with suppress(ArgumentError, ValueError):
-            group.addoption(name, dest=_destination(name), **form)
-
-
-def option(config: pytest.Config, name: str) -> Any:
-    """Return the value of one of our command-line options; None if it was not given."""
-    return config.getoption(_destination(name), None) or None
-
-
-def _destination(name: str) -> str:
-    return "simharness" + name[1:].replace("-", "_")
-
-
 def pytest_configure(config: pytest.Config) -> None:
     """Check our options, if one was given. Provide the fixtures."""
     if config.getini(SCENARIOS):
         config.pluginmanager.register(Fixtures(), "simharness-fixtures")
-    if any(option(config, name) for name in _OPTIONS):
+    if any(option(config, name) for name in OPTIONS):
         load_recorder(config)
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_configure_node(node: Any) -> None:
     """Give the seed to a worker of pytest-xdist."""
-    node.workerinput[_SENT_SEED] = seed(node.config)
-
-
-def seed(config: pytest.Config) -> int:
-    """Return the seed of the machines if none was given. It is the same in every worker."""
-    if SEED not in config.stash:
-        sent = getattr(config, "workerinput", {}).get(_SENT_SEED)
-        config.stash[SEED] = secrets.randbits(32) if sent is None else sent
-    return config.stash[SEED]
+    node.workerinput[SENT_SEED] = seed(node.config)
 
 
 def load_recorder(config: pytest.Config) -> "Recorder":
@@ -139,9 +100,3 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
     summaries = reported(terminalreporter)
     if summaries:
         load_recorder(config).show(terminalreporter, summaries)
-
-
-def reported(terminalreporter: Any) -> list[Any]:
-    """Return the summaries of all properties that ran, from all workers."""
-    reports = (report for group in terminalreporter.stats.values() for report in group)
-    return [one for report in reports if isinstance(report, pytest.TestReport) for one in getattr(report, REPORTED, ())]

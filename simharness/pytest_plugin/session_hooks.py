@@ -20,7 +20,7 @@ from simharness.properties.machine import SimulationMachine
 from simharness.properties.profiles import PROFILES
 from simharness.properties.run_in_memory import Played, play
 from simharness.properties.session_options import KINDS, ROOT, Options, Session, with_session_options
-from simharness.pytest_plugin import artefacts, plugin, summary
+from simharness.pytest_plugin import artefacts, session_state, summary
 from simharness.pytest_plugin.collect import RefusedMachine, ScenarioFile, refusal_of
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.scenario.loader import load
@@ -35,7 +35,7 @@ def options_of(config: pytest.Config) -> Options:
     """
 
     def given(name: str, choices: Collection[str] = ()) -> Any:
-        value = plugin.option(config, name)
+        value = session_state.option(config, name)
         for one in (value or ()) if isinstance(value, list) else (value,):
             if choices and one is not None and one not in choices:
                 raise pytest.UsageError(f"{name}: {one!r} is unknown; choose from {', '.join(choices)}")
@@ -64,7 +64,7 @@ def _seed(config: pytest.Config, *, derandomize: bool) -> int | str:
     given = config.getoption("hypothesis_seed", None)
     if given is not None:
         return int(given) if str(given).lstrip("-").isdigit() else str(given)
-    return 0 if derandomize else plugin.seed(config)
+    return 0 if derandomize else session_state.seed(config)
 
 
 class Recorder:
@@ -141,7 +141,7 @@ class Recorder:
             # The quiet phase ends all faults, also with mutations that the property does not name.
             unused = () if machine is None else ENDS.difference(machine.faults.kinds, requires)
             found = [summary.summary_of(name, ledger, requires, unused) for name, ledger in ledgers.items()]
-            setattr(report, plugin.REPORTED, msgspec.to_builtins(found))
+            setattr(report, session_state.REPORTED, msgspec.to_builtins(found))
         return report
 
     def _write(self, name: str, ledger: session_options.Ledger) -> Iterator[tuple[str, str]]:
@@ -164,7 +164,7 @@ class Recorder:
         remove_leftovers(Path(self._session.root, "failures"))
         reporter = session.config.pluginmanager.get_plugin("terminalreporter")
         if self._session.options.coverage and not self._is_worker and reporter is not None:
-            silent = summary.silent_counters(summary.added_up(plugin.reported(reporter)))
+            silent = summary.silent_counters(summary.added_up(session_state.reported(reporter)))
             if silent and session.exitstatus == pytest.ExitCode.OK:
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED
 

@@ -12,7 +12,7 @@ Make = Callable[[Path], object]
 
 FILES: dict[str, tuple[Make, str, str]] = {
     "missing": (lambda path: None, "(io)", "No such file"),
-    "directory": (lambda path: path.mkdir(), "(io)", "not a regular file"),
+    "directory": (lambda path: path.mkdir(), "(io)", "is a directory"),
     "fifo": (os.mkfifo, "(io)", "not a regular file"),
     "dangling-link": (lambda path: path.symlink_to("nowhere"), "(io)", "No such file"),
     "not-toml": (lambda path: path.write_text("name = \n"), "(root)", "not TOML"),

@@ -74,5 +74,6 @@ def test_code_that_cannot_be_loaded_is_told_once(simharness: Terminal) -> None:
 @pytest.mark.usefixtures("one_turn")
 def test_a_turn_that_goes_well(simharness: Terminal) -> None:
     """Verdicts, and no trouble."""
+    pytest.importorskip("simharness.systems.echo")  # another process needs it
     turn = orjson.loads(simharness("watch", simharness.write("y.toml", HOLDS), "--json").out)
     assert (list(turn["verdicts"].values()), turn["trouble"]) == (["Pass"], "")

@@ -37,7 +37,8 @@ lazy = Lazy()
 
 def test_nothing_is_loaded():
     loaded = {name for name in sys.modules if name.startswith("simharness")}
-    assert loaded <= {"simharness", "simharness.pytest_plugin", "simharness.pytest_plugin.plugin"}
+    plugin = "simharness.pytest_plugin"
+    assert loaded <= {"simharness", plugin, plugin + ".plugin", plugin + ".session_state"}
 
 def test_a_forked_process_is_terminated():
     child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(60,))

@@ -10,8 +10,8 @@ from simharness.programs.inside import (
     clock,
     file_times,
     files,
-    kernel,
     machine,
+    networking,
     randomness,
     real,
     refusals,
@@ -52,7 +52,7 @@ def main() -> None:
     file_times.install()
     sqlite.install(virtual_clock.time, source.urandom)
     refusals.install()
-    kernel.install(Stack("template", ["template"]))
+    networking.install(Stack("template", ["template"]))
 
     from simharness.programs.inside.program import Program  # noqa: PLC0415  # only now
     from simharness.programs.inside.template_process import serve  # noqa: PLC0415

@@ -18,9 +18,9 @@ from simharness.programs.inside import (
     debugger,
     file_times,
     files,
-    kernel,
     machine,
     measuring,
+    networking,
     object_hashes,
     output,
     randomness,
@@ -58,7 +58,7 @@ class Program:
         start = msgspec.msgpack.decode(channel.receive(), type=Start)
         object_hashes.start_program()
         stack = Stack(start.peer, start.peers, self._scheduler.now_ns())
-        kernel.install(stack)
+        networking.install(stack)
         self._surroundings = Surroundings(channel, stack, self.log, self._deliver_from_scenario)
         self._scheduler.surroundings = self._surroundings
         machine.set_up(self._machine, start)

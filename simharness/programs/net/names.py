@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import Final
 
 LOOPBACK: Final = "127.0.0.1"
+ADDRESS_LENGTH: Final = 4
 ANY: Final = "0.0.0.0"  # noqa: S104 - the wildcard address, compared with and never bound on a real machine
 BROADCAST: Final = "255.255.255.255"
 _MULTICAST: Final = range(224, 240)

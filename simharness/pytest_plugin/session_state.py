@@ -1,0 +1,57 @@
+"""What the plugin keeps in a session of pytest: its options, its seed and the summaries. It imports no large module."""
+
+import secrets
+from argparse import ArgumentError
+from contextlib import suppress
+from typing import Any, Final
+
+import pytest
+
+SEED: Final = pytest.StashKey[int]()
+"""The random seed of the session's machines. The workers of pytest-xdist receive it from the controller."""
+REPORTED: Final = "_simharness"
+"""The attribute of a test report that holds the summaries of the properties that ran."""
+
+
+SENT_SEED: Final = "simharness_seed"
+
+
+OPTIONS: Final[dict[str, dict[str, Any]]] = {
+    "--sim-profile": {"metavar": "NAME", "help": "how much to try: fix, dev, ci, nightly (dev)"},
+    "--sim-twice": {"action": "store_true", "help": "run every example twice and compare the digests"},
+    "--sim-coverage": {"action": "store_true", "help": "fail if a required counter of a property stays zero"},
+    "--sim-artefacts": {"metavar": "DIR", "help": "where failures are written (.simharness)"},
+    "--swim-profile": {"metavar": "NAME", "help": "profile of every SWIM peer: current, deployed"},
+    "--swim-defect": {"metavar": "NAME", "action": "append", "help": "switch a defect on, repeatable"},
+}
+
+
+def add_options(parser: pytest.Parser) -> None:
+    """Add the command-line options, except those whose name the project already uses."""
+    group = parser.getgroup("simharness", "deterministic simulation")
+    for name, form in OPTIONS.items():
+        with suppress(ArgumentError, ValueError):
+            group.addoption(name, dest=_destination(name), **form)
+
+
+def option(config: pytest.Config, name: str) -> Any:
+    """Return the value of one of our command-line options; None if it was not given."""
+    return config.getoption(_destination(name), None) or None
+
+
+def _destination(name: str) -> str:
+    return "simharness" + name[1:].replace("-", "_")
+
+
+def seed(config: pytest.Config) -> int:
+    """Return the seed of the machines if none was given. It is the same in every worker."""
+    if SEED not in config.stash:
+        sent = getattr(config, "workerinput", {}).get(SENT_SEED)
+        config.stash[SEED] = secrets.randbits(32) if sent is None else sent
+    return config.stash[SEED]
+
+
+def reported(terminalreporter: Any) -> list[Any]:
+    """Return the summaries of all properties that ran, from all workers."""
+    reports = (report for group in terminalreporter.stats.values() for report in group)
+    return [one for report in reports if isinstance(report, pytest.TestReport) for one in getattr(report, REPORTED, ())]
