@@ -1,4 +1,4 @@
-"""What the plugin keeps in a session of pytest: its options, its seed and the summaries. It imports no large module."""
+"""The options, the seed and the summaries of a pytest session. This module imports no large module."""
 
 import secrets
 from argparse import ArgumentError

@@ -27,7 +27,7 @@ class Contribution(Untracked):
 
     @property
     def name(self) -> tuple[str, int, int]:
-        """What identifies its gradient."""
+        """The name of its gradient."""
         return self.worker, self.incarnation, self.seq
 
 
