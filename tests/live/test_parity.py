@@ -48,7 +48,7 @@ def test_bytes_off_the_sockets_are_the_simulator_s(run: Run) -> None:
     for data in frames(run, "received"):
         tag, payload = unframe(data)
         wire = codec.encode(codec.decode(Wire(tag, payload)))
-        assert wire == (tag, payload)
+        assert wire == Wire(tag, payload)
         assert len(data) == len(payload) + codec.frame_overhead(tag) == len(payload) + frame_overhead(tag)
 
 

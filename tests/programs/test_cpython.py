@@ -2,6 +2,7 @@
 
 import re
 import sys
+from importlib.util import find_spec
 
 import pytest
 
@@ -18,6 +19,9 @@ def test_the_table_is_read() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(
+    not (find_spec("test") and find_spec("test.test_asyncio")), reason="this Python lacks its own tests"
+)
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the table is about Python 3.11")
 @pytest.mark.parametrize(("modules", "tests", "wrong"), TABLE)
 def test_modules_of_cpython_pass(modules: str, tests: str, wrong: str) -> None:

@@ -85,8 +85,6 @@ def _gossip(blob: bytes, name: Callable[[NodeId], str]) -> str:
 
 def _value(value: Any, name: Callable[[NodeId], str]) -> str:
     match value:
-        case int():
-            return str(value)
         case Record(node, state, incarnation):
             return f"{name(node)} {STATE_NAMES[state]} {incarnation}"
         case NameEntry():
