@@ -88,8 +88,11 @@ class Tally:
                 self.registered.setdefault(str(event.get("name")), (at_s, host))
 
     def _message_sent(self, host: str, event: dict[str, Any], following: dict[str, Any]) -> None:
-        """Count a send, unless the network refused it immediately: production records only successful writes."""
-        if following.get("kind") == "DropOnSend" and following.get("reason") != "lossy":
+        """Count a send, unless the network refused it immediately: production records only successful writes.
+
+        A write to a full relay succeeds. A live sender learns of the refusal only later.
+        """
+        if following.get("kind") == "DropOnSend" and following.get("reason") not in ("lossy", "relay_queue_full"):
             return
         name = str(event["message_kind"]).rpartition("::")[2]
         self.sizes[name].append(event["size"])

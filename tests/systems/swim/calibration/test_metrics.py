@@ -63,7 +63,7 @@ def test_sends_hits_and_misses() -> None:
         (4, "a", sent("Ack", "b", 50)),
         (4, "a", {"kind": "DropOnSend", "from": "a", "to": "b", "reason": "lossy"}),
         (5, "a", sent("Ack", "b", 999)),
-        (5, "a", {"kind": "DropOnSend", "from": "a", "to": "b", "reason": "relay_queue_full"}),
+        (5, "a", {"kind": "DropOnSend", "from": "a", "to": "b", "reason": "relay_down"}),
     )
     numbers = found.numbers
     assert [numbers[key] for key in ("message.sent", "cache.hit", "cache.miss", "dial.started", "dial.failed")] == [
