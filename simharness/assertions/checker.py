@@ -93,19 +93,19 @@ class Checker:
 
     def on_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Handle an event, if `wants_every_event` is set."""
-        raise NotImplementedError
+        raise NotImplementedError  # a subclass that asks for this call defines it
 
     def on_snapshot(self, at_ns: int, host: str, shown: Shown, key: int) -> None:
         """Handle a snapshot of one of the `snapshot_hosts`."""
-        raise NotImplementedError
+        raise NotImplementedError  # a subclass that asks for this call defines it
 
     def on_presence(self, mark: Mark) -> None:
         """Handle a record of the awaited host: its first one, and the others of that instant."""
-        raise NotImplementedError
+        raise NotImplementedError  # a subclass that asks for this call defines it
 
     def on_passed(self, at_ns: int) -> None:
         """Handle the end of the instant `at_ns`, which `wake` requested."""
-        raise NotImplementedError
+        raise NotImplementedError  # a subclass that asks for this call defines it
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Decide the outcome at the end of the run. Every instant up to `end_ns` is over.

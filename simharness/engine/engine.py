@@ -304,10 +304,8 @@ class Engine(HostCalls):
         most, look_at = self._max_same_instant + 1, self._next_look()
         stop_at = self._before_this_instant + most
         while heap or ticks:
-            entry = ticks[0] if ticks else heap[0]
-            is_tick = not heap or entry < heap[0]
-            if not is_tick:
-                entry = heap[0]
+            is_tick = not heap or (ticks[0] < heap[0] if ticks else False)
+            entry = ticks[0] if is_tick else heap[0]
             at_ns: int = entry[0]
             if before_ns is not None and at_ns >= before_ns:
                 return

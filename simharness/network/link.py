@@ -104,10 +104,7 @@ class Leg:
         if self.effects:
             policy, spike_x100, floor = self._apply_effects(sent_ns, now_ns)
         if self._noisy or policy.loss_prob_ppm:
-            stream = self._stream
-            loss_draw, jitter_draw, reorder_draw = (
-                self._borrowed or (self._caught_up() if stream is None or self._skipped else stream).triple()
-            )
+            loss_draw, jitter_draw, reorder_draw = self._borrowed or self._caught_up().triple()
             if loss_draw % PPM < policy.loss_prob_ppm:
                 return None
             jitter = sample_ns(jitter_draw >> 24, policy.jitter_stddev_ns)

@@ -13,7 +13,7 @@ _CATCHES_CLOSING: Final = ("BaseException", "GeneratorExit")
 _CLOCKS: Final = ("now", "start")
 """`now`, `w.now`; `start`, `f.start`: the instant at which a Find began."""
 
-_STREAMS: Final = "simharness.core.rng."
+_STREAMS: Final = ("simharness.core.rng.", "simharness.core.xoshiro.")
 _DRAWS: Final = ("u64", "u32", "triple", "halves", "substream", "shared", "host_rng")
 _HOME_OF_DRAWS: Final = "simharness/systems/supervisor/world/schedule_source.py"
 _DEFECT_CLASS: Final = re.compile(r"(?:[A-Z]\w*)?Defect")
@@ -115,7 +115,7 @@ def direct_draw(source: Source, _sets: Sets) -> Iterator[Hit]:
         if isinstance(node, ast.Call):
             made = source.dotted(node.func)
             if made is not None and made.startswith(_STREAMS):
-                yield Hit(node, f"{made.removeprefix(_STREAMS)} is the chooser's: take a stream from Draws")
+                yield Hit(node, f"{made.split('.', 3)[3]} is the chooser's: take a stream from Draws")
             elif _draws(node):
                 yield Hit(node, "draw by a function of the chooser, or at an address of Draws")
 

@@ -75,7 +75,7 @@ class _Instants(Checker):
 
     def against(self, views: list[tuple[dict[str, str], Mark]]) -> tuple[Mark, ...]:
         """Return the snapshots that contradict the condition; none if it holds."""
-        raise NotImplementedError
+        raise NotImplementedError  # each subclass defines it
 
 
 class ConvergenceAfterChecker(_Instants):

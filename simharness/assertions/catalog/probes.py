@@ -102,7 +102,7 @@ class _Probes(Checker):
 
     def judge(self, pair: _Pair, state: str, mark: Mark) -> None:
         """Judge a transition in the window."""
-        raise NotImplementedError
+        raise NotImplementedError  # each subclass defines it
 
     def _completed(self, at_ns: int, pair: _Pair, event: Payload) -> bool:
         """Count a completed probe; return whether it was acknowledged."""

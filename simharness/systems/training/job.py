@@ -37,7 +37,7 @@ class Job:
         self.start_digest = self.start.digests().whole
 
     def class_of(self, part: type[Part]) -> type[Part]:
-        """Return the class to use for a part of a process. Tests replace some of them (`faulty.py`)."""
+        """Return the class to use for a part of a process. Tests replace some of them (`faulty/`)."""
         return part
 
     def name(self, index: int) -> str:
