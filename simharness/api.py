@@ -27,6 +27,7 @@ from simharness.contracts.host import (
     Wire,
     WorkerExited,
 )
+from simharness.contracts.idle_ticks import IdleTicks
 from simharness.contracts.json_kind import JsonKind
 from simharness.contracts.scenario import Scenario
 
@@ -37,6 +38,7 @@ __all__ = [
     "Finding",
     "Halt",
     "HostContext",
+    "IdleTicks",
     "JsonKind",
     "Line",
     "ProcessExited",

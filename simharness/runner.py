@@ -21,8 +21,8 @@ from simharness.contracts.assertions import Verdict
 from simharness.contracts.call_trace import CallTrace, read_messages
 from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, RecordSink
 from simharness.contracts.host import HostKind, KindRegistry
-from simharness.contracts.records import Termination
 from simharness.contracts.scenario import Scenario
+from simharness.contracts.termination import Termination
 from simharness.core.errors import InputError
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.rng import Root
@@ -65,7 +65,7 @@ def engine_for(
         engine = partial(CallTracingEngine if trace.most_messages is None else MessageTracingEngine, trace)
     return engine(
         scenario,
-        network=LinkNetwork(scenario, root),
+        network=LinkNetwork(scenario, root, splits_delays=observer is not None),
         kinds=kinds_of(scenario, kinds),
         disks={peer.id: CrashDisk() for peer in scenario.peers},
         sink=sink,

@@ -6,28 +6,15 @@ snapshot and an event of one instant. A checker therefore judges an instant only
 """
 
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
 
-import msgspec
-
+from simharness.assertions.mark import Mark
 from simharness.assertions.snapshot_view import Shown
 from simharness.contracts.assertions import Outcome
 
 Payload = dict[str, Any]
 Handler = Callable[[int, str | None, Payload, int], None]
 """A function of time, host, event and the event's key."""
-
-
-class Mark(msgspec.Struct, frozen=True, order=True, gc=False):
-    """A record as evidence. Marks sort by time, then events before snapshots, then by host and key.
-
-    `key` is the run-wide sequence of a record while running; afterwards the line of an event or the number of a snapshot.
-    """
-
-    at_ns: int
-    host: str
-    """The host of a snapshot; empty for an event."""
-    key: int
 
 
 WHOLE_STREAM: Final = -1
@@ -69,7 +56,7 @@ class Checker:
     keeps_listening = False
     """Whether the checker still needs records after its outcome is final, to improve the evidence."""
 
-    wants_every_event = False
+    wants_every_event: ClassVar[bool] = False
     """Whether `on_event` receives every event, not only the subscribed ones."""
 
     def __init__(self, board: Board, place: int) -> None:

@@ -6,9 +6,10 @@ from typing import Final
 import msgspec
 
 from simharness.assertions.catalog import checker_of
-from simharness.assertions.checker import WHOLE_STREAM, Board, Checker, Mark
+from simharness.assertions.checker import WHOLE_STREAM, Board, Checker
 from simharness.assertions.context import RunContext
 from simharness.assertions.event_router import EventRouter
+from simharness.assertions.mark import Mark
 from simharness.contracts.assertions import Evidence, Verdict
 from simharness.contracts.mutations import as_table, kind_of
 

@@ -6,7 +6,8 @@ Each record costs one lookup of its kind, plus the calls of its subscribers.
 from collections.abc import Mapping, Sequence
 from heapq import heappop, heappush
 
-from simharness.assertions.checker import Board, Checker, Handler, Mark, Payload
+from simharness.assertions.checker import Board, Checker, Handler, Payload
+from simharness.assertions.mark import Mark
 from simharness.assertions.snapshot_view import Shown
 
 _Routes = dict[str, dict[str, dict[str, list[Handler]]]]

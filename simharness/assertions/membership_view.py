@@ -7,8 +7,9 @@ newer.
 
 from typing import NamedTuple
 
-from simharness.assertions.checker import Mark, Payload
+from simharness.assertions.checker import Payload
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.assertions.peer_liveness import Change, Lives
 from simharness.assertions.snapshot_view import MISSING, Shown
 

@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.assertions.checker import Board, Checker, Mark, Payload, whole_stream
+from simharness.assertions.checker import Board, Checker, Payload, whole_stream
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.contracts.assertions import NamedCheck
 from simharness.contracts.checks import Finding, Line, RunTrace
 from simharness.core.errors import InputError

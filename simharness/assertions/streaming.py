@@ -1,8 +1,8 @@
 """Judges a run while it is running, with the same checkers as a finished bundle (§10.4)."""
 
-from simharness.assertions.checker import Mark
 from simharness.assertions.context import from_scenario
 from simharness.assertions.evaluation import Evaluation
+from simharness.assertions.mark import Mark
 from simharness.bundle.event_encoding import snapshot_object
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.records import Record, SnapshotRecord

@@ -12,10 +12,15 @@ from simharness.bundle.regular_file import open_regular
 from simharness.contracts.records import Record, SnapshotRecord
 
 
+def in_time(record: Record) -> tuple[int, int]:
+    """Return the key that sorts event records as in a bundle: by time, then by sequence."""
+    return record.virtual_time_ns, record.sequence
+
+
 def event_lines(records: Iterable[Record]) -> Iterator[bytes]:
     """Yield the event lines of `records` in bundle order, newline included. `records` may come in any order."""
     events = [record for record in records if not isinstance(record, SnapshotRecord)]
-    events.sort(key=lambda record: (record.virtual_time_ns, record.sequence))
+    events.sort(key=in_time)
     return map(encode_line, events)
 
 

@@ -8,12 +8,15 @@ import orjson
 from simharness.contracts.records import EventRecord, MutationRecord, SnapshotRecord
 from simharness.core.canonical_json import pretty, unwritable
 from simharness.core.errors import EngineAbort
+from simharness.core.ids import ID_RULE, is_valid_id
+from simharness.core.units import U64_MAX
 
 
 def _refuse_float(literal: str) -> NoReturn:
     raise ValueError(f"float {literal} is not JSON without floats")
 
 
+_DUMPS: Final = orjson.dumps
 _WITHOUT_FLOATS: Final = msgspec.json.Decoder(float_hook=_refuse_float)
 """Rejects floats while it parses, so that long snapshots need no second pass."""
 
@@ -28,11 +31,12 @@ def encode_line(record: EventRecord | MutationRecord) -> bytes:
     # Most payloads are flat and hold plain values. Only the others need the slower search for nested floats.
     if type(event) is not dict:
         _check_event(record, event)
-    for value in event.values():
-        if type(value) is not str and type(value) is not int and value is not None and unwritable(value):
-            _check_event(record, event)
+    if record.kind_tag != "engine":  # the engine's own events have no floats
+        for value in event.values():
+            if type(value) is not str and type(value) is not int and value is not None and unwritable(value):
+                _check_event(record, event)
     try:
-        line = orjson.dumps(
+        line: bytes = _DUMPS(
             {
                 "virtual_time_ns": record.virtual_time_ns,
                 "host_id": record.host_id,
@@ -78,6 +82,24 @@ def snapshot_object(record: SnapshotRecord) -> dict[str, Any]:
     if type(snapshot) is not dict:
         raise _unwritable_snapshot(record, "a snapshot is one JSON object")
     return snapshot
+
+
+def read_envelope(value: Any, payload: str) -> tuple[int, str | None, str, dict[str, Any]]:
+    """Return the fields of an envelope (§9.2).
+
+    Raises:
+        ValueError: If it has other keys, another order of keys, or other types.
+    """
+    if not isinstance(value, dict) or [*value] != ["virtual_time_ns", "host_id", "kind_tag", payload]:
+        raise ValueError(f"must be an object of virtual_time_ns, host_id, kind_tag, {payload}")
+    at_ns, host_id, kind_tag, body = value.values()
+    if type(at_ns) is not int or not 0 <= at_ns <= U64_MAX:
+        raise ValueError("virtual_time_ns must be an unsigned 64-bit integer")
+    if host_id is not None and not (type(host_id) is str and is_valid_id(host_id)):
+        raise ValueError(f"host_id must be null or an id; {ID_RULE}")
+    if type(kind_tag) is not str or type(body) is not dict:
+        raise ValueError(f"kind_tag must be a string and {payload} an object")
+    return at_ns, host_id, kind_tag, body
 
 
 def _check_event(record: EventRecord | MutationRecord, event: Any) -> None:

@@ -6,6 +6,7 @@ little if it belongs after the written part. A line that belongs before the writ
 """
 
 import hashlib
+import struct
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
@@ -51,7 +52,7 @@ class _SortedFile:
 
     def write(self, block: _Block) -> None:
         self._file.write(b"".join(block.lines))
-        self._keys.write(array("Q", block.keys).tobytes())
+        self._keys.write(struct.pack(f"{len(block.keys)}Q", *block.keys))
 
     def close(self) -> None:
         self._file.close()

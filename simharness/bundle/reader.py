@@ -10,6 +10,7 @@ from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
+from simharness.bundle.event_encoding import read_envelope
 from simharness.bundle.manifest import Manifest, sha256_hex
 from simharness.bundle.output_paths import (
     EVENTS,
@@ -26,7 +27,6 @@ from simharness.bundle.type_conversion import convert
 from simharness.core.canonical_json import parse
 from simharness.core.errors import InputError, Problem, RefusedError
 from simharness.core.ids import ID_RULE, is_valid_id
-from simharness.core.units import U64_MAX
 
 
 class EventLine(NamedTuple):
@@ -107,13 +107,13 @@ class Bundle:
         last_ns = 0
         for number, line in enumerate(self.lines()):
             try:
-                at_ns, host_id, kind_tag, event = _envelope(parse(line), "event")
+                at_ns, host_id, kind_tag, event = read_envelope(parse(line), "event")
             except ValueError as error:
                 raise self.malformed(EVENTS, f"line {number}", str(error)) from None
             if at_ns < last_ns:
                 raise self.malformed(EVENTS, f"line {number}", "virtual_time_ns goes back")
             last_ns = at_ns
-            yield EventLine(number, at_ns, host_id, kind_tag, event)
+            yield tuple.__new__(EventLine, (number, at_ns, host_id, kind_tag, event))  # skips the slow constructor
 
     def messages(self) -> Iterator[MessageLine]:
         """Yield the messages in the order of sending; none if the bundle has no `messages.ndjson`."""
@@ -203,7 +203,7 @@ class Bundle:
         for number in self._numbers(host):
             path = f"{SNAPSHOTS}/{host}/{number}.json"
             try:
-                at_ns, host_id, kind_tag, snapshot = _envelope(self._json(path), "snapshot")
+                at_ns, host_id, kind_tag, snapshot = read_envelope(self._json(path), "snapshot")
             except ValueError as error:
                 raise self.malformed(path, "(root)", str(error)) from None
             if host_id != host:
@@ -239,21 +239,3 @@ def open_checked(path: str) -> Bundle:
     if problems := bundle.verify():
         raise RefusedError(problems)
     return bundle
-
-
-def _envelope(value: Any, payload: str) -> tuple[int, str | None, str, dict[str, Any]]:
-    """Return the fields of an envelope (§9.2).
-
-    Raises:
-        ValueError: If it has other keys, another order of keys, or other types.
-    """
-    if not isinstance(value, dict) or [*value] != ["virtual_time_ns", "host_id", "kind_tag", payload]:
-        raise ValueError(f"must be an object of virtual_time_ns, host_id, kind_tag, {payload}")
-    at_ns, host_id, kind_tag, body = value.values()
-    if type(at_ns) is not int or not 0 <= at_ns <= U64_MAX:
-        raise ValueError("virtual_time_ns must be an unsigned 64-bit integer")
-    if host_id is not None and not (type(host_id) is str and is_valid_id(host_id)):
-        raise ValueError(f"host_id must be null or an id; {ID_RULE}")
-    if type(kind_tag) is not str or type(body) is not dict:
-        raise ValueError(f"kind_tag must be a string and {payload} an object")
-    return at_ns, host_id, kind_tag, body

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from simharness.contracts.records import Termination
+from simharness.contracts.termination import Termination
 from simharness.core.safe_repr import without_controls
 from simharness.core.units import NS_PER_S
 from simharness.engine.engine import Engine

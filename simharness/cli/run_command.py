@@ -16,8 +16,9 @@ from simharness.cli.stdio import complain
 from simharness.cli.waiting_messages import LinkWaits
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.program_events import PROGRAM_FAILED, PROGRAM_KIND, program_output
-from simharness.contracts.records import ENGINE_EVENTS, Termination
+from simharness.contracts.records import ENGINE_EVENTS
 from simharness.contracts.scenario import Scenario
+from simharness.contracts.termination import Termination
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, InputError, Problem, ScenarioError
 from simharness.core.limits import MOST_MESSAGES, RUNAWAY, Limits

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from simharness.contracts.network import Delay
+from simharness.contracts.delay import Delay
 from simharness.contracts.scenario import Scenario
 from simharness.contracts.topology import Direct, Topology
 from simharness.core.units import NS_PER_MS

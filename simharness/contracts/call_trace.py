@@ -2,7 +2,6 @@
 
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import redirect_stdout
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -107,8 +106,10 @@ def _decoded(codec: Any, wire: Wire, peers: Sequence[str]) -> Any:
 
 def _guarded(call: Callable[..., Any], *arguments: Any) -> Any:
     """Call code of a codec that only shows messages. It must change neither the verdict nor the output of a command."""
+    stdout, sys.stdout = sys.stdout, sys.stderr  # `redirect_stdout` costs as much as the call
     try:
-        with redirect_stdout(sys.stderr):
-            return call(*arguments)
+        return call(*arguments)
     except (Exception, SystemExit) as error:  # noqa: BLE001  # code of the user
         return f"cannot be shown: {describe_exception(error)}"
+    finally:
+        sys.stdout = stdout

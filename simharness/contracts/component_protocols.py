@@ -2,7 +2,9 @@
 
 from typing import Protocol
 
-from simharness.contracts.network import Delay
+from simharness.contracts.delay import Delay
+from simharness.contracts.mutations import Mutation
+from simharness.contracts.network import Dial, Drop, MutationEffect, SendOutcome
 from simharness.contracts.records import Record
 
 
@@ -37,3 +39,27 @@ class DeliveryObserver(Protocol):
 
     def skewed(self, host_id: str, at_ns: int, shown_ns: int) -> None:
         """Handle a call of a host at `at_ns` whose clock shows another time."""
+
+
+class Network(Protocol):
+    """A directed graph of links and relays that answers send queries deterministically (§5)."""
+
+    def send(self, source: str, target: str, byte_len: int, sent_at_ns: int, tag: str = "") -> SendOutcome:
+        """Route one message of `byte_len` bytes on the wire, with its type tag. Times never decrease from call to call."""
+
+    def dial(self, source: str, target: str, now_ns: int, *, generation: int, is_gone: bool) -> Dial | Drop | None:
+        """Connect two hosts before a message is sent (ruling N27). It is called only if the dials of some link can fail.
+
+        Args:
+            source: The host that sends.
+            target: The host to reach.
+            now_ns: The clock.
+            generation: A number that changes whenever one of the two processes starts again.
+            is_gone: Whether the target's process has ended.
+
+        Returns:
+            None if the message can be sent, else a dial to wait for before the next call, or a `Drop` after the last retry.
+        """
+
+    def apply_mutation(self, mutation: Mutation, at_ns: int) -> MutationEffect:
+        """Apply a mutation. Kinds that do not concern the network have no effect."""

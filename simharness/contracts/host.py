@@ -113,6 +113,7 @@ class Host(Protocol):
     A host may also have:
 
     - `start(now_ns: int) -> Sequence[Action]`: the first call of an instance, at time 0 or when it is rebuilt;
+    - `idle_ticks: IdleTicks`: tells the engine which ticks it may skip;
     - `close() -> None`: the last call, which frees resources. It comes when the peer is killed or rebuilt, and when the
       run ends, even with an error. A closed host is never used again: `peer_resurrect` builds a fresh one (ruling H4).
     """

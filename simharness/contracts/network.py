@@ -1,10 +1,9 @@
-"""The interface between engine and network (§3.2): two queries and their answers."""
+"""The answers of the network to the engine (§3.2)."""
 
-from typing import Any, Literal, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple
 
-import msgspec
-
-from simharness.contracts.mutations import Mutation
+from simharness.contracts.delay import NO_DELAY, Delay
+from simharness.contracts.fields import Fields
 
 DropReason = Literal[
     "no_route",
@@ -22,31 +21,7 @@ LostReason = Literal["host_halted", "host_killed", "partition", "relay_down", "r
 """Why a message in flight was lost (`DropOnDelivery`)."""
 
 
-class Delay(msgspec.Struct, frozen=True, gc=False):
-    """The parts of one delivery's delay, in nanoseconds. Their sum is exactly the arrival time minus the send time (§5.7, §11.3).
-
-    For a relayed route the edge terms are the sums over both legs. `jitter` may be negative; `clamp` is the correction that keeps
-    latency plus jitter at zero or above (ruling N2).
-    """
-
-    base_latency: int = 0
-    occupancy_wait: int = 0
-    serialisation: int = 0
-    jitter: int = 0
-    clamp: int = 0
-    latency_spike: int = 0
-    relay_buffer: int = 0
-    dial: int = 0
-    order_wait: int = 0
-    reorder: int = 0
-    relay_ingress: int = 0
-    """Ingress queueing and serialisation."""
-    relay_egress: int = 0
-    """Egress queueing and serialisation."""
-    relay_cold_start: int = 0
-
-
-class Notice(msgspec.Struct, frozen=True, gc=False):
+class Notice(Fields):
     """A network event that hosts do not see (§4.7): one future or past record of the bundle.
 
     If `at_ns` is in the future, the engine queues the notice and writes it at that time unless it was cancelled (ruling E3). Only
@@ -63,7 +38,7 @@ class Notice(msgspec.Struct, frozen=True, gc=False):
     relay_delta: int = 0
 
 
-class Arrive(msgspec.Struct, frozen=True, gc=False):
+class Arrive(Fields):
     """The message is on its way. `message_id` rises with every send accepted for routing.
 
     `duplicate` is the result for the second copy of the message, if there was one (`DuplicateBurst`). The copy has a separate id,
@@ -73,12 +48,12 @@ class Arrive(msgspec.Struct, frozen=True, gc=False):
     at_ns: int
     message_id: int
     notices: tuple[Notice, ...] = ()
-    delay: Delay = Delay()
+    delay: Delay = NO_DELAY
     duplicate: "Arrive | Drop | None" = None
     is_copy: bool = False
 
 
-class Drop(msgspec.Struct, frozen=True, gc=False):
+class Drop(Fields):
     """The message was refused. If a relay has seen it, `message_id` can cancel the relay's notices; else it is -1."""
 
     reason: DropReason
@@ -119,27 +94,3 @@ class MutationEffect(NamedTuple):
     notices: tuple[Notice, ...] = ()
     killed_messages: tuple[int, ...] = ()
     relay_emptied: str | None = None
-
-
-class Network(Protocol):
-    """A directed graph of links and relays that answers send queries deterministically (§5)."""
-
-    def send(self, source: str, target: str, byte_len: int, sent_at_ns: int, tag: str = "") -> SendOutcome:
-        """Route one message of `byte_len` bytes on the wire, with its type tag. Times never decrease from call to call."""
-
-    def dial(self, source: str, target: str, now_ns: int, *, generation: int, is_gone: bool) -> Dial | Drop | None:
-        """Connect two hosts before a message is sent (ruling N27). It is called only if the dials of some link can fail.
-
-        Args:
-            source: The host that sends.
-            target: The host to reach.
-            now_ns: The clock.
-            generation: A number that changes whenever one of the two processes starts again.
-            is_gone: Whether the target's process has ended.
-
-        Returns:
-            None if the message can be sent, else a dial to wait for before the next call, or a `Drop` after the last retry.
-        """
-
-    def apply_mutation(self, mutation: Mutation, at_ns: int) -> MutationEffect:
-        """Apply a mutation. Kinds that do not concern the network have no effect."""

@@ -1,9 +1,8 @@
 """The records that the engine passes to the bundle writer and the live evaluator (§3.2)."""
 
-from typing import Any, Final, Literal
+from typing import Any, Final
 
-import msgspec
-
+from simharness.contracts.fields import Fields
 from simharness.contracts.mutations import Mutation, as_table
 
 ENGINE_EVENTS: Final = (
@@ -22,7 +21,7 @@ ENGINE_EVENTS: Final = (
 """The event kinds that hosts do not record: those of the engine, the network and mutations."""
 
 
-class EventRecord(msgspec.Struct, frozen=True, gc=False):
+class EventRecord(Fields):
     """One event line. `sequence` is the run-wide order of emission; it orders the lines of one instant and is not written."""
 
     virtual_time_ns: int
@@ -32,7 +31,7 @@ class EventRecord(msgspec.Struct, frozen=True, gc=False):
     event: dict[str, Any]
 
 
-class SnapshotRecord(msgspec.Struct, frozen=True, gc=False):
+class SnapshotRecord(Fields):
     """One host's snapshot: `snapshot` is the host's own JSON object."""
 
     virtual_time_ns: int
@@ -42,7 +41,7 @@ class SnapshotRecord(msgspec.Struct, frozen=True, gc=False):
     snapshot: bytes
 
 
-class MutationRecord(msgspec.Struct, frozen=True, gc=False):
+class MutationRecord(Fields):
     """A mutation that was applied; it reads like an event with `kind_tag` "mutation" and no host."""
 
     virtual_time_ns: int
@@ -68,11 +67,3 @@ class MutationRecord(msgspec.Struct, frozen=True, gc=False):
 
 
 Record = EventRecord | SnapshotRecord | MutationRecord
-
-
-class Termination(msgspec.Struct, frozen=True, kw_only=True):
-    """How a run ended (ruling B6)."""
-
-    reason: Literal["duration", "early", "aborted"]
-    at_ns: int
-    detail: str = ""

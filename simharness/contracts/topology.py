@@ -5,18 +5,18 @@ Meshes are never expanded in memory: a full mesh of a thousand peers takes one e
 
 from collections.abc import Iterable, Iterator
 
+from simharness.contracts.fields import Fields
 from simharness.contracts.links import LinkPolicy, LinkRef
 from simharness.contracts.scenario import MeshDecl, Scenario
-from simharness.contracts.untracked import Untracked
 
 
-class Direct(Untracked):
+class Direct(Fields):
     """A route of one leg."""
 
     policy: LinkPolicy
 
 
-class Relayed(Untracked):
+class Relayed(Fields):
     """A route of two legs, `source -> relay` and `relay -> target`."""
 
     relay: str

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from contextlib import chdir, redirect_stdout, suppress
 from heapq import heappop, heappush
 from itertools import count
-from typing import Final, assert_never
+from typing import Final, assert_never, cast
 
-from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, RecordSink
+from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
 from simharness.contracts.disk import CrashableDisk, DiskFullError, PowerLostError
 from simharness.contracts.host import (
     HostKind,
@@ -35,16 +35,16 @@ from simharness.contracts.mutations import (
     WorkerExit,
     kind_of,
 )
-from simharness.contracts.network import Network
-from simharness.contracts.records import MutationRecord, SnapshotRecord, Termination
+from simharness.contracts.records import MutationRecord, SnapshotRecord
 from simharness.contracts.scenario import Scenario, SnapshotDecl
+from simharness.contracts.termination import Termination
 from simharness.contracts.triggers import Triggered
 from simharness.core.errors import EngineAbort, SimharnessError
 from simharness.core.garbage_collection import rare_collections
 from simharness.core.rng import Root
 from simharness.engine.disk_faults import DiskFaults
 from simharness.engine.host_runtime import HostCalls, host_raised
-from simharness.engine.peer_state import NEVER, PeerState
+from simharness.engine.peer_state import NEVER, PeerState, Tick
 from simharness.engine.queue import (
     DELIVER,
     END,
@@ -130,14 +130,15 @@ class Engine(HostCalls):
         self._dispatches = 0
         self._before_this_instant = 0  # the number of dispatches before the current instant
         self._termination: Termination | None = None
-        self._ticks: deque[Entry] = deque()
+        self._ticks: deque[Tick] = deque()
         """Ticks that were enqueued in the order of their keys, as nearly all are. They need no heap."""
+        self._last_tick_ns = 0  # the time of the last of them
         start_seq = band(STARTS)
         for slot in [slot for slot in self._slots.values() if slot.starts]:
             slot.held.append(slot.first_call(0))
             heappush(self._heap, (0, next(start_seq), WAKE, slot))
         for slot in [slot for slot in self._slots.values() if slot.ticked]:
-            heappush(self._heap, (slot.first_tick_ns(), next(start_seq), TICK, slot, 0))
+            heappush(self._heap, Tick(slot.first_tick_ns(), next(start_seq), slot).entry())
         for mutation in scenario.mutations:
             self.inject(mutation)
         for triggered in scenario.triggered:
@@ -297,49 +298,64 @@ class Engine(HostCalls):
         return True
 
     def _loop(self, before_ns: int | None) -> None:  # noqa: C901, PLR0912, PLR0915  # the hot loop: calls cost more than branches
-        heap, ticks, runtime_seq, lost = self._heap, self._ticks, self._runtime_seq, self._lost
+        heap, ticks, lost = self._heap, self._ticks, self._lost
         evaluator = self._evaluator if self._early else None
         now_ns, dispatches = self._now_ns, self._dispatches
         # The dispatch at which the run is aborted if the clock has not advanced by then (ruling E20).
         most, look_at = self._max_same_instant + 1, self._next_look()
         stop_at = self._before_this_instant + most
-        while heap or ticks:
-            is_tick = not heap or (ticks[0] < heap[0] if ticks else False)
-            entry = ticks[0] if is_tick else heap[0]
-            at_ns: int = entry[0]
+        first_tick = ticks[0] if ticks else None
+        entry: Entry = ()
+        while heap or first_tick is not None:
+            tick = first_tick
+            if heap:
+                entry = heap[0]
+                at_ns: int = entry[0]
+                if tick is not None and at_ns <= tick.at_ns and (at_ns < tick.at_ns or entry[1] < tick.sequence):
+                    tick = None
+            if tick is not None:
+                at_ns = tick.at_ns
             if before_ns is not None and at_ns >= before_ns:
                 return
-            if is_tick:
-                ticks.popleft()
-            else:
+            if tick is None:
                 heappop(heap)
+                operation: int = entry[2]
+            else:
+                ticks.popleft()
+                operation = TICK
             if at_ns != now_ns:
                 self._now_ns = now_ns = at_ns
                 self._before_this_instant = dispatches
                 stop_at = dispatches + most
             self._dispatches = dispatches = dispatches + 1
             if dispatches >= stop_at or dispatches == look_at:
-                self._abort_if_over_limits(entry)
+                self._abort_if_over_limits(entry if tick is None else tick.entry())
                 look_at = self._next_look()
-            operation: int = entry[2]
             if operation == DELIVER:
                 if not lost or entry[6].message_id not in lost:
                     self._deliver(entry)
             elif operation == TICK:
-                slot: PeerState = entry[3]
-                if slot.life == entry[4]:
-                    if at_ns >= slot.no_ticks_before_ns:
-                        self._current = slot
+                if tick is None:
+                    tick = cast("Tick", entry[4])
+                slot = tick.slot
+                if slot.life == tick.life:
+                    if slot.may_skip and at_ns < slot.idle_ticks.until_ns:
+                        slot.idle_ticks.skipped += 1
+                    elif at_ns >= slot.no_ticks_before_ns:
+                        self._current, slot.may_skip = slot, True
                         actions = slot.host.tick(at_ns)
                         if actions != ():  # most ticks do nothing
                             self._perform(slot, actions, in_recv=False)
                     elif not slot.halted:
                         self._suppressed(slot)
-                    entry = (at_ns + slot.period_ns, next(runtime_seq), TICK, slot, slot.life)
-                    if ticks and entry[0] < ticks[-1][0]:  # peers have different periods
-                        heappush(heap, entry)
+                    tick.at_ns = next_ns = at_ns + slot.period_ns
+                    tick.sequence = self._sequence = self._sequence + 1
+                    if next_ns < self._last_tick_ns:  # peers have different periods
+                        heappush(heap, tick.entry())
                     else:
-                        ticks.append(entry)
+                        ticks.append(tick)
+                        self._last_tick_ns = next_ns
+                first_tick = ticks[0] if ticks else None
             elif operation == TIMER:
                 slot = entry[3]
                 if slot.instance == entry[4]:
@@ -477,8 +493,7 @@ class Engine(HostCalls):
             self._current = slot
             rebuilt = slot.resurrect(self._now_ns, preserve_state=preserve_state)
             if slot.ticked:
-                entry = (self._now_ns + slot.period_ns, next(self._runtime_seq), TICK, slot, slot.life)
-                heappush(self._heap, entry)
+                heappush(self._heap, Tick(self._now_ns + slot.period_ns, self._next_sequence(), slot).entry())
             if rebuilt and slot.starts:
                 slot.held.insert(0, slot.first_call(self._now_ns))
             self._wake(slot)

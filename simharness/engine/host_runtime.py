@@ -7,7 +7,7 @@ from heapq import heappush
 from traceback import extract_tb
 from typing import Any, Final, NoReturn
 
-from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, RecordSink
+from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
 from simharness.contracts.disk import CrashableDisk
 from simharness.contracts.host import (
     Action,
@@ -25,7 +25,7 @@ from simharness.contracts.host import (
 )
 from simharness.contracts.message_events import delivered_event, sent_event
 from simharness.contracts.mutations import Mutation
-from simharness.contracts.network import Arrive, Drop, Network, Notice, SendOutcome
+from simharness.contracts.network import Arrive, Drop, Notice, SendOutcome
 from simharness.contracts.records import EventRecord, Record
 from simharness.contracts.scenario import Scenario
 from simharness.contracts.triggers import Triggered, aimed
@@ -119,7 +119,8 @@ class HostCalls:
                 self.close()
                 raise host_raised(error, peer.id, 0) from error
         self._heap: list[Entry] = []
-        self._relay_dequeue_seq, self._wake_seq, self._runtime_seq = band(RELAY_DEQUEUES), band(WAKES), band(RUNTIME)
+        self._relay_dequeue_seq, self._wake_seq = band(RELAY_DEQUEUES), band(WAKES)
+        self._sequence = next(band(RUNTIME))
         self._records = 0
         self._relay_bytes: dict[str, int] = {}
         self._lost: set[int] = set()  # messages whose delivery and link notices were invalidated
@@ -155,6 +156,11 @@ class HostCalls:
         except BaseException as error:
             raise host_raised(error, slot.id, self._now_ns) from error
 
+    def _next_sequence(self) -> int:
+        """Return the next number of the band `RUNTIME`."""
+        self._sequence += 1
+        return self._sequence
+
     def _abort(self, rule: str, detail: str, slot: PeerState | None = None) -> NoReturn:
         raise EngineAbort(rule=rule, detail=detail, host_id=None if slot is None else slot.id, at_ns=self._now_ns)
 
@@ -173,8 +179,9 @@ class HostCalls:
 
     def _deliver(self, entry: Entry) -> None:
         """Deliver a message to its host, or record why it was dropped (§4.4)."""
-        at_ns, _, _, slot, source, wire, arrive, sent_at_ns = entry
-        now_ns = self._now_ns  # later than at_ns if a pause held the message
+        slot: PeerState = entry[3]
+        source, wire, sent_at_ns = entry[4], entry[5], entry[7]
+        now_ns = self._now_ns  # later than its arrival if a pause held the message
         if now_ns < slot.no_calls_before_ns:
             if slot.dead or slot.deaf:
                 self._drop_on_delivery(source, slot.id, "host_killed" if slot.dead else "host_halted", sent_at_ns)
@@ -183,22 +190,23 @@ class HostCalls:
             return
         self._current = slot
         try:
-            message = slot.decode(wire)
+            message = slot.codec.decode(wire)
         except ValueError as error:
             self._abort(
                 "undecodable-message", f"{wire.tag} of {len(wire.payload)} bytes from {source}: {text_of(error)}", slot
             )
         if self._observer is not None:
-            self._observer.delivered(source, slot.id, wire.tag, sent_at_ns, at_ns, arrive.delay)
+            arrive: Arrive = entry[6]
+            self._observer.delivered(source, slot.id, wire.tag, sent_at_ns, arrive.at_ns, arrive.delay)
             if arrive.is_copy:
-                self._observer.duplicated(source, slot.id, at_ns)
+                self._observer.duplicated(source, slot.id, arrive.at_ns)
         if slot.evidence and wire.tag in slot.evidence:
             self._record_delivery(source, slot.id, wire, sent_at_ns)
         self._perform(slot, slot.host.recv(App(message), now_ns), in_recv=True)
 
     def _record_delivery(self, source: str, target: str, wire: Wire, sent_at_ns: int) -> None:
         """Record a delivery, for the type tags in the `evidence_tags` of the receiving kind."""
-        byte_len = len(wire.payload) + self._slots[source].frame_overhead(wire.tag)
+        byte_len = len(wire.payload) + self._slots[source].codec.frame_overhead(wire.tag)
         self._engine_event(target, delivered_event(source, target, wire, byte_len, sent_at_ns))
 
     def _drop_on_delivery(self, source: str, target: str, reason: str, sent_at_ns: int) -> None:
@@ -328,7 +336,7 @@ class HostCalls:
     def _schedule(self, slot: PeerState, timer: ScheduleTimer) -> None:
         if timer.at_ns < self._now_ns:
             self._abort("timer-in-the-past", f"asked for {timer.at_ns}", slot)
-        heappush(self._heap, (timer.at_ns, next(self._runtime_seq), TIMER, slot, slot.instance, timer.token))
+        heappush(self._heap, (timer.at_ns, self._next_sequence(), TIMER, slot, slot.instance, timer.token))
 
     def _send(self, slot: PeerState, send: Send, refused: Drop | None = None) -> SendOutcome:
         """Pass a message to the network, unless its sender could not connect and it is `refused`. Return what happens to it."""
@@ -338,9 +346,9 @@ class HostCalls:
         if target is slot:
             self._abort("self-send", "a host may not send to itself", slot)
         now_ns = self._now_ns
-        wire = send.wire or slot.encode(send.message)
+        wire = send.wire or slot.codec.encode(send.message)
         tag, payload = wire.tag, wire.payload
-        overhead = slot.frame_overhead(tag)
+        overhead = slot.codec.frame_overhead(tag)
         if type(payload) is not bytes or type(overhead) is not int or overhead < 0:
             self._abort("kind-contract", _wrong_frame(slot.tag, tag, payload, overhead), slot)
         if slot.sizes_wanted:  # for `message_size_bounded`, because the kind does not record its own sends
@@ -352,10 +360,10 @@ class HostCalls:
                 self._take_notices(outcome.notices, outcome.message_id)
             if copy is not None:
                 self._take_notices(copy.notices, copy.message_id)
-            sequence = next(self._runtime_seq)
+            sequence = self._sequence = self._sequence + 1
             heappush(self._heap, (outcome.at_ns, sequence, DELIVER, target, slot.id, wire, outcome, now_ns))
             if type(copy) is Arrive:
-                sequence = next(self._runtime_seq)
+                sequence = self._next_sequence()
                 heappush(self._heap, (copy.at_ns, sequence, DELIVER, target, slot.id, wire, copy, now_ns))
             elif type(copy) is Drop:
                 self._refuse(slot.id, target.id, copy.reason)  # the sender is not notified
@@ -363,7 +371,7 @@ class HostCalls:
             assert isinstance(outcome, Drop)
             self._take_notices(outcome.notices, outcome.message_id)
             self._refuse(slot.id, target.id, outcome.reason)
-            entry = (now_ns, next(self._runtime_seq), FAILED, slot, slot.instance, send.to, outcome.reason)
+            entry = (now_ns, self._next_sequence(), FAILED, slot, slot.instance, send.to, outcome.reason)
             heappush(self._heap, entry)
         return outcome
 
@@ -400,7 +408,7 @@ class HostCalls:
 
     # --- notices of the network (§4.7, ruling E3) ------------------------------------------------------------------
 
-    def _take_notices(self, notices: Sequence[Notice], message_id: int) -> None:
+    def _take_notices(self, notices: tuple[Notice, ...], message_id: int) -> None:
         """Write past notices; queue future ones, because they may still be cancelled.
 
         A dequeue comes before all other events of its instant, unless the message was enqueued at the same instant.
@@ -414,7 +422,7 @@ class HostCalls:
             if kind == "RelayEnqueue":
                 enqueued_ns = notice.at_ns
             early = kind == "RelayDequeue" and notice.at_ns > enqueued_ns
-            sequence = next(self._relay_dequeue_seq if early else self._runtime_seq)
+            sequence = next(self._relay_dequeue_seq) if early else self._next_sequence()
             heappush(self._heap, (notice.at_ns, sequence, NOTICE, notice, message_id))
 
     def _fire_notice(self, notice: Notice, message_id: int) -> None:

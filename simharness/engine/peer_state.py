@@ -6,13 +6,14 @@ from typing import Any, Final
 from simharness.contracts.component_protocols import DeliveryObserver
 from simharness.contracts.disk import CrashableDisk
 from simharness.contracts.host import Clock, Host, HostContext, HostKind, accepted, is_ticked, why_no_host
+from simharness.contracts.idle_ticks import IdleTicks
 from simharness.contracts.message_events import evidence_tags, records_sizes
 from simharness.contracts.scenario import PeerDecl, Scenario
 from simharness.core.errors import EngineAbort
 from simharness.core.rng import Root
 from simharness.engine.clocks import TRUE, WallClock, WallClockHost
 from simharness.engine.disk_faults import DiskFaults  # noqa: TC001  # the engine loads it anyway
-from simharness.engine.queue import START
+from simharness.engine.queue import START, TICK, Entry
 
 NEVER: Final = 1 << 80
 """Later than every virtual time."""
@@ -45,8 +46,7 @@ class PeerState:
         self.decl = decl
         self.kind = kind
         self.tag = kind.kind_tag
-        codec = kind.codec
-        self.encode, self.decode, self.frame_overhead = codec.encode, codec.decode, codec.frame_overhead
+        self.codec = kind.codec
         self.ticked = is_ticked(kind)
         self.period_ns = scenario.tick_period_ns(decl)
         if self.ticked and not self.period_ns:
@@ -73,6 +73,8 @@ class PeerState:
         self.disk = disk
         self.disk_faults: DiskFaults | None = None
         self.host = self._bare = self._build(0)
+        self.idle_ticks = _idle_ticks_of(self.host)
+        self.may_skip = False  # whether the host had a tick since the last pause, restart or change of its clock
 
     def _build(self, now_ns: int) -> Host:
         """Build an instance. The result of `new` is checked here, so that the error names the right call (ruling C8)."""
@@ -163,6 +165,7 @@ class PeerState:
         return rebuilt
 
     def _update_call_times(self) -> None:
+        self.may_skip = False
         self.no_calls_before_ns = NEVER if self.dead or self.deaf else self.paused_until_ns
         self.no_ticks_before_ns = NEVER if self.halted else self.no_calls_before_ns
 
@@ -180,3 +183,22 @@ class PeerState:
         self.clock = clock
         skewed = getattr(self.kind, "uses_wall_clock", False) and not clock.is_true
         self.host = WallClockHost(self._bare, clock, self._observer) if skewed else self._bare
+        self.idle_ticks, self.may_skip = _idle_ticks_of(self.host), False
+
+
+def _idle_ticks_of(host: Host) -> IdleTicks:
+    own = getattr(host, "idle_ticks", None)
+    return own if isinstance(own, IdleTicks) else IdleTicks()
+
+
+class Tick:
+    """The next tick of one life of a peer, with its key in the queue. The same object stands for each later tick."""
+
+    __slots__ = ("at_ns", "life", "sequence", "slot")
+
+    def __init__(self, at_ns: int, sequence: int, slot: PeerState) -> None:
+        self.at_ns, self.sequence, self.slot, self.life = at_ns, sequence, slot, slot.life
+
+    def entry(self) -> Entry:
+        """Return its entry for the heap."""
+        return self.at_ns, self.sequence, TICK, self.slot, self

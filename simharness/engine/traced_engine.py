@@ -30,7 +30,7 @@ class MessageTracingEngine(Engine):
         """Note the message, and its copy if the network duplicates it."""
         if self._trace.is_too_long:
             return super()._send(slot, send, refused)
-        wire = send.wire or slot.encode(send.message)
+        wire = send.wire or slot.codec.encode(send.message)
         sent = super()._send(slot, send if send.wire else Send(send.to, send.message, wire), refused)
         outcome: SendOutcome | None = sent
         while outcome is not None:

@@ -12,8 +12,9 @@ from typing import Any, Final, NamedTuple
 from simharness.contracts.call_trace import Message
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import Mutation, PeerKill, PeerPause, PeerResurrect, RelayBoot, RelayKill
-from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord, Termination
+from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.contracts.scenario import Scenario
+from simharness.contracts.termination import Termination
 from simharness.core.errors import EngineAbort
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.live.channel import Done, Event, Failed, Go, Halted, Report, Seen, Setup, Snapshot

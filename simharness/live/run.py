@@ -14,7 +14,7 @@ from simharness.bundle.message_lines import message_lines
 from simharness.bundle.output_paths import check_replaceable, structured_io
 from simharness.bundle.writer import BundleWriter
 from simharness.contracts.assertions import Verdict
-from simharness.contracts.records import Termination
+from simharness.contracts.termination import Termination
 from simharness.core.errors import EngineAbort, InputError
 from simharness.live.channel import Seen
 from simharness.live.check import check, check_address

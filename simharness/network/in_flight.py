@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from typing import Final
 
-from simharness.contracts.untracked import Untracked
+from simharness.contracts.fields import Fields
 
 _FEW: Final = 16
 
 
-class InFlight(Untracked):
+class InFlight(Fields):
     """A delivery that is scheduled but has not arrived."""
 
     at_ns: int

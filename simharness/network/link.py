@@ -4,9 +4,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from simharness.contracts.delay import NO_DELAY, Delay
 from simharness.contracts.links import LinkPolicy
 from simharness.contracts.mutations import DuplicateBurst, LatencySpike, LinkMutation, PolicyMutation, RelayBuffer
-from simharness.contracts.network import Arrive, Delay, Notice
+from simharness.contracts.network import Arrive, Notice
 from simharness.core.rng import Root, Stream
 from simharness.core.units import NS_PER_S, PPM, U64_MAX
 from simharness.network.jitter import sample_ns
@@ -40,6 +41,7 @@ class Leg:
         "_since_ns",
         "_skipped",
         "_skipped_before",
+        "_splits_delays",
         "_state",
         "_stream",
         "_turns",
@@ -51,13 +53,15 @@ class Leg:
         "target",
     )
 
-    def __init__(self, source: str, target: str, policy: LinkPolicy, root: Root, *, from_host: bool) -> None:
+    def __init__(
+        self, source: str, target: str, policy: LinkPolicy, root: Root, *, from_host: bool, splits_delays: bool = True
+    ) -> None:
         self.source, self.target, self.policy = source, target, policy
         self._host_id = source if from_host else None  # a relay is not a host, so its records name no host (ruling R11)
         self._state = _COLD
         if policy.dials_can_fail:  # hosts dial each other, and the leg is never cold (ruling N27)
             policy, self._state = replace(policy, cache_invalidate_after_idle_ns=U64_MAX), _WARM
-        self._policy, self._root = policy, root
+        self._policy, self._root, self._splits_delays = policy, root, splits_delays
         self._noisy = bool(policy.loss_prob_ppm or policy.jitter_stddev_ns or policy.reorder_prob_ppm)
         self._wire = policy.occupancy == "wire"
         self._stream: Stream | None = None
@@ -89,7 +93,7 @@ class Leg:
         bursts = [one.prob_ppm for end_ns, one in self.effects if when_ns < end_ns and isinstance(one, DuplicateBurst)]
         return bursts[-1] if bursts else None
 
-    def transmit(  # noqa: C901  # the steps of §5.4 in their order, on the hot path
+    def transmit(  # noqa: C901, PLR0912, PLR0915  # the steps of §5.4 in their order, on the hot path
         self, message_id: int, byte_len: int, sent_ns: int, now_ns: int
     ) -> Arrive | None:
         """Send over this leg (§5.4, steps 3 to 11). Returns None if the message is lost; then only the draws have advanced.
@@ -153,7 +157,9 @@ class Leg:
             swap = transmission + reach + 1
             arrival += swap
 
-        delay = Delay(latency, start - sent_ns, transmission, jitter, clamp, spike, lift, dial, wait, swap)
+        delay = NO_DELAY
+        if self._splits_delays:
+            delay = Delay(latency, start - sent_ns, transmission, jitter, clamp, spike, lift, dial, wait, swap)
         notices = () if self._state == _WARM and not idle else self._cache_follows(sent_ns, arrival, now_ns, idle=idle)
         if quiet > 0:
             self._last_send_ns = sent_ns

@@ -6,6 +6,7 @@ from typing import Final, assert_never
 
 from msgspec.structs import astuple, replace
 
+from simharness.contracts.delay import NO_DELAY, Delay
 from simharness.contracts.mutations import (
     ClockDrift,
     ClockOffset,
@@ -34,7 +35,6 @@ from simharness.contracts.mutations import (
 )
 from simharness.contracts.network import (
     Arrive,
-    Delay,
     Dial,
     Drop,
     InvalidatedDelivery,
@@ -74,9 +74,12 @@ class LinkNetwork:
 
     Legs and routes are created on first use, so unused links of a large mesh cost nothing. The whole path of a relayed message is
     computed at its send. Later changes of state or policy do not affect it (§5A.3, rulings R1, R9, N16).
+
+    Without `splits_delays`, the `delay` of a delivery is not computed. Only observers read it.
     """
 
-    def __init__(self, scenario: Scenario, root: Root | None = None) -> None:
+    def __init__(self, scenario: Scenario, root: Root | None = None, *, splits_delays: bool = True) -> None:
+        self._splits_delays = splits_delays
         self._topology = Topology(scenario)
         self._root = root or Root(scenario.seed)
         self._relays = {decl.id: Relay(decl) for decl in scenario.relays}
@@ -164,7 +167,7 @@ class LinkNetwork:
         outbound = route.outbound.transmit(message_id, byte_len, until, sent_at_ns)
         if outbound is None:
             return Drop("lossy", message_id, notices)
-        delay = _composed(inbound.delay, outbound.delay, slot, arrival)
+        delay = _composed(inbound.delay, outbound.delay, slot, arrival) if self._splits_delays else NO_DELAY
         arrive = Arrive(outbound.at_ns, message_id, notices + outbound.notices, delay)
         if late_ns:
             arrive = _later(arrive, late_ns)
@@ -204,7 +207,10 @@ class LinkNetwork:
         self._copying_until_ns = until_ns
         for leg, _ in legs:
             leg.take_back()
-        return replace(arrive, duplicate=replace(copy, is_copy=True) if isinstance(copy, Arrive) else copy)
+        if isinstance(copy, Arrive):
+            copy.is_copy = True
+        arrive.duplicate = copy
+        return arrive
 
     def dial(self, source: str, target: str, now_ns: int, *, generation: int, is_gone: bool) -> Dial | Drop | None:
         """Connect two hosts before a message is sent, if the dials of the first leg can fail (ruling N27)."""
@@ -237,7 +243,7 @@ class LinkNetwork:
             return None
         route: Leg | Relayed
         if isinstance(found, Direct):
-            route = Leg(source, target, found.policy, self._root, from_host=True)
+            route = Leg(source, target, found.policy, self._root, from_host=True, splits_delays=self._splits_delays)
         else:
             relay = self._relays[found.relay]
             route = Relayed(self._relay_leg(source, relay.id), relay, self._relay_leg(relay.id, target))
@@ -249,7 +255,9 @@ class LinkNetwork:
         if leg is None:
             policy = self._topology.leg(source, target)
             assert policy is not None, "a route has both its legs"
-            leg = Leg(source, target, policy, self._root, from_host=source in self._inboxes)
+            leg = Leg(
+                source, target, policy, self._root, from_host=source in self._inboxes, splits_delays=self._splits_delays
+            )
             self._relay_legs[source, target] = leg
         return leg
 
@@ -383,7 +391,7 @@ def _in_queue_order(lost: list[InvalidatedDelivery]) -> tuple[InvalidatedDeliver
 
 def _later(arrive: Arrive, late_ns: int) -> Arrive:
     delay = replace(arrive.delay, relay_buffer=arrive.delay.relay_buffer + late_ns)
-    return replace(arrive, at_ns=arrive.at_ns + late_ns, delay=delay)
+    return Arrive(arrive.at_ns + late_ns, arrive.message_id, arrive.notices, delay)
 
 
 def _composed(inbound: Delay, outbound: Delay, slot: Slot, arrival_ns: int) -> Delay:

@@ -1,7 +1,8 @@
 """The relay vertex: shared ingress, one egress per destination, a bounded queue (§5A)."""
 
-from typing import Final, NamedTuple
+from typing import Final
 
+from simharness.contracts.fields import Fields
 from simharness.contracts.links import RelayDecl
 from simharness.contracts.mutations import RelayCapacityChange
 from simharness.core.units import transmission_ns
@@ -12,7 +13,7 @@ _FOR_GOOD: Final = 1 << 64
 """Later than every virtual time."""
 
 
-class Slot(NamedTuple):
+class Slot(Fields):
     """The times of one message at a relay. `cold_start_ns` is part of the span from ingress end to egress end."""
 
     ingress_end_ns: int

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from simharness.contracts.delay import Delay
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import (
     DiskCrash,
@@ -18,7 +19,6 @@ from simharness.contracts.mutations import (
     PeerPause,
     PeerSlow,
 )
-from simharness.contracts.network import Delay
 from simharness.contracts.records import EventRecord
 
 

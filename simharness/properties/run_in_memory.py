@@ -2,21 +2,21 @@
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
-from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from simharness.assertions.context import from_scenario
 from simharness.assertions.evaluation import EVENTS, Evaluation
 from simharness.assertions.streaming import StreamingEvaluator
-from simharness.bundle.digest import event_lines
+from simharness.bundle.digest import event_lines, in_time
 from simharness.bundle.event_encoding import snapshot_object
 from simharness.bundle.memory_sink import MemorySink
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.call_trace import CallTrace
 from simharness.contracts.component_protocols import DeliveryObserver
 from simharness.contracts.host import KindRegistry
-from simharness.contracts.records import Record, SnapshotRecord, Termination
+from simharness.contracts.records import Record, SnapshotRecord
 from simharness.contracts.scenario import Scenario
+from simharness.contracts.termination import Termination
 from simharness.core.errors import EngineAbort
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.runner import engine_for
@@ -88,9 +88,6 @@ class Ordered(NamedTuple):
     snapshots: list[tuple[SnapshotRecord, int]]
 
 
-_IN_TIME: Final = attrgetter("virtual_time_ns", "sequence")
-
-
 def in_bundle_order(records: Iterable[Record]) -> Ordered:
     """Sort records as the bundle does: by time and sequence; snapshots by time and host, numbered per host."""
     events: list[Record] = []
@@ -100,7 +97,7 @@ def in_bundle_order(records: Iterable[Record]) -> Ordered:
             taken.append(record)
         else:
             events.append(record)
-    events.sort(key=_IN_TIME)
+    events.sort(key=in_time)
     taken.sort(key=lambda record: (record.virtual_time_ns, record.host_id, record.sequence))
     numbers: dict[str, int] = {}
     numbered = []

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from simharness.contracts.fault_ends import is_fault
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import Mutation
-from simharness.contracts.records import Termination
 from simharness.contracts.scenario import Scenario
+from simharness.contracts.termination import Termination
 from simharness.contracts.triggers import Triggered, mutation_of
 from simharness.core.rng import RedrawnRoot
 from simharness.core.units import NS_PER_MS

@@ -17,8 +17,9 @@ from simharness.assertions.streaming import StreamingEvaluator
 from simharness.contracts.assertions import Assertion, EventCount, Verdict
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import kind_of
-from simharness.contracts.records import Record, Termination
+from simharness.contracts.records import Record
 from simharness.contracts.scenario import Scenario
+from simharness.contracts.termination import Termination
 from simharness.contracts.triggers import Triggered
 from simharness.core.errors import EngineAbort, InputError, ScenarioError
 from simharness.core.limits import RUNAWAY, Limits

@@ -13,8 +13,9 @@ from simharness.bundle.writer import BundleWriter
 from simharness.contracts.assertions import Assertion, Outcome, Verdict
 from simharness.contracts.links import LinkPolicy
 from simharness.contracts.mutations import Mutation, PeerKill, PeerResurrect, RelayKill
-from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord, Termination
+from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.contracts.scenario import PeerDecl, Scenario
+from simharness.contracts.termination import Termination
 from simharness.core.canonical_json import compact, parse
 from simharness.scenario.emit import emit
 

@@ -14,8 +14,8 @@ from simharness.bundle.reader import Bundle
 from simharness.contracts import assertions as kinds
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.mutations import kind_of
-from simharness.contracts.records import Termination
 from simharness.contracts.scenario import PeerDecl
+from simharness.contracts.termination import Termination
 from simharness.core.errors import InputError
 from tests.assertions.strategies import ASSERTIONS, CAST, runs
 from tests.assertions.support import PEERS, Run, afterwards, bundle, cited, scenario, toml

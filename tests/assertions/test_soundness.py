@@ -11,8 +11,8 @@ from simharness.contracts.assertions import (
     SupervisorInvariantsHold,
     SupervisorSettlesWithin,
 )
-from simharness.contracts.records import Termination
 from simharness.contracts.scenario import PeerDecl
+from simharness.contracts.termination import Termination
 from tests.assertions.literal import Reading
 from tests.assertions.strategies import CAST, LAST_NS, OF_KIND, runs
 from tests.assertions.support import Run, afterwards, live, scenario

@@ -12,8 +12,9 @@ from simharness.assertions.streaming import StreamingEvaluator
 from simharness.contracts import assertions as kinds
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.mutations import Heal
-from simharness.contracts.records import Record, SnapshotRecord, Termination
+from simharness.contracts.records import Record, SnapshotRecord
 from simharness.contracts.scenario import PeerDecl
+from simharness.contracts.termination import Termination
 from simharness.core.errors import EngineAbort
 from tests.assertions.literal import Reading
 from tests.assertions.strategies import ASSERTIONS, CAST, LAST_NS, OF_KIND, runs

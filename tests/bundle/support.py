@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from simharness.bundle.manifest import RunFacts
 from simharness.bundle.writer import BundleWriter
 from simharness.contracts.mutations import PeerKill
-from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord, Termination
+from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.contracts.termination import Termination
 from simharness.core.canonical_json import compact
 
 SCENARIO: Final = 'name = "hand-made"\n'

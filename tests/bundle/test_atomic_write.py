@@ -8,7 +8,7 @@ from simharness.bundle.atomic_write import Aside, aside, is_hidden, remove_lefto
 from simharness.bundle.output_paths import put_file
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter
-from simharness.contracts.records import Termination
+from simharness.contracts.termination import Termination
 from simharness.core.errors import InputError
 from tests.bundle.support import FACTS, event
 

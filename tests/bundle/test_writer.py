@@ -16,7 +16,8 @@ from simharness.bundle.digest import bundle_digest, events_digest
 from simharness.bundle.memory_sink import MemorySink
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter
-from simharness.contracts.records import Record, SnapshotRecord, Termination
+from simharness.contracts.records import Record, SnapshotRecord
+from simharness.contracts.termination import Termination
 from simharness.core.errors import EngineAbort, InputError
 from tests.bundle.support import END, FACTS, SCENARIO, event, kill, record_lists, snapshot, tree, write
 

@@ -10,9 +10,10 @@ from typing import Any
 
 from msgspec.structs import astuple, replace
 
+from simharness.contracts.delay import Delay
 from simharness.contracts.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.contracts.mutations import Mutation, kind_of
-from simharness.contracts.network import Arrive, Delay, Drop, InvalidatedDelivery, MutationEffect, Notice, SendOutcome
+from simharness.contracts.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice, SendOutcome
 from simharness.contracts.scenario import Scenario
 from simharness.core.rng import Root, Stream
 

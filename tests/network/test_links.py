@@ -7,9 +7,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple
 
+from simharness.contracts.delay import Delay
 from simharness.contracts.links import Occupancy
 from simharness.contracts.mutations import Heal, LossBurst, Partition
-from simharness.contracts.network import Arrive, Delay, Drop
+from simharness.contracts.network import Arrive, Drop
 from simharness.network.link import Leg
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import MS, S, arrive, brief, drop, link, refs, scenario

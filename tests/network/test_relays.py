@@ -6,13 +6,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from simharness.contracts.delay import Delay
 from simharness.contracts.mutations import (
     RelayBoot,
     RelayCapacityChange,
     RelayKill,
     RelayPeerConnDown,
 )
-from simharness.contracts.network import Arrive, Delay, Drop, Notice
+from simharness.contracts.network import Arrive, Drop, Notice
 from simharness.contracts.scenario import Scenario
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import MS, S, arrive, brief, drop, link, relay, scenario

@@ -6,8 +6,9 @@ view. A rebuilt peer has none until its first snapshot. If a view is missing and
 
 from collections.abc import Iterator
 
-from simharness.assertions.checker import Board, Checker, Mark, Payload, Subscription
+from simharness.assertions.checker import Board, Checker, Payload, Subscription
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.assertions.membership_view import Views
 from simharness.assertions.snapshot_view import ALIVE, Shown
 from simharness.contracts.assertions import AllAliveAt, AllAliveThroughout

@@ -1,7 +1,8 @@
 """`self_incarnation_bounded`, `message_size_bounded` and `relay_queue_depth_bounded`: a number that stays below a bound."""
 
-from simharness.assertions.checker import Board, Checker, Mark, Payload, Subscription, integer, mutation_of
+from simharness.assertions.checker import Board, Checker, Payload, Subscription, integer, mutation_of
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.assertions.snapshot_view import Shown
 from simharness.contracts.assertions import MessageSizeBounded, RelayQueueDepthBounded, SelfIncarnationBounded
 

@@ -6,8 +6,9 @@ counts from its first snapshot after the rebuild. Dead and halted peers do not c
 
 from collections.abc import Iterable
 
-from simharness.assertions.checker import Board, Checker, Mark, Payload, Subscription
+from simharness.assertions.checker import Board, Checker, Payload, Subscription
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.assertions.peer_liveness import Lives
 from simharness.assertions.snapshot_view import ALIVE, DEAD, MISSING, Shown
 from simharness.contracts.assertions import ConvergenceAfter, PeerDetectedDeadWithin

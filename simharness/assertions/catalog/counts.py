@@ -5,8 +5,9 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
-from simharness.assertions.checker import Board, Checker, Mark, Payload, Subscription, whole_stream
+from simharness.assertions.checker import Board, Checker, Payload, Subscription, whole_stream
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.contracts.assertions import EventCount, EventRate
 
 _BACK_DATED: Final = "CacheStateChange"

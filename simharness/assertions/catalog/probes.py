@@ -11,8 +11,9 @@ A rebuilt observer starts without memory, so its earlier records do not count. A
 
 from typing import Final
 
-from simharness.assertions.checker import Board, Checker, Mark, Payload, Subscription
+from simharness.assertions.checker import Board, Checker, Payload, Subscription
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.assertions.peer_liveness import Lives
 from simharness.assertions.snapshot_view import ALIVE, DEAD, SUSPECT
 from simharness.contracts.assertions import NoDeadWhenProbesOk, NoFlapWhileProbesOk

@@ -1,7 +1,8 @@
 """`worker_alive_throughout` and `name_resolves_within`: stages and their names."""
 
-from simharness.assertions.checker import Board, Checker, Mark, Payload, Subscription, mutation_of
+from simharness.assertions.checker import Board, Checker, Payload, Subscription, mutation_of
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.assertions.snapshot_view import Shown
 from simharness.contracts.assertions import NameResolvesWithin, WorkerAliveThroughout
 

@@ -4,6 +4,8 @@ from collections.abc import Mapping, Sequence
 from struct import Struct
 from typing import Any, Final
 
+import msgspec
+
 from simharness.contracts.host import (
     Action,
     App,
@@ -18,7 +20,6 @@ from simharness.contracts.host import (
     Validated,
     Wire,
 )
-from simharness.contracts.untracked import Untracked
 from simharness.core import canonical_json
 from simharness.scenario.kind_config import ConfigReader
 
@@ -27,7 +28,7 @@ _HEADER: Final = Struct(">QB")
 _MAX_PAYLOAD: Final = 1 << 20
 
 
-class Echo(Untracked):
+class Echo(msgspec.Struct):
     """A ping or its pong. It contains its sender, as real messages do. `size` is the payload length in bytes."""
 
     sender: str

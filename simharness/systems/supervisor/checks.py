@@ -2,8 +2,9 @@
 
 from typing import Final
 
-from simharness.assertions.checker import Board, Checker, Mark, Payload, Subscription, integer
+from simharness.assertions.checker import Board, Checker, Payload, Subscription, integer
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.contracts.assertions import Outcome, SupervisorInvariantsHold, SupervisorSettlesWithin
 
 _NO_END: Final = "the run ends before its quiet phase is over"

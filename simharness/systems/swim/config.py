@@ -22,8 +22,8 @@ JOIN_RETRY_INTERVALS: Final = 10
 """Probe intervals between two JoinRequests, until a seed answers."""
 
 
-class Untracked(msgspec.Struct, gc=False):
-    """Base of small records that the garbage collector need not know. Compiled modules have no classes with keywords."""
+class Fields(msgspec.Struct, gc=False):
+    """A few named values. The compiled build makes each subclass a native class, so pass them to no function of msgspec."""
 
 
 class Defect(StrEnum):

@@ -2,15 +2,14 @@
 
 from typing import Literal
 
-import msgspec
-
+from simharness.systems.swim.config import Fields
 from simharness.systems.swim.ids import NodeId
 
 ProbeKind = Literal["direct", "indirect"]
 Reason = Literal["ping-received", "join-request", "join-response", "gossip", "probe-timeout", "suspicion-timeout"]
 
 
-class Transition(msgspec.Struct, frozen=True, gc=False):
+class Transition(Fields):
     """The state of `peer` changed. `incarnation` is the incarnation of the entry after the change."""
 
     peer: NodeId
@@ -20,7 +19,7 @@ class Transition(msgspec.Struct, frozen=True, gc=False):
     incarnation: int
 
 
-class ProbeSent(msgspec.Struct, frozen=True, gc=False):
+class ProbeSent(Fields):
     """A Ping of the probe was sent, or one PingReq to a relay. The Ping of a re-probe of a Dead peer never gets a result."""
 
     target: NodeId
@@ -28,7 +27,7 @@ class ProbeSent(msgspec.Struct, frozen=True, gc=False):
     probe_kind: ProbeKind
 
 
-class ProbeAcked(msgspec.Struct, frozen=True, gc=False):
+class ProbeAcked(Fields):
     """An ack matched the open probe."""
 
     target: NodeId
@@ -36,7 +35,7 @@ class ProbeAcked(msgspec.Struct, frozen=True, gc=False):
     probe_kind: ProbeKind
 
 
-class ProbeTimedOut(msgspec.Struct, frozen=True, gc=False):
+class ProbeTimedOut(Fields):
     """A phase of the open probe expired. If it was the indirect phase, the probe failed."""
 
     target: NodeId
@@ -45,7 +44,7 @@ class ProbeTimedOut(msgspec.Struct, frozen=True, gc=False):
     budget_ticks: int
 
 
-class GossipReceived(msgspec.Struct, frozen=True, gc=False):
+class GossipReceived(Fields):
     """A message with gossip arrived. `payload_bytes` counts the membership part."""
 
     source: NodeId
@@ -53,7 +52,7 @@ class GossipReceived(msgspec.Struct, frozen=True, gc=False):
     item_count: int
 
 
-class IncarnationBumped(msgspec.Struct, frozen=True, gc=False):
+class IncarnationBumped(Fields):
     """A claim about this node was refuted."""
 
     before: int
@@ -63,7 +62,7 @@ class IncarnationBumped(msgspec.Struct, frozen=True, gc=False):
     claimed_by: NodeId
 
 
-class Fault(msgspec.Struct, frozen=True, gc=False):
+class Fault(Fields):
     """A received message or claim was refused, and none of it was applied."""
 
     component: str

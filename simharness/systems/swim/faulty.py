@@ -312,7 +312,7 @@ class ChangeRestartsRound(ProbeCycle):
 class ReprobeSpreadsDeath(SwimNode):
     """Each probe of a dead peer spreads its death to all nodes again. This never ends."""
 
-    def _perform(self, actions: Iterable[Action], out: list[Outgoing | Event]) -> None:
+    def _perform(self, actions: list[Action], out: list[Outgoing | Event]) -> None:
         for action in actions:
             member = self.members.get(action.to) if isinstance(action, SendPing) else None
             if isinstance(action, SendPing) and member is not None and member.state is not MemberState.ALIVE:

@@ -1,7 +1,7 @@
 """Connects one SWIM node to the host interface (§6.2). It translates messages into calls, and outputs into actions."""
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
@@ -17,6 +17,7 @@ from simharness.contracts.host import (
     TimerFired,
     Wire,
 )
+from simharness.contracts.idle_ticks import IdleTicks
 from simharness.contracts.scenario import PeerDecl
 from simharness.core.errors import EngineAbort
 from simharness.core.units import NS_PER_MS
@@ -47,65 +48,73 @@ FIRST_TICKET: Final = 16
 """Lowest timer token of the queue. Lower tokens are free for a kind that embeds a node."""
 
 
-_EVENTS: Final[Mapping[type, Callable[[Any, Callable[[NodeId], str]], dict[str, Any]]]] = {
-    Transition: lambda event, name: {
-        "kind": "SwimTransition",
-        "peer": name(event.peer),
-        "from": event.before,
-        "to": event.after,
-        "reason": event.reason,
-    },
-    ProbeSent: lambda event, name: {
-        "kind": "SwimProbeSent",
-        "target": name(event.target),
-        "sequence": event.sequence,
-        "probe_kind": event.probe_kind,
-    },
-    ProbeAcked: lambda event, name: {
-        "kind": "SwimProbeAcked",
-        "target": name(event.target),
-        "sequence": event.sequence,
-        "probe_kind": event.probe_kind,
-    },
-    ProbeTimedOut: lambda event, name: {
-        "kind": "SwimProbeTimedOut",
-        "target": name(event.target),
-        "sequence": event.sequence,
-        "probe_kind": event.probe_kind,
-        "budget_ticks": event.budget_ticks,
-    },
-    GossipReceived: lambda event, name: {
-        "kind": "GossipReceived",
-        "source_peer": name(event.source),
-        "payload_kind": "swim_piggyback",
-        "payload_bytes": event.payload_bytes,
-        "item_count": event.item_count,
-    },
-    IncarnationBumped: lambda event, name: {
-        "kind": "SwimIncarnationBumped",
-        "from": event.before,
-        "to": event.after,
-        "claim_state": event.claim_state,
-        "claim_incarnation": event.claim_incarnation,
-        "claimed_by": name(event.claimed_by),
-    },
-    Fault: lambda event, name: {
-        "kind": "Error",
-        "component": event.component,
-        "message": event.message,
-        "peer": None if event.peer is None else name(event.peer),
-    },
-}
-"""Diagnostic event -> its record, with host names in place of node ids."""
+def _record(event: object, directory: Directory) -> dict[str, Any] | None:
+    """Return the record of a diagnostic event, with host names in place of node ids; None if it is no such event."""
+    if isinstance(event, Transition):
+        return {
+            "kind": "SwimTransition",
+            "peer": directory.name(event.peer),
+            "from": event.before,
+            "to": event.after,
+            "reason": event.reason,
+        }
+    if isinstance(event, ProbeSent):
+        return {
+            "kind": "SwimProbeSent",
+            "target": directory.name(event.target),
+            "sequence": event.sequence,
+            "probe_kind": event.probe_kind,
+        }
+    if isinstance(event, ProbeAcked):
+        return {
+            "kind": "SwimProbeAcked",
+            "target": directory.name(event.target),
+            "sequence": event.sequence,
+            "probe_kind": event.probe_kind,
+        }
+    if isinstance(event, ProbeTimedOut):
+        return {
+            "kind": "SwimProbeTimedOut",
+            "target": directory.name(event.target),
+            "sequence": event.sequence,
+            "probe_kind": event.probe_kind,
+            "budget_ticks": event.budget_ticks,
+        }
+    if isinstance(event, GossipReceived):
+        return {
+            "kind": "GossipReceived",
+            "source_peer": directory.name(event.source),
+            "payload_kind": "swim_piggyback",
+            "payload_bytes": event.payload_bytes,
+            "item_count": event.item_count,
+        }
+    if isinstance(event, IncarnationBumped):
+        return {
+            "kind": "SwimIncarnationBumped",
+            "from": event.before,
+            "to": event.after,
+            "claim_state": event.claim_state,
+            "claim_incarnation": event.claim_incarnation,
+            "claimed_by": directory.name(event.claimed_by),
+        }
+    if isinstance(event, Fault):
+        return {
+            "kind": "Error",
+            "component": event.component,
+            "message": event.message,
+            "peer": None if event.peer is None else directory.name(event.peer),
+        }
+    return None
 
 
-def _sender(message: Message) -> NodeId | None:
+def _sender(message: Any) -> NodeId | None:
     """Return the sender of a message. An IndirectAck names only its target. A JoinResponse names the seed in its last record."""
-    if isinstance(message, IndirectAck):
+    if type(message) is IndirectAck:
         return message.target
-    if isinstance(message, JoinResponse):
+    if type(message) is JoinResponse:
         return message.members[-1].node if message.members else None
-    return message.sender
+    sender: NodeId = message.sender
+    return sender
 
 
 class Backlog:
@@ -191,8 +200,8 @@ class SwimHost:
         self.id = host_id
         self._backlog = Backlog()
         directory = _directory(tuple([peer.id for peer in peers]))
-        self._name = directory.name
-        self._ids = directory.ids
+        self._directory = directory
+        self.idle_ticks = IdleTicks()
         settings = config_from(config, tick_period_ns)
         self.node = node_class(settings.defects)(
             directory=directory,
@@ -206,7 +215,9 @@ class SwimHost:
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Tick the node."""
+        self._catch_up()
         outputs = self.node.tick(now_ns)
+        self.idle_ticks.until_ns = self.node.idle_until_ns()
         return self._actions(outputs, []) if outputs else _NOTHING
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
@@ -215,12 +226,14 @@ class SwimHost:
         Raises:
             EngineAbort: If the envelope is not for this kind.
         """
+        self._catch_up()
         if isinstance(message, App):
             if self._backlog.busy:
                 return self._backlog.add(message.message, now_ns)
             return self._receive(message.message, now_ns)
         if isinstance(message, SendFailed):
-            return self._actions(self.node.report_send_failure(self._ids[message.to], now_ns), [])
+            self.idle_ticks.until_ns = 0
+            return self._actions(self.node.report_send_failure(self._directory.ids[message.to], now_ns), [])
         if isinstance(message, TimerFired):
             return self._served(message.token, now_ns)
         if isinstance(message, Slow):
@@ -236,7 +249,14 @@ class SwimHost:
 
     def snapshot(self) -> bytes:
         """Return the node's tier-2 state with host names, registered names, and unverified claims (§9.3)."""
+        self._catch_up()
         return self.node.snapshot()
+
+    def _catch_up(self) -> None:
+        """Tell the node of the ticks that the engine has skipped."""
+        if self.idle_ticks.skipped:
+            self.node.skip_ticks(self.idle_ticks.skipped)
+            self.idle_ticks.skipped = 0
 
     def _served(self, token: int, now_ns: int) -> Sequence[Action]:
         """Process the message that a slow process has finished, and start the next one. The node itself sets no timers."""
@@ -251,26 +271,26 @@ class SwimHost:
     def _receive(self, message: Any, now_ns: int) -> Sequence[Action]:
         if type(message) is Malformed:
             text = f"{message.tag} of {len(message.payload)} bytes dropped: {message.detail}"
-            return (RecordEvent(_EVENTS[Fault](Fault("codec", text, None), self._name)),)
+            return self._actions([Fault("codec", text, None)], [])
         sender = _sender(message)
         receipt = {
             "kind": "MessageReceived",
-            "peer": None if sender is None else self._name(sender),
+            "peer": None if sender is None else self._directory.name(sender),
             "message_kind": TAGS[type(message)],
             "size": len(encode(message)),
         }
-        return self._actions(self.node.handle(message, now_ns), [RecordEvent(receipt)])
+        outputs = self.node.handle(message, now_ns)
+        self.idle_ticks.until_ns = self.node.idle_until_ns()
+        return self._actions(outputs, [RecordEvent(receipt)])
 
     def _actions(self, outputs: Iterable[Any], actions: list[Action]) -> list[Action]:
         """Translate outputs into actions: first every message with its diagnostics, then every event, each in order."""
-        name = self._name
         records: list[Action] = []
         for output in outputs:
-            kind = type(output)
-            if kind is Outgoing:
-                self._send(name(output.to), output.message, actions)
-            elif kind in _EVENTS:
-                records.append(RecordEvent(_EVENTS[kind](output, name)))
+            if isinstance(output, Outgoing):
+                self._send(self._directory.name(output.to), output.message, actions)
+            elif (record := _record(output, self._directory)) is not None:
+                records.append(RecordEvent(record))
             else:
                 raise EngineAbort(rule="unknown-output", detail=f"the node put out {output!r}", host_id=self.id)
         actions += records

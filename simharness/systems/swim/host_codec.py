@@ -8,13 +8,12 @@ import msgspec
 
 from simharness.contracts.host import Wire
 from simharness.systems.swim import wire as swim_wire
-from simharness.systems.swim.config import Untracked
 from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.members import STATE_NAMES
 from simharness.systems.swim.messages import MetadataEntry, NameEntry, Record
 
 
-class Malformed(Untracked):
+class Malformed(msgspec.Struct):
     """A payload that does not match its known tag. A node drops it and reports a fault (ruling S3)."""
 
     tag: str

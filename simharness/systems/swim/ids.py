@@ -19,12 +19,6 @@ def node_id(host_id: str) -> NodeId:
     return NodeId(hashlib.sha256(host_id.encode()).digest())
 
 
-@lru_cache(maxsize=65_536)
-def id_json(node: NodeId) -> bytes:
-    """Return the JSON form of an id, an array of 32 decimal bytes. Cached, because every message contains ids."""
-    return orjson.dumps(list(node))
-
-
 class Directory:
     """Host names of the known ids. All nodes of a process can share one instance, because its answers never change."""
 

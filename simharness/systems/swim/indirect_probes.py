@@ -4,7 +4,6 @@ from collections import deque
 from typing import NamedTuple
 
 from simharness.systems.swim.ids import NodeId
-from simharness.systems.swim.mypyc_attributes import mypyc_attr
 
 
 def nack_after(probe_timeout: int) -> int:
@@ -21,7 +20,6 @@ class IndirectProbe(NamedTuple):
     sent: int
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class IndirectProbes:
     """The open probes that this node makes for others, and when their nacks are due.
 

@@ -6,7 +6,7 @@ from typing import Final
 
 import orjson
 
-from simharness.systems.swim.config import SwimConfig, Untracked
+from simharness.systems.swim.config import Fields, SwimConfig
 from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.members import STATE_NAMES, MemberList, MemberState
 from simharness.systems.swim.names import Metadata
@@ -17,7 +17,7 @@ RING: Final = 64
 _NS_PER_MS: Final = 1_000_000
 
 
-class _Contact(Untracked):
+class _Contact(Fields):
     """When a peer was last pinged and last heard, and since when it is suspected. In ns; None if never, or if not suspected."""
 
     ping_sent_ns: int | None = None

@@ -5,9 +5,8 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from enum import IntEnum
 from typing import Final
 
-from simharness.systems.swim.config import MAX_INCARNATION, Untracked
+from simharness.systems.swim.config import MAX_INCARNATION, Fields
 from simharness.systems.swim.ids import NodeId
-from simharness.systems.swim.mypyc_attributes import mypyc_attr
 
 
 class MemberState(IntEnum):
@@ -22,14 +21,13 @@ STATE_NAMES: Final = ("Alive", "Suspect", "Dead")
 """Spelling in messages and diagnostics, by `MemberState`."""
 
 
-class Member(Untracked):
-    """One entry. It is small, because a thousand nodes hold a thousand entries each."""
+class Member(Fields):
+    """One entry. It never changes, so equal entries can be one object: a thousand nodes hold a thousand entries each."""
 
     state: MemberState
     incarnation: int
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class MemberList:
     """Opinions about all other nodes, in the order of their ids, and the node's own incarnation.
 
@@ -59,9 +57,10 @@ class MemberList:
 
     def preload(self, members: Iterable[tuple[NodeId, int]]) -> None:
         """Add each (id, incarnation) as Alive, for a node that starts with a known membership. The node itself is skipped."""
+        alive = Member(MemberState.ALIVE, 0)
         for node, incarnation in members:
             if node != self.self_id and node not in self._members:
-                self._members[node] = Member(MemberState.ALIVE, incarnation)
+                self._members[node] = Member(MemberState.ALIVE, incarnation) if incarnation else alive
                 self._order.append(node)
                 self.alive_count += 1
         self._order.sort(key=self._key)
@@ -121,8 +120,7 @@ class MemberList:
             return True
         if incarnation < member.incarnation or (incarnation == member.incarnation and state <= member.state):
             return False
-        self._move(member, state)
-        member.incarnation = incarnation
+        self._replace(node, member, state, incarnation)
         return True
 
     def suspect(self, node: NodeId) -> bool:
@@ -133,7 +131,7 @@ class MemberList:
         member = self._members.get(node)
         if member is None or member.state is not MemberState.ALIVE or member.incarnation == MAX_INCARNATION:
             return False
-        self._move(member, MemberState.SUSPECT)
+        self._replace(node, member, MemberState.SUSPECT, member.incarnation)
         return True
 
     def declare_dead(self, node: NodeId) -> bool:
@@ -141,7 +139,7 @@ class MemberList:
         member = self._members.get(node)
         if member is None or member.state is not MemberState.SUSPECT:
             return False
-        self._move(member, MemberState.DEAD)
+        self._replace(node, member, MemberState.DEAD, member.incarnation)
         return True
 
     def refute(self, claim: int) -> bool:
@@ -154,8 +152,8 @@ class MemberList:
         self.self_incarnation = claim + 1
         return True
 
-    def _move(self, member: Member, state: MemberState) -> None:
+    def _replace(self, node: NodeId, member: Member, state: MemberState, incarnation: int) -> None:
         if (member.state is MemberState.DEAD) != (state is MemberState.DEAD):
             self.alive_count += -1 if state is MemberState.DEAD else 1
             self._alive = self._dead = None
-        member.state = state
+        self._members[node] = Member(state, incarnation)

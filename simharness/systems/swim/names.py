@@ -8,7 +8,6 @@ from simharness.systems.swim.dissemination import UNBOUNDED, transmit_budget
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import MemberList, MemberState
 from simharness.systems.swim.messages import MetadataEntry, MetadataGossip, NameEntry, RegistryGossip
-from simharness.systems.swim.mypyc_attributes import mypyc_attr
 from simharness.systems.swim.wire import encode, metadata_json, name_json
 
 NAMES_A_MESSAGE: Final = 8
@@ -60,7 +59,6 @@ def _rank(entry: NameEntry) -> tuple[int, int, NodeId, bool]:
     return entry.timestamp, entry.generation, entry.node, entry.tombstone
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class Registry:
     """Names and their owners. The clock is logical: it is always above every timestamp that it has seen."""
 
@@ -250,7 +248,6 @@ class Metadata:
         self._pending[node] = transmit_budget(_TRANSMITS, self._members.cluster_size)
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class Names:
     """The names and the metadata of one node. They follow changes of its membership list."""
 

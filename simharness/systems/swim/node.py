@@ -32,7 +32,6 @@ from simharness.systems.swim.messages import (
     Record,
     RegistryGossip,
 )
-from simharness.systems.swim.mypyc_attributes import mypyc_attr
 from simharness.systems.swim.names import COLLECT_EVERY_TICKS, Names, Registry
 from simharness.systems.swim.outbox import Outbox, Outgoing, Output
 from simharness.systems.swim.probe import (
@@ -70,7 +69,6 @@ class Parts(NamedTuple):
     probe: type[ProbeCycle] = ProbeCycle
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class SwimNode:
     """One member. It reads no clock: each call passes the time, and the node counts ticks.
 
@@ -119,7 +117,7 @@ class SwimNode:
         self._left = False
         self._tick = 0
         self._now_ns = 0
-        self._longest_gap_ns = 2 * config.tick_period_ns  # a longer time between two ticks is a pause
+        self._period_ns = config.tick_period_ns
         self._ticked_ns: int | None = None
         self._due = 0
 
@@ -132,7 +130,7 @@ class SwimNode:
         self._now_ns = self._ticked_ns = now_ns
         if before is None:
             self._forget_past_leave(now_ns)
-        elif now_ns - before > self._longest_gap_ns:
+        elif now_ns - before > 2 * self._period_ns:  # a longer time between two ticks is a pause
             self._resume()
         if tick < self._due:
             return _NOTHING
@@ -152,12 +150,24 @@ class SwimNode:
         self._due = self._next_due()
         return out
 
+    def idle_until_ns(self) -> int:
+        """Return the time of the next tick at which something is due, if no tick is late and no other input comes before."""
+        if self._ticked_ns is None:
+            return 0
+        return self._ticked_ns + (self._due - self._tick) * self._period_ns
+
+    def skip_ticks(self, count: int) -> None:
+        """Process so many punctual ticks before `idle_until_ns` at once."""
+        assert self._ticked_ns is not None
+        self._tick += count
+        self._now_ns = self._ticked_ns = self._ticked_ns + count * self._period_ns
+
     def handle(self, message: Message, now_ns: int) -> Sequence[Output]:
         """Process one received message."""
         self._now_ns = now_ns
-        self._due = 0
         out: list[Output] = []
         _HANDLERS[type(message)](self, message, out)
+        self._due = self._next_due()
         return out
 
     def report_send_failure(self, target: NodeId, now_ns: int) -> Sequence[Output]:
@@ -269,7 +279,7 @@ class SwimNode:
             self._asked.add(asked)
             out.append(Outgoing(asked, JoinRequest(sender=self._id)))
 
-    def _perform(self, actions: Iterable[Action], out: list[Output]) -> None:
+    def _perform(self, actions: list[Action], out: list[Output]) -> None:
         for action in actions:
             if isinstance(action, SendPing):
                 out.append(ProbeSent(action.to, action.sequence, "direct"))
@@ -297,7 +307,7 @@ class SwimNode:
             return
         accused = self._accusations.accuse(peer, member.incarnation, self._id)
         if self.members.suspect(peer):
-            self._changed(peer, ALIVE, member, "probe-timeout", out)
+            self._changed(peer, ALIVE, Member(SUSPECT, member.incarnation), "probe-timeout", out)
         elif accused and member.state is SUSPECT:
             self._outbox.spread(peer, SUSPECT, member.incarnation, self._id)
 

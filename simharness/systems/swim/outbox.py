@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.systems.swim.config import SwimConfig, Untracked
+from simharness.systems.swim.config import Fields, SwimConfig
 from simharness.systems.swim.diagnostics import Event
 from simharness.systems.swim.dissemination import UNBOUNDED, GossipQueue, Update
 from simharness.systems.swim.ids import NodeId
@@ -22,7 +22,6 @@ from simharness.systems.swim.messages import (
     Record,
     RegistryGossip,
 )
-from simharness.systems.swim.mypyc_attributes import mypyc_attr
 from simharness.systems.swim.names import Names
 from simharness.systems.swim.unverified_suspicions import UnverifiedSuspicions
 from simharness.systems.swim.wire import GOSSIP_BASE, encode, nested_cost, pack_updates, update_json
@@ -30,7 +29,7 @@ from simharness.systems.swim.wire import GOSSIP_BASE, encode, nested_cost, pack_
 _EMPTY_ARRAY: Final = 2
 
 
-class Outgoing(Untracked):
+class Outgoing(Fields):
     """A message to send."""
 
     to: NodeId
@@ -47,7 +46,6 @@ _REMEMBERED: Final = 8
 """Latest messages to a peer whose content is known. Several can fail together."""
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class Outbox:
     """Builds outgoing messages and adds them to the outputs of the current call."""
 

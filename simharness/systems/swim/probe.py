@@ -9,12 +9,11 @@ from collections.abc import Collection
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from simharness.systems.swim.config import SwimConfig, Untracked
+from simharness.systems.swim.config import Fields, SwimConfig
 from simharness.systems.swim.diagnostics import ProbeAcked, ProbeKind, ProbeTimedOut
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.lifeguard import Accusations, Health
 from simharness.systems.swim.members import MemberList, MemberState
-from simharness.systems.swim.mypyc_attributes import mypyc_attr
 from simharness.systems.swim.unverified_suspicions import UnverifiedSuspicions
 
 NEVER: Final = 1 << 60
@@ -29,7 +28,7 @@ class Phase(IntEnum):
     INDIRECT = 2
 
 
-class SendPing(Untracked):
+class SendPing(Fields):
     """Send a Ping to `to`."""
 
     to: NodeId
@@ -68,7 +67,7 @@ LAST_CALLS: Final = 2
 Action = SendPing | SendPingReq | SuspectPeer | DeclareDead | BelieveDeath | ProbeTimedOut
 
 
-class Suspicion(Untracked):
+class Suspicion(Fields):
     """This node's doubt about one peer, at one incarnation, since tick `started`.
 
     The node pings the peer in every probe interval, and twice more before it declares the peer Dead. An ack with a sequence
@@ -89,7 +88,6 @@ class Suspicion(Untracked):
     """Whether it was extended because the peer was heard after the start of the failed probe."""
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class ProbeCycle:
     """Probes one member after another, and decides which ones to suspect and to declare Dead."""
 

@@ -5,10 +5,8 @@ from collections.abc import Mapping
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import MemberList, MemberState
 from simharness.systems.swim.messages import Record
-from simharness.systems.swim.mypyc_attributes import mypyc_attr
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class UnverifiedSuspicions:
     """Claims that a peer is Suspect or Dead, held back while this node has newer evidence. Ages are in ticks.
 

@@ -9,8 +9,9 @@ from typing import Any, Final, NamedTuple
 
 import orjson
 
+from simharness.systems.swim.cache import Cache
 from simharness.systems.swim.config import MAX_INCARNATION, MAX_TEXT_BYTES, json_text_bytes
-from simharness.systems.swim.ids import NodeId, id_json
+from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import STATE_NAMES, MemberState
 from simharness.systems.swim.messages import (
     Ack,
@@ -73,11 +74,15 @@ def frame_overhead(tag: str) -> int:
 # --- encoding -------------------------------------------------------------------------------------------------------
 
 
+BYTE_ARRAYS: Final = Cache[bytes, bytes](lambda blob: orjson.dumps(list(blob)), 8_192)
+"""An id or gossip as a JSON array of decimal bytes."""
+
+
 def update_json(node: NodeId, state: MemberState, incarnation: int, accuser: NodeId | None = None) -> bytes:
     """Return one membership claim as JSON. Only nodes with Lifeguard add the accuser of a Suspect, in hex."""
     by = b"" if accuser is None else b',"accuser":"%b"' % accuser.hex().encode()
     return b'{"node_id":%b,"state":"%b","incarnation":%d%b}' % (
-        id_json(node),
+        BYTE_ARRAYS[node],
         STATE_NAMES[state].encode(),
         incarnation,
         by,
@@ -89,6 +94,7 @@ def pack_updates(texts: Sequence[bytes]) -> bytes:
     return b"[%b]" % b",".join(texts) if texts else b""
 
 
+@lru_cache(maxsize=4_096)
 def name_json(entry: NameEntry) -> bytes:
     """Return one registration as JSON."""
     return orjson.dumps(
@@ -103,6 +109,7 @@ def name_json(entry: NameEntry) -> bytes:
     )
 
 
+@lru_cache(maxsize=4_096)
 def metadata_json(entry: MetadataEntry) -> bytes:
     """Return one metadata entry as JSON."""
     return orjson.dumps(
@@ -118,7 +125,7 @@ def metadata_json(entry: MetadataEntry) -> bytes:
 def pack_combined(membership: bytes, names: Iterable[NameEntry], metadata: Iterable[MetadataEntry]) -> bytes:
     """Return the three-part gossip of the deployed version: membership as a byte array, names, and metadata."""
     return b'{"membership":%b,"registry":[%b],"metadata":[%b]}' % (
-        byte_array(membership),
+        BYTE_ARRAYS[membership],
         b",".join(map(name_json, names)),
         b",".join(map(metadata_json, metadata)),
     )
@@ -130,21 +137,16 @@ GOSSIP_BASE: Final = 4
 
 def nested_cost(text: bytes) -> int:
     """Return the bytes that one update adds to a message: a list item with its separator, inside a byte array."""
-    return len(byte_array(text)) + 2
-
-
-@lru_cache(maxsize=4_096)
-def byte_array(blob: bytes) -> bytes:
-    """Return a JSON array of decimal bytes. Cached, because a node repeats its gossip in many messages."""
-    return orjson.dumps(list(blob))
+    return len(BYTE_ARRAYS[text]) + 2
 
 
 def _probe(message: Any) -> bytes:
-    return b'{"from":%b,"sequence":%d,"piggyback":%b}' % (
-        id_json(message.sender),
-        message.sequence,
-        byte_array(message.piggyback),
+    sender, sequence, gossip = (
+        BYTE_ARRAYS[message.sender],
+        str(message.sequence).encode(),
+        BYTE_ARRAYS[message.piggyback],
     )
+    return b"".join([b'{"from":', sender, b',"sequence":', sequence, b',"piggyback":', gossip, b"}"])
 
 
 _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
@@ -153,30 +155,30 @@ _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
     PingReq: lambda message: (
         b'{"from":%b,"target":%b,"sequence":%d,"piggyback":%b%b}'
         % (
-            id_json(message.sender),
-            id_json(message.target),
+            BYTE_ARRAYS[message.sender],
+            BYTE_ARRAYS[message.target],
             message.sequence,
-            byte_array(message.piggyback),
+            BYTE_ARRAYS[message.piggyback],
             b',"nack":true' if message.nack else b"",
         )
     ),
     IndirectAck: lambda message: (
         b'{"target":%b,"sequence":%d,"piggyback":%b}'
         % (
-            id_json(message.target),
+            BYTE_ARRAYS[message.target],
             message.sequence,
-            byte_array(message.piggyback),
+            BYTE_ARRAYS[message.piggyback],
         )
     ),
     IndirectNack: lambda message: (
         b'{"from":%b,"target":%b,"sequence":%d}'
         % (
-            id_json(message.sender),
-            id_json(message.target),
+            BYTE_ARRAYS[message.sender],
+            BYTE_ARRAYS[message.target],
             message.sequence,
         )
     ),
-    JoinRequest: lambda message: b'{"from":%b}' % id_json(message.sender),
+    JoinRequest: lambda message: b'{"from":%b}' % BYTE_ARRAYS[message.sender],
     JoinResponse: lambda message: b'{"members":[%b]}' % b",".join([update_json(*record) for record in message.members]),
     RegistryGossip: lambda message: _entries(message, name_json),
     MetadataGossip: lambda message: _entries(message, metadata_json),
@@ -184,7 +186,7 @@ _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
 
 
 def _entries(message: Any, text: Callable[[Any], bytes]) -> bytes:
-    return b'{"from":%b,"entries":[%b]}' % (id_json(message.sender), b",".join(map(text, message.entries)))
+    return b'{"from":%b,"entries":[%b]}' % (BYTE_ARRAYS[message.sender], b",".join(map(text, message.entries)))
 
 
 def encode(message: Message) -> bytes:
@@ -228,14 +230,8 @@ def _text(text: str) -> str:
     return text
 
 
-@lru_cache(maxsize=65_536)
-def _known_id(text: bytes) -> NodeId:
-    return _id(decode_id(text))
-
-
-@lru_cache(maxsize=4_096)
-def _known_gossip(text: bytes) -> bytes:
-    return bytes(decode_bytes(text))
+_IDS: Final = Cache[bytes, NodeId](lambda text: _id(decode_id(text)))
+_GOSSIP: Final = Cache[bytes, bytes](lambda text: bytes(decode_bytes(text)))
 
 
 def _sequence(body: Body) -> int:
@@ -246,39 +242,39 @@ def _sequence(body: Body) -> int:
 
 _READERS: Final[dict[str, Callable[[Body], Message]]] = {
     TAGS[Ping]: lambda body: Ping(
-        sender=_known_id(bytes(body.sender)),
+        sender=_IDS[bytes(body.sender)],
         sequence=_sequence(body),
-        piggyback=_known_gossip(bytes(body.piggyback)),
+        piggyback=_GOSSIP[bytes(body.piggyback)],
     ),
     TAGS[Ack]: lambda body: Ack(
-        sender=_known_id(bytes(body.sender)),
+        sender=_IDS[bytes(body.sender)],
         sequence=_sequence(body),
-        piggyback=_known_gossip(bytes(body.piggyback)),
+        piggyback=_GOSSIP[bytes(body.piggyback)],
     ),
     TAGS[PingReq]: lambda body: PingReq(
-        sender=_known_id(bytes(body.sender)),
-        target=_known_id(bytes(body.target)),
+        sender=_IDS[bytes(body.sender)],
+        target=_IDS[bytes(body.target)],
         sequence=_sequence(body),
-        piggyback=_known_gossip(bytes(body.piggyback)),
+        piggyback=_GOSSIP[bytes(body.piggyback)],
         nack=body.nack,
     ),
     TAGS[IndirectAck]: lambda body: IndirectAck(
-        target=_known_id(bytes(body.target)),
+        target=_IDS[bytes(body.target)],
         sequence=_sequence(body),
-        piggyback=_known_gossip(bytes(body.piggyback)),
+        piggyback=_GOSSIP[bytes(body.piggyback)],
     ),
     TAGS[IndirectNack]: lambda body: IndirectNack(
-        sender=_known_id(bytes(body.sender)),
-        target=_known_id(bytes(body.target)),
+        sender=_IDS[bytes(body.sender)],
+        target=_IDS[bytes(body.target)],
         sequence=_sequence(body),
     ),
-    TAGS[JoinRequest]: lambda body: JoinRequest(sender=_known_id(bytes(body.sender))),
+    TAGS[JoinRequest]: lambda body: JoinRequest(sender=_IDS[bytes(body.sender)]),
     TAGS[JoinResponse]: lambda body: JoinResponse(members=tuple(map(_record, decode_updates(body.members)))),
     TAGS[RegistryGossip]: lambda body: RegistryGossip(
-        sender=_known_id(bytes(body.sender)), entries=tuple(map(_name, decode_names(body.entries)))
+        sender=_IDS[bytes(body.sender)], entries=tuple(map(_name, decode_names(body.entries)))
     ),
     TAGS[MetadataGossip]: lambda body: MetadataGossip(
-        sender=_known_id(bytes(body.sender)), entries=tuple(map(_meta, decode_metadata(body.entries)))
+        sender=_IDS[bytes(body.sender)], entries=tuple(map(_meta, decode_metadata(body.entries)))
     ),
 }
 

@@ -154,11 +154,11 @@ class Coverage:
 
     def _on_delivered(self, entry: Entry) -> None:
         """Record how far a reduction has come."""
-        tag, head = entry.event["type_tag"], bytes.fromhex(entry.event["head"])
+        tag: str = entry.event["type_tag"]
         self._heard[entry.host] = tag, entry.mark.at_ns
         if tag == "VIEW":
             self._began[entry.host] = entry.mark.at_ns
-        if tag == "CHUNK" and len(head) == _HEAD.size:
+        if tag == "CHUNK" and len(head := bytes.fromhex(entry.event["head"])) == _HEAD.size:
             generation, view, step, _, _, flags = _HEAD.unpack(head)
             at = generation, view, step
             self._phases[at] = max(self._phases.get(at, 0), flags >> 8)

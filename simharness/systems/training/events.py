@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from simharness.systems.training.wire import Message
+from simharness.systems.training.messages import Message
 
 
 class TrainingAbort(Exception):  # noqa: N818  # it ends a process, like an abort

@@ -11,6 +11,7 @@ Then, with `track_stats`, d running means of x and d of x*x.
 import operator
 import struct
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final
 
 import numpy as np
@@ -25,6 +26,8 @@ FLOAT: Final = np.dtype("<f8")
 BYTES: Final = 8
 """Bytes of one number."""
 _FEW: Final = 16 * BYTES
+_SMALL_TABLE: Final = 2_048
+"""Up to so many numbers, the gradients of all samples cost little more than those of one batch."""
 
 _QUIET: Final = np.errstate(all="ignore")
 """A diverging training ends in infinities and NaN. The invariants report that, so numpy's warnings are off."""
@@ -78,7 +81,10 @@ def add_rows(rows: Vector) -> Vector:
 
 
 class Kernel:
-    """Gradient sums and updates of one job. Holds the samples as floats and no other state."""
+    """Gradient sums and updates of one job. Holds the samples as floats.
+
+    The simulated workers of a job share one kernel, and ask it for the same values. So it keeps its latest results.
+    """
 
     def __init__(self, config: TrainConfig, data: Data) -> None:
         self._model = config.model
@@ -88,15 +94,27 @@ class Kernel:
         self._momentum = float(config.momentum[0]) / float(config.momentum[1])
         self._x: Vector = np.array(data.features, dtype=FLOAT) / float(1 << FEATURE_BITS)
         self._y: Vector = np.array(data.targets, dtype=FLOAT) / float(1 << TARGET_BITS)
+        self._is_small = config.samples * config.entries <= _SMALL_TABLE
+        self._all_rows = lru_cache(maxsize=1)(lambda weights: self._rows(weights, self._x, self._y))
+        self.mean = lru_cache(maxsize=1)(self._mean)
+        self.update = lru_cache(maxsize=1)(self._update)
 
     @_QUIET
     def gradient_sum(self, weights: bytes, ids: Sequence[int], *, scale: int) -> bytes:
         """Return the sum of the gradients of the named samples times `scale`; behind it, with statistics, of x and x*x."""
         if not ids or self._model == "payload":
             return zeros(self._entries)
+        if self._is_small:
+            rows = self._all_rows(weights).take(ids, axis=0)
+        else:
+            rows = self._rows(weights, self._x[list(ids)], self._y[list(ids)])
+        # + 0.0: a sum of negative zeros is zero, whatever the library begins its sums with
+        return (add_rows(rows) * float(scale) + 0.0).tobytes()
+
+    def _rows(self, weights: bytes, x: Vector, y: Vector) -> Vector:
+        """Return the gradient of each sample. No row depends on another."""
         w = np.frombuffer(weights, FLOAT)
-        x, y = self._x[list(ids)], self._y[list(ids)]
-        rows = np.empty((len(ids), self._entries))
+        rows = np.empty((len(y), self._entries))
         if self._model == "mlp":
             self._layered(w, x, y, rows)
         else:
@@ -104,8 +122,7 @@ class Kernel:
         if self._entries > self._trained:
             rows[:, self._trained : self._trained + self._d] = x
             rows[:, self._trained + self._d :] = x * x
-        # + 0.0: a sum of negative zeros is zero, whatever the library begins its sums with
-        return (add_rows(rows) * float(scale) + 0.0).tobytes()
+        return rows
 
     def _straight(self, w: Vector, x: Vector, y: Vector, rows: Vector) -> None:
         d = self._d
@@ -139,7 +156,7 @@ class Kernel:
         rows[:, d * h + 2 * h] = residual
 
     @_QUIET
-    def mean(self, sums: bytes, *, scale: int, divisor: int, stats_divisor: int) -> bytes:
+    def _mean(self, sums: bytes, *, scale: int, divisor: int, stats_divisor: int) -> bytes:
         """Return sums / scale / divisor; the statistics behind the gradient have a divisor of their own."""
         unscaled = np.frombuffer(sums, FLOAT) / float(scale)
         mean = unscaled / float(divisor)
@@ -148,7 +165,7 @@ class Kernel:
         return mean.tobytes()
 
     @_QUIET
-    def update(self, weights: bytes, momentum: bytes, mean: bytes) -> tuple[bytes, bytes]:
+    def _update(self, weights: bytes, momentum: bytes, mean: bytes) -> tuple[bytes, bytes]:
         """Return the next weights and momentum: v' = mu v + g, w' = w - eta v', where g of a statistic is w - mean."""
         if self._model == "payload":
             return weights, momentum

@@ -104,7 +104,7 @@ class TrainHost:
         """Return the process's state, vectors as digests."""
         return orjson.dumps(self.process.snapshot())
 
-    def _actions(self, effects: Sequence[events.Effect]) -> list[Action]:
+    def _actions(self, effects: list[events.Effect]) -> list[Action]:
         """Translate effects, in order. A worker that has left halts."""
         actions: list[Action] = []
         for effect in effects:
@@ -113,8 +113,7 @@ class TrainHost:
             elif type(effect) is events.Timer:
                 actions.append(ScheduleTimer(effect.at_ns, effect.token))
             else:
-                assert not isinstance(effect, events.Send | events.Timer)
-                actions.append(RecordEvent(effect.record()))
+                actions.append(RecordEvent(effect.record()))  # type: ignore[union-attr]  # `type(...) is` narrows nothing
         if self._worker is not None and self._worker.left:
             actions.append(Halt())
         return actions

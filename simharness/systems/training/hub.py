@@ -11,9 +11,9 @@ import msgspec
 
 from simharness.systems.training.events import Effect, TrainCommit, TrainEvict, TrainPause, TrainView
 from simharness.systems.training.job import Job, over
+from simharness.systems.training.messages import HUB, LEFT, Contribution, Header, Heartbeat, Holding, Message
 from simharness.systems.training.plan import Member
 from simharness.systems.training.storage import Disk, Journal
-from simharness.systems.training.wire import HUB, LEFT, Contribution, Header, Heartbeat, Holding, Message
 from simharness.systems.training.worker import Process, older, with_flags
 
 LISTEN_TICKS: Final = 2
@@ -34,7 +34,7 @@ class HubPhase(Enum):
     OPEN = auto()
 
 
-class Heard(msgspec.Struct, gc=False):
+class Heard(msgspec.Struct):
     """A worker according to its newest heartbeat."""
 
     incarnation: int

@@ -6,9 +6,9 @@ from typing import TypeVar
 from simharness.systems.training.config import TARGET_BITS, TrainConfig
 from simharness.systems.training.data import Draws, draw_data, draw_start
 from simharness.systems.training.float_arithmetic import Kernel, vector, zeros
+from simharness.systems.training.messages import HUB, Contribution
 from simharness.systems.training.plan import Member, Planner
 from simharness.systems.training.state import TrainState
-from simharness.systems.training.wire import HUB, Contribution
 
 Part = TypeVar("Part")
 

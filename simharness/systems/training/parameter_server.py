@@ -11,21 +11,12 @@ from simharness.systems.training.events import TrainAdopt, TrainRollback
 from simharness.systems.training.float_arithmetic import BYTES, add
 from simharness.systems.training.hub import Hub, HubPhase
 from simharness.systems.training.job import Job, Weighting, over
+from simharness.systems.training.messages import HUB, Contribution, Header, Heartbeat, Holding, Message, Params, Push
 from simharness.systems.training.plan import StepPlan
 from simharness.systems.training.replica import Replica, union
 from simharness.systems.training.state import NO_DIGEST, TrainState, digest, from_bytes
 from simharness.systems.training.storage import CHECKPOINT, Disk, get
-from simharness.systems.training.wire import (
-    HUB,
-    Contribution,
-    Header,
-    Heartbeat,
-    Holding,
-    Message,
-    Params,
-    Push,
-    contributions_bytes,
-)
+from simharness.systems.training.wire import contributions_bytes
 from simharness.systems.training.worker import NOTHING, Worker
 
 

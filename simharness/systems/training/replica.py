@@ -4,9 +4,9 @@ from typing import Any
 
 from simharness.systems.training.events import Effect, TrainApply, TrainCheckpoint
 from simharness.systems.training.job import Job
+from simharness.systems.training.messages import Header, Holding
 from simharness.systems.training.state import TrainState, mask, to_bytes
 from simharness.systems.training.storage import CHECKPOINT, Disk, put
-from simharness.systems.training.wire import Header, Holding
 
 
 class Replica:

@@ -13,11 +13,7 @@ from simharness.systems.training.config import runs
 from simharness.systems.training.events import TrainingAbort, TrainInstall
 from simharness.systems.training.float_arithmetic import BYTES, add
 from simharness.systems.training.job import Job, over
-from simharness.systems.training.plan import Member, StepPlan
-from simharness.systems.training.replica import Replica, union
-from simharness.systems.training.state import TrainState, digest, from_bytes
-from simharness.systems.training.storage import CHECKPOINT, Disk, get
-from simharness.systems.training.wire import (
+from simharness.systems.training.messages import (
     FRESH,
     HUB,
     Chunk,
@@ -33,10 +29,13 @@ from simharness.systems.training.wire import (
     StateRequest,
     Suspect,
     View,
-    contributions_bytes,
-    contributions_of,
     round_flags,
 )
+from simharness.systems.training.plan import Member, StepPlan
+from simharness.systems.training.replica import Replica, union
+from simharness.systems.training.state import TrainState, digest, from_bytes
+from simharness.systems.training.storage import CHECKPOINT, Disk, get
+from simharness.systems.training.wire import contributions_bytes, contributions_of
 from simharness.systems.training.worker import NOTHING, Worker
 
 

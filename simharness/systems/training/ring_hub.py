@@ -6,10 +6,10 @@ from typing import Any
 from simharness.systems.training.events import TrainingAbort, TrainRollback
 from simharness.systems.training.hub import Heard, Hub, HubPhase
 from simharness.systems.training.job import Job, over
+from simharness.systems.training.messages import FRESH, Commit, Header, Holding, Message, Ready, Suspect, View
 from simharness.systems.training.plan import Member
 from simharness.systems.training.ring import Phase
 from simharness.systems.training.storage import Disk
-from simharness.systems.training.wire import FRESH, Commit, Header, Holding, Message, Ready, Suspect, View
 
 
 class RingHub(Hub):

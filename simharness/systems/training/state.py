@@ -2,6 +2,7 @@
 
 import hashlib
 import struct
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 import msgspec
@@ -51,6 +52,7 @@ class TrainState(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         """Return `consumed` as bytes: bit i % 8 of byte i // 8, least significant first."""
         return self.consumed.to_bytes((self.samples + 7) // 8, "little")
 
+    @lru_cache(maxsize=1)  # noqa: B019  # the workers of a ring reach the same state one after the other
     def digests(self) -> StateDigests:
         """Return the digests of the three parts; that of the cursor is of step, epoch (u32 each) and bitmap."""
         cursor = struct.pack("<II", self.step, self.epoch) + self.bitmap()

@@ -10,6 +10,7 @@ import msgspec
 from simharness.assertions.evaluation import Evaluation
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import KindRegistry
+from simharness.core.garbage_collection import rare_collections
 from simharness.properties.run_in_memory import Played, attempt, evaluate
 from simharness.scenario.emit import emit
 from simharness.systems.training.checks.job_facts import job_of
@@ -59,6 +60,7 @@ class Space(msgspec.Struct, frozen=True, kw_only=True):
         return len(self.strategies) * len(self.policies)
 
 
+@rare_collections()
 def row_of(case: Case, space: Space, kinds: KindRegistry) -> Row:
     """Run one case and return its row."""
     scenario = scenario_of(case, space.mix)

@@ -8,9 +8,9 @@ import msgspec
 from simharness.systems.training.events import Effect, Send, Timer, TrainGradient, TrainReject
 from simharness.systems.training.float_arithmetic import add, zeros
 from simharness.systems.training.job import Job, Weighting, over
+from simharness.systems.training.messages import HUB, LEAVING, LEFT, Contribution, Header, Heartbeat, Holding, Message
 from simharness.systems.training.state import NO_DIGEST
 from simharness.systems.training.storage import Disk, next_incarnation
-from simharness.systems.training.wire import HUB, LEAVING, LEFT, Contribution, Header, Heartbeat, Holding, Message
 
 FULL_PACE: Final = 100
 _CACHED_GRADIENTS: Final = 16

@@ -2,7 +2,8 @@
 
 import pytest
 
-from simharness.systems.swim.ids import Directory, id_json, node_id
+from simharness.systems.swim.ids import Directory, node_id
+from simharness.systems.swim.wire import BYTE_ARRAYS
 
 KNOWN = {
     "orchestrator": "11376b7e2acf0c93001f16d10c7ef82ecc88f2292851ba9a5fb14767c7d027ec",
@@ -34,4 +35,4 @@ def test_directory_names_known_ids_and_shows_others_in_hex() -> None:
     assert directory.host(node_id("z")) is None
     assert directory.name(node_id("z")) == node_id("z").hex()
     assert directory.twin(node_id("z")).endswith(b'"peer":"%b"' % node_id("z").hex().encode())
-    assert id_json(node_id("a")).startswith(b"[202,151,129,")
+    assert BYTE_ARRAYS[node_id("a")].startswith(b"[202,151,129,")

@@ -9,7 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from simharness.systems.swim.config import MIN_LIFEGUARD_BYTES
-from simharness.systems.swim.ids import NodeId, id_json
+from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import STATE_NAMES, MemberState
 from simharness.systems.swim.messages import (
     Ack,
@@ -27,10 +27,10 @@ from simharness.systems.swim.messages import (
     RegistryGossip,
 )
 from simharness.systems.swim.wire import (
+    BYTE_ARRAYS,
     GOSSIP_BASE,
     TAGS,
     WireError,
-    byte_array,
     decode,
     encode,
     frame_overhead,
@@ -95,7 +95,7 @@ def test_what_lifeguard_adds_to_the_wire() -> None:
     assert update_json(same(2), SUSPECT, 2, same(9)) == claim[:-1] + b',"accuser":"' + b"09" * 32 + b'"}'
     nack = IndirectNack(sender=same(1), target=same(2), sequence=7)
     assert TAGS[IndirectNack] == "swactor_dist::IndirectNack"
-    assert encode(nack) == b'{"from":%b,"target":%b,"sequence":7}' % (id_json(same(1)), id_json(same(2)))
+    assert encode(nack) == b'{"from":%b,"target":%b,"sequence":7}' % (BYTE_ARRAYS[same(1)](same(2)))
     gossip = unpack(pack_updates([claim, update_json(same(2), SUSPECT, 2, same(9))]))
     assert gossip.updates == (Record(same(2), SUSPECT, 2),) * 2
     assert gossip.accusers == (None, same(9))
@@ -192,14 +192,14 @@ def test_the_tag_decides_and_never_the_shape(message: Message) -> None:
 @example(blob=bytes(range(256)))
 def test_byte_array(blob: bytes) -> None:
     """Bytes become a JSON array of decimal numbers."""
-    assert byte_array(blob) == json.dumps(list(blob), separators=(",", ":")).encode()
+    assert BYTE_ARRAYS[blob] == json.dumps(list(blob), separators=(",", ":")).encode()
 
 
 @given(records=st.lists(RECORDS, min_size=1, max_size=5))
 def test_costs_add_up(records: list[Record]) -> None:
     """The piggyback in a message costs its base and the costs of its updates, exactly; and it unpacks in order."""
     texts = [update_json(*record) for record in records]
-    assert len(byte_array(pack_updates(texts))) == GOSSIP_BASE + sum(map(nested_cost, texts))
+    assert len(BYTE_ARRAYS[pack_updates(texts)]) == GOSSIP_BASE + sum(map(nested_cost, texts))
     assert unpack(pack_updates(texts)).updates == tuple(records)
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from simharness.systems.training.config import TrainConfig
-from simharness.systems.training.wire import Chunk, Message, Push, Ready
+from simharness.systems.training.messages import Chunk, Message, Push, Ready
 from simharness.systems.training.worker import Worker
 from tests.systems.training.claims import all_claims
 from tests.systems.training.jobs import job

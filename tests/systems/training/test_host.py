@@ -21,9 +21,7 @@ from simharness.scenario.loader import load, loads
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingDefect
 from simharness.systems.training.host import TrainHost
 from simharness.systems.training.kind import KIND_HUB, KIND_WORKER
-from simharness.systems.training.plan import Member
-from simharness.systems.training.planted_bugs import BUGS
-from simharness.systems.training.wire import (
+from simharness.systems.training.messages import (
     Chunk,
     ChunkRequest,
     Commit,
@@ -38,8 +36,10 @@ from simharness.systems.training.wire import (
     StateRequest,
     Suspect,
     View,
-    contributions_bytes,
 )
+from simharness.systems.training.plan import Member
+from simharness.systems.training.planted_bugs import BUGS
+from simharness.systems.training.wire import contributions_bytes
 from tests.lint.check import ROOT
 
 TICK = 10_000_000

@@ -7,7 +7,7 @@ from simharness.systems.training.events import TrainView
 from simharness.systems.training.faulty.selection import FAULTY
 from simharness.systems.training.hub import Hub
 from simharness.systems.training.job import over
-from simharness.systems.training.wire import Chunk, Commit, Message, Ready, State, StateRequest, View
+from simharness.systems.training.messages import Chunk, Commit, Message, Ready, State, StateRequest, View
 from tests.systems.training.claims import all_claims, lineage
 from tests.systems.training.jobs import job
 from tests.systems.training.world import World

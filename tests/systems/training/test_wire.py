@@ -7,11 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.systems.training.plan import Member
-from simharness.systems.training.state import TrainState, digest, from_bytes, mask, to_bytes
-from simharness.systems.training.wire import (
-    HEADER,
-    TAGS,
+from simharness.systems.training.messages import (
     Chunk,
     ChunkRequest,
     Commit,
@@ -27,6 +23,12 @@ from simharness.systems.training.wire import (
     StateRequest,
     Suspect,
     View,
+)
+from simharness.systems.training.plan import Member
+from simharness.systems.training.state import TrainState, digest, from_bytes, mask, to_bytes
+from simharness.systems.training.wire import (
+    HEADER,
+    TAGS,
     WireError,
     contributions_bytes,
     contributions_of,

@@ -11,10 +11,11 @@ from simharness.systems.training.config import TrainConfig
 from simharness.systems.training.events import Effect, Send, Timer
 from simharness.systems.training.faulty.selection import FaultyJob, with_defects
 from simharness.systems.training.hub import Hub
+from simharness.systems.training.messages import Message
 from simharness.systems.training.parameter_server import ServedWorker, ServerHub
 from simharness.systems.training.ring import RingWorker
 from simharness.systems.training.ring_hub import RingHub
-from simharness.systems.training.wire import TAGS, Message, decode, encode
+from simharness.systems.training.wire import TAGS, decode, encode
 from simharness.systems.training.worker import Worker
 from tests.systems.training.jobs import TICK_NS, streams
 

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from simharness.bundle.reader import SnapshotFile
-from simharness.contracts.network import Delay
+from simharness.contracts.delay import Delay
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.calibration.distances import Distribution, distribution
 from simharness.systems.swim.calibration.event_counts import Tally

@@ -7,10 +7,11 @@ committed nothing, or that was cut short, is Inconclusive (rulings V3, J7).
 from collections.abc import Callable
 from typing import Final
 
-from simharness.assertions.checker import Board, Checker, Handler, Mark, Payload, Subscription
+from simharness.assertions.checker import Board, Checker, Handler, Payload, Subscription
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.contracts.assertions import Assertion
-from simharness.contracts.untracked import Untracked
+from simharness.contracts.fields import Fields
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Place, place
 
@@ -32,7 +33,7 @@ _METHODS: Final = {
 """Kind of record to the method that handles it."""
 
 
-class Entry(Untracked):
+class Entry(Fields):
     """A record of the job."""
 
     host: str

@@ -7,7 +7,8 @@ a host's own report.
 import struct
 from typing import Final
 
-from simharness.assertions.checker import Mark, Subscription, integer
+from simharness.assertions.checker import Subscription, integer
+from simharness.assertions.mark import Mark
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (

@@ -4,11 +4,13 @@ A malformed field is read as a value that matches nothing. So an invariant repor
 """
 
 from collections.abc import Sequence
+from functools import lru_cache
 from hashlib import blake2b
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-from simharness.assertions.checker import Mark, Payload, integer
-from simharness.contracts.untracked import Untracked
+from simharness.assertions.checker import Payload, integer
+from simharness.assertions.mark import Mark
+from simharness.contracts.fields import Fields
 
 DIGEST_BYTES: Final = 16
 _U32: Final = 2**32 - 1
@@ -17,7 +19,7 @@ Place = tuple[int, int]
 """Generation and step."""
 
 
-class Contribution(Untracked):
+class Contribution(Fields):
     """A worker's part in a committed step."""
 
     worker: str
@@ -31,7 +33,7 @@ class Contribution(Untracked):
         return self.worker, self.incarnation, self.seq
 
 
-class Gradient(Untracked):
+class Gradient(Fields):
     """A gradient as its worker reported it."""
 
     generation: int
@@ -47,7 +49,7 @@ class Gradient(Untracked):
         return self.generation, self.view, self.step
 
 
-class Parts(NamedTuple):
+class Parts(Fields):
     """The digests of a state, in hex."""
 
     weights: str
@@ -57,14 +59,20 @@ class Parts(NamedTuple):
     @property
     def whole(self) -> str:
         """The digest that names the state, computed over the three digests in order."""
-        return digest(b"".join(map(_bytes, self)))
+        return _whole(self.weights, self.momentum, self.cursor)
 
     def other_than(self, other: "Parts") -> str:
         """Return which parts differ, in words."""
-        names = [name for name, one, two in zip(self._fields, self, other, strict=True) if one != two]
+        names = [name for name in ("weights", "momentum", "cursor") if getattr(self, name) != getattr(other, name)]
         return " and ".join(names)
 
 
+@lru_cache(maxsize=16)  # each check reads each state, as reported by each worker
+def _whole(weights: str, momentum: str, cursor: str) -> str:
+    return digest(_bytes(weights) + _bytes(momentum) + _bytes(cursor))
+
+
+@lru_cache(maxsize=4)
 def digest(data: bytes) -> str:
     """Return BLAKE2b with 128 bits, in hex."""
     return blake2b(data, digest_size=DIGEST_BYTES).hexdigest()
@@ -103,8 +111,8 @@ def place(event: Payload) -> Place:
 def parts(event: Payload, field: str) -> Parts | None:
     """Return three digests; None if there are not three."""
     value = event.get(field)
-    if type(value) is list and [*map(type, value)] == [str, str, str]:
-        return Parts(*value)
+    if type(value) is list and [type(item) for item in value] == [str, str, str]:
+        return Parts(value[0], value[1], value[2])
     return None
 
 
@@ -130,8 +138,8 @@ def members(event: Payload) -> dict[str, int]:
     return found
 
 
-def _list(value: Any) -> Sequence[Any]:
-    return value if type(value) is list else ()
+def _list(value: Any) -> list[Any]:
+    return value if type(value) is list else []
 
 
 def mask(ids: Sequence[int]) -> int:

@@ -2,7 +2,8 @@
 
 from typing import NamedTuple
 
-from simharness.assertions.checker import Mark, integer
+from simharness.assertions.checker import integer
+from simharness.assertions.mark import Mark
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (

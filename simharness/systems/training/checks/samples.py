@@ -2,8 +2,9 @@
 
 from typing import NamedTuple
 
-from simharness.assertions.checker import Mark, Payload, integer
+from simharness.assertions.checker import Payload, integer
 from simharness.assertions.evaluation import Evaluation
+from simharness.assertions.mark import Mark
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (

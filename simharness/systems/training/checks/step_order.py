@@ -4,27 +4,19 @@ Progress is checked because a system that does nothing violates no safety rule.
 """
 
 from bisect import bisect_right
-from typing import NamedTuple
 
-from simharness.assertions.checker import (
-    Board,
-    Checker,
-    Mark,
-    Payload,
-    Subscription,
-    integer,
-    mutation_of,
-    whole_stream,
-)
+from simharness.assertions.checker import Board, Checker, Payload, Subscription, integer, mutation_of, whole_stream
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.contracts.assertions import TrainProgress
+from simharness.contracts.fields import Fields
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.hub_connectivity import Reach
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Lineage, Place, parts, word
 
 
-class _Held(NamedTuple):
+class _Held(Fields):
     """A state that a worker holds, by its digest."""
 
     generation: int
@@ -113,7 +105,7 @@ class TrainStepOrderChecker(TrainingChecker):
         self._is_committed(entry, "adopts")
 
     def _on_checkpoint(self, entry: Entry) -> None:
-        saved = _Held(*entry.at, word(entry.event, "digest"), entry.mark)
+        saved = _Held(entry.generation, entry.step, word(entry.event, "digest"), entry.mark)
         self._disk.setdefault(entry.host, []).append(saved)
 
     def _on_rollback(self, entry: Entry) -> None:
@@ -170,7 +162,7 @@ class TrainStepOrderChecker(TrainingChecker):
         return held.step > step and made is not None and held.whole in self._states.get(made, ())
 
     def _hold(self, entry: Entry, whole: str) -> None:
-        held = _Held(*entry.at, whole, entry.mark)
+        held = _Held(entry.generation, entry.step, whole, entry.mark)
         self._replicas[entry.host, integer(entry.event, "incarnation")] = held
         self._live.setdefault(entry.host, []).append(held)
         known = self._states.get(entry.at, ())

@@ -8,12 +8,12 @@ import msgspec
 from simharness.systems.training.float_arithmetic import zeros
 from simharness.systems.training.hub import Heard, Hub
 from simharness.systems.training.job import Job
+from simharness.systems.training.messages import Holding, Push
 from simharness.systems.training.parameter_server import Part, ServerHub
 from simharness.systems.training.replica import union
 from simharness.systems.training.ring_hub import RingHub
 from simharness.systems.training.state import TrainState, mask, to_bytes
 from simharness.systems.training.storage import Disk, Journal
-from simharness.systems.training.wire import Holding, Push
 
 # --- a restored checkpoint --------------------------------------------------------------------------------------------
 

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 from simharness.systems.training.float_arithmetic import BYTES, divide, rounded
 from simharness.systems.training.job import Weighting
+from simharness.systems.training.messages import Contribution
 from simharness.systems.training.plan import Member, Planner, StepPlan
 from simharness.systems.training.state import mask
-from simharness.systems.training.wire import Contribution
 
 
 class PadShortBatch(Planner):

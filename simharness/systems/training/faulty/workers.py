@@ -7,12 +7,13 @@ from msgspec.structs import replace
 
 from simharness.systems.training.float_arithmetic import add, divide, times_reciprocal, zeros
 from simharness.systems.training.job import Job, over
+from simharness.systems.training.messages import Chunk, Commit, Message, Params, State, View
 from simharness.systems.training.parameter_server import ServedWorker
 from simharness.systems.training.plan import Member, StepPlan
 from simharness.systems.training.ring import Phase, Prepared, RingWorker
 from simharness.systems.training.state import NO_DIGEST
 from simharness.systems.training.storage import Disk
-from simharness.systems.training.wire import Chunk, Commit, Message, Params, State, View, contributions_of
+from simharness.systems.training.wire import contributions_of
 from simharness.systems.training.worker import Worker
 
 

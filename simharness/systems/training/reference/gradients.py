@@ -58,7 +58,7 @@ class LinearGradients:
     def sums(self, parameters: Sequence[int], bits: int, batch: Sequence[int]) -> Sums:
         """Add up sample by sample."""
         weights = [*map(abs, parameters)]
-        gradients, magnitudes = [], []
+        gradient, magnitude = [0] * len(parameters), [0] * len(parameters)
         for sample in batch:
             row, sizes = self._rows[sample], self._sizes[sample]
             goal = self._targets[sample] << bits - _TARGET_SHIFT
@@ -66,9 +66,9 @@ class LinearGradients:
             if self._hinge and residual * goal > 0:
                 residual = 0  # the label is 1 or -1, and the margin is kept
             reach = sum(map(mul, sizes, weights)) + abs(goal)
-            gradients.append([residual * feature for feature in row])
-            magnitudes.append([reach * size for size in sizes])
-        gradient, magnitude = ([sum(column) for column in zip(*rows, strict=True)] for rows in (gradients, magnitudes))
+            for at, feature in enumerate(row):
+                gradient[at] += residual * feature
+                magnitude[at] += reach * sizes[at]
         return Sums(gradient, magnitude, [0] * len(parameters))
 
 

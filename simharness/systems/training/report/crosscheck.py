@@ -22,11 +22,11 @@ from simharness.systems.training.faulty.selection import with_defects
 from simharness.systems.training.float_arithmetic import Kernel, add, zeros
 from simharness.systems.training.job import Weighting
 from simharness.systems.training.kind_config import resolve
+from simharness.systems.training.messages import Contribution
 from simharness.systems.training.plan import Member
 from simharness.systems.training.reference.ieee import Vector, decode
 from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, Problem, problem_of
 from simharness.systems.training.reference.update import Oracle, State
-from simharness.systems.training.wire import Contribution
 
 WORLD: Final = 2
 CASES: Final = ("mean", "sum", "join_initial", "join_active")

@@ -7,8 +7,9 @@ show the invariants 3, 8, 9 and L; for these it takes the result of the world.
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.assertions.checker import Board, Checker, Handler, Mark, Payload, Subscription, integer
+from simharness.assertions.checker import Board, Checker, Handler, Payload, Subscription, integer
 from simharness.assertions.context import RunContext
+from simharness.assertions.mark import Mark
 from simharness.contracts.assertions import SupervisorInvariantsHold
 from tests.systems.supervisor.world.recomputed_history import (
     EVENT,

@@ -7,8 +7,9 @@ import pytest
 
 from simharness.assertions.streaming import StreamingEvaluator
 from simharness.contracts.assertions import Assertion, SupervisorInvariantsHold, SupervisorSettlesWithin, Verdict
-from simharness.contracts.records import EventRecord, Record, Termination
+from simharness.contracts.records import EventRecord, Record
 from simharness.contracts.scenario import PeerDecl
+from simharness.contracts.termination import Termination
 from simharness.registry import ASSERTIONS
 from simharness.systems.supervisor.config import SupervisorDefect
 from simharness.systems.supervisor.world.params import SHAPES, Shape

@@ -7,7 +7,7 @@ import orjson
 import pytest
 
 from simharness.bundle.reader import Bundle
-from simharness.contracts.records import Termination
+from simharness.contracts.termination import Termination
 from simharness.core.errors import ScenarioError
 from simharness.engine.engine import Engine
 from simharness.registry import Kinds

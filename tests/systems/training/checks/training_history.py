@@ -15,8 +15,8 @@ from simharness.contracts.assertions import (
     TrainWeights,
 )
 from simharness.contracts.links import LinkPolicy
-from simharness.contracts.records import Termination
 from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.contracts.termination import Termination
 from simharness.scenario.emit import emit
 from simharness.systems.training.reference.problem import Problem, problem_of, shards
 from tests.assertions.support import InMemory, Judgement, Run, cited

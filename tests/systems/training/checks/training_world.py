@@ -9,7 +9,7 @@ from simharness.contracts.mutations import Heal, Mutation, Partition, PeerKill, 
 from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.systems.training.config import config_from
 from simharness.systems.training.kind_config import group_rules, resolve
-from simharness.systems.training.wire import Message
+from simharness.systems.training.messages import Message
 from tests.assertions.support import Run
 from tests.systems.training.checks.training_history import SIX
 from tests.systems.training.jobs import TICK_NS
