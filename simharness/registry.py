@@ -24,6 +24,20 @@ BUILT_IN: Final = {
     "train_worker": "simharness.systems.training.kind:KIND_WORKER",
 }
 ASSERTIONS: Final = {
+    "all_alive_at": "simharness.assertions.catalog.alive:AllAliveAtChecker",
+    "all_alive_throughout": "simharness.assertions.catalog.alive:AllAliveThroughoutChecker",
+    "convergence_after": "simharness.assertions.catalog.convergence:ConvergenceAfterChecker",
+    "dead_peer_resurrects_within": "simharness.assertions.catalog.resurrection:DeadPeerResurrectsWithinChecker",
+    "event_count": "simharness.assertions.catalog.counts:EventCountChecker",
+    "event_rate": "simharness.assertions.catalog.counts:EventRateChecker",
+    "message_size_bounded": "simharness.assertions.catalog.bounds:MessageSizeBoundedChecker",
+    "name_resolves_within": "simharness.assertions.catalog.stages:NameResolvesWithinChecker",
+    "no_dead_when_probes_ok": "simharness.assertions.catalog.probes:NoDeadWhenProbesOkChecker",
+    "no_flap_while_probes_ok": "simharness.assertions.catalog.probes:NoFlapWhileProbesOkChecker",
+    "peer_detected_dead_within": "simharness.assertions.catalog.convergence:PeerDetectedDeadWithinChecker",
+    "relay_queue_depth_bounded": "simharness.assertions.catalog.bounds:RelayQueueDepthBoundedChecker",
+    "self_incarnation_bounded": "simharness.assertions.catalog.bounds:SelfIncarnationBoundedChecker",
+    "worker_alive_throughout": "simharness.assertions.catalog.stages:WorkerAliveThroughoutChecker",
     "supervisor_invariants_hold": "simharness.systems.supervisor.checks:SupervisorInvariantsHoldChecker",
     "supervisor_settles_within": "simharness.systems.supervisor.checks:SupervisorSettlesWithinChecker",
     "train_progress": "simharness.systems.training.checks.step_order:TrainProgressChecker",
@@ -34,7 +48,7 @@ ASSERTIONS: Final = {
     "train_update_matches_reference": "simharness.systems.training.checks.update:TrainUpdateMatchesReferenceChecker",
     "train_weights": "simharness.systems.training.checks.samples:TrainWeightsChecker",
 }
-"""The checkers of assertions that belong to one system."""
+"""The checker of each kind of assertion."""
 PLANTED_BUGS: Final = {
     "raft": "simharness.systems.raft.planted_bugs:BUGS",
     "supervisor": "simharness.systems.supervisor.planted_bugs:BUGS",

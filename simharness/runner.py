@@ -1,7 +1,6 @@
 """The composition root: connects a scenario with host kinds, network, engine, evaluator and bundle."""
 
 import platform
-import subprocess
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import cache, partial
@@ -192,6 +191,8 @@ def _checked_out_commit(clone: Path) -> str:
     """Return the checked-out commit in the form that wheels use; empty if there is no repository or no git."""
     if not clone.joinpath(".git").exists():
         return ""
+    import subprocess  # noqa: PLC0415  # slow to import, and a wheel does not need it
+
     command = ["git", "-C", str(clone), "rev-parse", "--short=12", "HEAD"]
     try:
         return subprocess.run(command, capture_output=True, text=True, check=True, timeout=10).stdout.strip()  # noqa: S603

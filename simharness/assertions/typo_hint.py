@@ -1,7 +1,6 @@
 """Warns about a Pass that may come from a misspelt event name, since no host is known to record such an event (ruling C10)."""
 
 from collections.abc import Iterable, Sequence
-from difflib import get_close_matches
 from typing import Final
 
 from simharness.contracts.assertions import Verdict
@@ -38,6 +37,8 @@ def remark(name: str, near: Sequence[str], *, complete: bool) -> str:
         near: The kinds that are known, or that occurred in the run.
         complete: Whether every host declares its event kinds.
     """
+    from difflib import get_close_matches  # noqa: PLC0415  # slow to import, and rarely needed
+
     said = f"no {name} occurred at all"
     close = get_close_matches(name, sorted(near), n=1)
     if close:

@@ -88,7 +88,7 @@ def aside(final: Path, *, directory: bool = True) -> Iterator[Path]:
 def remove_leftovers(parent: Path, name: str | None = None) -> None:
     """Remove the leftovers of killed writers in a directory, for one target name or for all. Errors are ignored."""
     with suppress(OSError):
-        for path in sorted(parent.iterdir()):
+        for path in sorted(parent.glob(".*")):
             form = _HIDDEN.fullmatch(path.name)
             if form is not None and name in (None, form["name"]):
                 _remove_leftover(path)

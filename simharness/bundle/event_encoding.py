@@ -31,10 +31,9 @@ def encode_line(record: EventRecord | MutationRecord) -> bytes:
     # Most payloads are flat and hold plain values. Only the others need the slower search for nested floats.
     if type(event) is not dict:
         _check_event(record, event)
-    if record.kind_tag != "engine":  # the engine's own events have no floats
-        for value in event.values():
-            if type(value) is not str and type(value) is not int and value is not None and unwritable(value):
-                _check_event(record, event)
+    for value in event.values():
+        if type(value) is not str and type(value) is not int and value is not True and unwritable(value):
+            _check_event(record, event)
     try:
         line: bytes = _DUMPS(
             {

@@ -11,6 +11,10 @@ _PLAIN: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._]*")
 _SCENARIOS: Final = "scenarios"
 _LONGEST: Final = 120
 _DIGITS: Final = 8
+PICTURE_MARK: Final = b'class="lanes"'
+"""Each page and picture of a run contains it."""
+SWEEPS: Final = Path(".simharness", "sweeps")
+"""The folder for the failing scenarios of sweeps."""
 
 
 def place_name(parts: tuple[str, ...]) -> str:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from simharness.bundle.output_paths import check_replaceable, put_file, structured_io
 from simharness.bundle.reader import Bundle
 from simharness.cli import argument_types, formatting, progress
-from simharness.cli.default_paths import default_name, place_name
+from simharness.cli.default_paths import PICTURE_MARK, default_name, place_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import complain
 from simharness.cli.waiting_messages import LinkWaits
@@ -29,7 +29,6 @@ from simharness.registry import Kinds
 from simharness.runner import Result, defects_of, run_to_bundle
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import Loaded, Source, load, loads
-from simharness.view.page_frame import PICTURE_MARK
 
 if TYPE_CHECKING:
     from simharness.programs.host import Breakpoint
@@ -308,7 +307,7 @@ def _print_result(result: Result, quotes: Mapping[str, str], note: str | None) -
         print(f"ended early  {formatting.seconds(result.termination.at_ns)}: every assertion had its final verdict")
     formatting.print_verdicts(result.verdicts, quotes)
     print(f"bundle       {printable(str(result.bundle))}")
-    print(f"digest       {result.digest}")
+    print(f"digest       {result.digest}", flush=True)  # the page of a failure takes longer than the run
 
 
 def _print_output(bundle: Bundle) -> None:

@@ -21,6 +21,11 @@ def add_seed_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--out", metavar="FILE", help="row file, NDJSON; a sweep that was stopped goes on from it")
 
 
+def add_guided_option(parser: argparse.ArgumentParser) -> None:
+    """Add `--guided`."""
+    parser.add_argument("--guided", action="store_true", help="vary the examples that reached rare event patterns")
+
+
 def chosen_seeds(args: argparse.Namespace) -> tuple[int, int]:
     """Return the first seed of a sweep, and the one after its last.
 

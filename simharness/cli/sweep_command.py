@@ -7,17 +7,15 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
 from pathlib import Path
-from typing import Any, Final
-
-import msgspec
+from typing import Any
 
 from simharness.bundle.output_paths import check_writable, put_file
 from simharness.cli import argument_types, formatting, progress
-from simharness.cli.default_paths import default_name
+from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
-from simharness.cli.seed_options import add_seed_options, chosen_seeds
+from simharness.cli.seed_options import add_guided_option, add_seed_options, chosen_seeds
 from simharness.contracts.scenario import Scenario
-from simharness.properties.example_id import ExampleId
+from simharness.core.draw_log import DrawLog
 from simharness.properties.registry import PROPERTIES
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
@@ -26,8 +24,6 @@ from simharness.shrink.shrinker import Shrinker
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.sweep.seed_run import Row, RowForm, Totals
-
-_SWEEPS: Final = Path(".simharness", "sweeps")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -38,7 +34,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="the name of a library property, a scenario file, or a property (tests/test_x.py::TestX)",
     )
     add_seed_options(parser)
-    parser.add_argument("--guided", action="store_true", help="vary the examples that reached rare event patterns")
+    add_guided_option(parser)
     parser.add_argument("--shrink", action="store_true", help="shrink the first failing scenario")
     argument_types.add_swim_options(parser)
 
@@ -49,7 +45,7 @@ def run(args: argparse.Namespace) -> int:
     task = Task(args.target, args.swim_profile, tuple(dict.fromkeys(args.swim_defect)), args.guided)
     task.check()
     totals = Totals()
-    check_writable(_SWEEPS.joinpath("x.toml"))
+    check_writable(SWEEPS.joinpath("x.toml"))
     out = nullcontext() if args.out is None else RowFile(Path(args.out), form=RowForm)
     with out as file, progress.bar("sweeping", last - first, hidden=args.json) as show:
         for row in rows(task, first, last, args.jobs or os.cpu_count() or 1, file, args.dask):
@@ -123,8 +119,7 @@ def _counts(counts: Any) -> str:
 
 def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str, str]:
     """Write the scenario of the first failing seed, shrunk on request; return the command that replays it, and the file."""
-    example = msgspec.convert(row["example"], ExampleId) if task.is_guided else ExampleId(row["seed"])
-    scenario = task.source().example(example).scenario
+    scenario = task.source().example(row["seed"], DrawLog(row.get("kept"))).scenario
     stem = f"{task.name if task.name in PROPERTIES else default_name(task.target)}-{row['seed']}"
     shown_by_file = _shown_by_file(row)
     origin = f"a guided sweep of {task.name}" if task.is_guided else task.name
@@ -133,7 +128,7 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
     header = f"{about}# expected: {expected}\n# extends: none\n\n"
 
     def write(name: str, failing: Scenario) -> Path:
-        path = _SWEEPS.joinpath(f"{name}.toml")
+        path = SWEEPS.joinpath(f"{name}.toml")
         put_file(path, (header + emit(failing, brief=True)).encode())
         return path
 

@@ -5,12 +5,11 @@ from pathlib import Path
 from typing import Final
 
 from simharness.bundle.output_paths import check_own, put_file
-from simharness.cli.default_paths import default_name
+from simharness.cli.default_paths import PICTURE_MARK, default_name
 from simharness.core.errors import EngineAbort, InputError, RefusedError
 from simharness.core.safe_repr import shown
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
-from simharness.view.page_frame import PICTURE_MARK
 from simharness.view.run_page import draw_run
 from simharness.view.run_story import RunStory
 from simharness.view.trace_exports import SHIVIZ_PATTERN

@@ -29,6 +29,11 @@ def _word(value: int) -> i64:
     return i64(value >> 32) << 32 | i64(value & _LOW_32)
 
 
+def _upper_half(b: i64) -> int:
+    """Return the upper 32 bits of the draw from the second word of the state; see `Stream._next`."""
+    return ((b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9) >> 32) & _LOW_32
+
+
 class Stream:
     """One xoshiro256** stream. Integers only; never seeded from anything but its address."""
 
@@ -54,12 +59,12 @@ class Stream:
     def _next(self) -> i64:
         """Return a number whose lowest 64 bits are the next draw."""
         b = self._b
-        c, d, x = self._c ^ self._a, self._d ^ b, (b * 5) & _WRAP
+        c, d = self._c ^ self._a, self._d ^ b
         self._a ^= d
         self._b = b ^ c
         self._c = c ^ ((b << 17) & _WRAP)
         self._d = ((d << 45) | ((d >> 19) & _LOW_45)) & _WRAP
-        return ((x << 7) | ((x >> 57) & 127)) * 9
+        return b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9  # 9 times `5 b` rotated by 7
 
     def u64(self) -> int:
         """Draw 64 bits."""
@@ -74,23 +79,22 @@ class Stream:
         word = self._next()
         return (word >> 32) & _LOW_32, word & _LOW_32
 
-    def triple(self) -> tuple[int, int, int]:
-        """Draw `u32` three times, as each send on a link needs. One call keeps sends fast."""
-        a, b, c, d = self._a, self._b, self._c, self._d
-        x, c, d = (b * 5) & _WRAP, c ^ a, d ^ b
-        one = (((x << 7) | ((x >> 57) & 127)) * 9 >> 32) & _LOW_32
+    def triple(self, first: int = 1, third: int = 1) -> tuple[int, int, int]:
+        """Draw `u32` three times, as each send on a link needs. One call keeps sends fast.
+
+        If `first` or `third` is 0, nobody reads that value. It is then 0, and the stream advances all the same.
+        """
+        a, b = self._a, self._b
+        c, d = self._c ^ a, self._d ^ b
+        one = _upper_half(b) if first else 0
         a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
-        d = ((d << 45) | ((d >> 19) & _LOW_45)) & _WRAP
-        x, c, d = (b * 5) & _WRAP, c ^ a, d ^ b
-        two = (((x << 7) | ((x >> 57) & 127)) * 9 >> 32) & _LOW_32
+        c, d = c ^ a, (((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)) ^ b
+        two = _upper_half(b)
         a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
-        d = ((d << 45) | ((d >> 19) & _LOW_45)) & _WRAP
-        x, c, d = (b * 5) & _WRAP, c ^ a, d ^ b
-        three = (((x << 7) | ((x >> 57) & 127)) * 9 >> 32) & _LOW_32
-        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
-        d = ((d << 45) | ((d >> 19) & _LOW_45)) & _WRAP
-        self._a, self._b, self._c, self._d = a, b, c, d
-        return one, two, three
+        c, d = c ^ a, (((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)) ^ b
+        self._a, self._b, self._c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
+        self._d = ((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)
+        return one, two, _upper_half(b) if third else 0
 
     def below(self, bound: int) -> int:
         """Draw an unbiased integer in [0, bound), 1 <= bound <= 2**32 (Lemire 2019: multiply, reject the short tail)."""

@@ -306,13 +306,15 @@ class Engine(HostCalls):
         stop_at = self._before_this_instant + most
         first_tick = ticks[0] if ticks else None
         entry: Entry = ()
-        while heap or first_tick is not None:
+        while True:  # CPython 3.11 does not specialise a running loop that has a condition
             tick = first_tick
             if heap:
                 entry = heap[0]
                 at_ns: int = entry[0]
                 if tick is not None and at_ns <= tick.at_ns and (at_ns < tick.at_ns or entry[1] < tick.sequence):
                     tick = None
+            elif tick is None:
+                return
             if tick is not None:
                 at_ns = tick.at_ns
             if before_ns is not None and at_ns >= before_ns:

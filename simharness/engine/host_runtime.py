@@ -4,7 +4,6 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, redirect_stdout
 from heapq import heappush
-from traceback import extract_tb
 from typing import Any, Final, NoReturn
 
 from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
@@ -70,6 +69,8 @@ def host_raised(error: BaseException, host_id: str | None, at_ns: int) -> Engine
 
     An exception inside the engine counts too, because an invalid return value of the host causes it.
     """
+    from traceback import extract_tb  # noqa: PLC0415  # slow to import, and rarely needed
+
     detail = describe_exception(error)
     if error.__traceback__ is not None and extract_tb(error.__traceback__)[-1].filename in _OWN_FILES:
         return EngineAbort(
@@ -202,7 +203,7 @@ class HostCalls:
                 self._observer.duplicated(source, slot.id, arrive.at_ns)
         if slot.evidence and wire.tag in slot.evidence:
             self._record_delivery(source, slot.id, wire, sent_at_ns)
-        self._perform(slot, slot.host.recv(App(message), now_ns), in_recv=True)
+        self._perform(slot, slot.host.recv(App(message), now_ns))
 
     def _record_delivery(self, source: str, target: str, wire: Wire, sent_at_ns: int) -> None:
         """Record a delivery, for the type tags in the `evidence_tags` of the receiving kind."""
@@ -225,7 +226,7 @@ class HostCalls:
         """Deliver an envelope to its host, now or after its pause. A dead host, or one that stopped receiving, never gets it."""
         if self._now_ns >= slot.no_calls_before_ns:
             self._current = slot
-            self._perform(slot, slot.host.recv(envelope, self._now_ns), in_recv=True)
+            self._perform(slot, slot.host.recv(envelope, self._now_ns))
         elif not (slot.dead or slot.deaf):
             self._hold(slot, entry)
 
@@ -279,11 +280,11 @@ class HostCalls:
         if factor_x100 != slot.told_x100 and self._now_ns >= slot.no_calls_before_ns:
             slot.told_x100 = factor_x100
             self._current = slot
-            self._perform(slot, slot.host.recv(Slow(factor_x100), self._now_ns), in_recv=True)
+            self._perform(slot, slot.host.recv(Slow(factor_x100), self._now_ns))
 
     # --- actions (§4.6) --------------------------------------------------------------------------------------------
 
-    def _perform(self, slot: PeerState, actions: Sequence[Action], *, in_recv: bool) -> None:
+    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # a keyword makes each call slower
         """Process a host's actions in returned order."""
         rest = iter(actions)
         for action in rest:

@@ -68,10 +68,10 @@ class MessageTracingEngine(Engine):
         finally:  # a fault of its disk may crash the host
             self._received = None
 
-    def _perform(self, slot: PeerState, actions: Sequence[Action], *, in_recv: bool) -> None:
+    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002
         if self._received is not None:
             self._received.ended_at_ns, self._received.received_by = self._now_ns, self._call
-        super()._perform(slot, actions, in_recv=in_recv)
+        super()._perform(slot, actions, in_recv)
 
     def _drop_on_delivery(self, source: str, target: str, reason: str, sent_at_ns: int) -> None:
         """Note the loss of the first such message that is still on its way."""
@@ -93,7 +93,7 @@ class CallTracingEngine(MessageTracingEngine):
         self._timers: dict[tuple[str, int, int], int] = {}
         self._cause: int | None = None
 
-    def _perform(self, slot: PeerState, actions: Sequence[Action], *, in_recv: bool) -> None:
+    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002
         """Note the call before its actions. Ticks without an action are left out."""
         message, cause = self._received, self._cause
         if message is not None:
@@ -103,7 +103,7 @@ class CallTracingEngine(MessageTracingEngine):
             after = dict.fromkeys(call for call in (cause, previous) if call is not None)
             self._call = self._last_call[slot.id] = len(self._trace.calls)
             self._trace.calls.append(Call(slot.id, self._now_ns, tuple(after)))
-        super()._perform(slot, actions, in_recv=in_recv)
+        super()._perform(slot, actions, in_recv)
         self._call = -1
 
     def _write(self, record: Record) -> None:

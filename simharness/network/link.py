@@ -108,7 +108,9 @@ class Leg:
         if self.effects:
             policy, spike_x100, floor = self._apply_effects(sent_ns, now_ns)
         if self._noisy or policy.loss_prob_ppm:
-            loss_draw, jitter_draw, reorder_draw = self._borrowed or self._caught_up().triple()
+            loss_draw, jitter_draw, reorder_draw = self._borrowed or self._caught_up().triple(
+                policy.loss_prob_ppm, policy.reorder_prob_ppm
+            )
             if loss_draw % PPM < policy.loss_prob_ppm:
                 return None
             jitter = sample_ns(jitter_draw >> 24, policy.jitter_stddev_ns)
@@ -133,7 +135,8 @@ class Leg:
             travel, clamp = 0, -travel
         if spike_x100 != _UNSPIKED:
             spike = travel * spike_x100 // _UNSPIKED - travel
-        arrival = end + travel + spike
+            travel += spike
+        arrival = end + travel
         if floor and sent_ns + floor > arrival:
             lift = sent_ns + floor - arrival
             arrival += lift

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from hashlib import shake_256
 from types import FunctionType
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
@@ -13,9 +13,9 @@ from hypothesis.stateful import get_state_machine_test, invariant
 
 from simharness.contracts.scenario import Scenario
 from simharness.core.code_reference import load_reference, reference_of
+from simharness.core.draw_log import DrawLog
 from simharness.core.errors import InputError
 from simharness.properties.effects import Effects
-from simharness.properties.example_id import ExampleId
 from simharness.properties.judge_run import Conclusion
 from simharness.properties.machine import SimulationMachine, machine_settings
 from simharness.properties.run_in_memory import Played
@@ -28,16 +28,18 @@ SEPARATOR: Final = "::"
 
 _ATTEMPTS: Final = 100
 """So many examples of a seed may be abandoned, because a strategy rejects a draw."""
-_BYTES: Final = 1 << 13
-"""More than the draws of one step need."""
+_BYTES: Final = 1 << 16
+"""More than Hypothesis lets one example draw."""
+_WIDEST: Final = 1 << 64
+"""A row cannot hold a draw from a wider range."""
 
 
 class Example(NamedTuple):
     """A scenario of a sweep."""
 
     scenario: Scenario
-    steps_ns: tuple[int, ...] = (0,)
-    """The virtual time at which each step begins."""
+    draws_ns: tuple[int, ...] = ()
+    """The virtual time of each draw; empty if all were made before the run."""
     run: tuple[Played, Effects] | None = None
     """Its run, if it had to run to be drawn."""
 
@@ -48,14 +50,9 @@ class SpaceExamples:
     def __init__(self, space: Space) -> None:
         self.name, self._space = space.name, space
 
-    def example(self, example: ExampleId) -> Example:
+    def example(self, seed: int, log: DrawLog) -> Example:
         """Return an example. All its numbers are drawn before the run."""
-        return Example(self._space.variant(example), (0,) * max(1, len(self._space.numbers)))
-
-
-def _draws(example: ExampleId, attempt: int, step: int) -> bytes:
-    """Return the random bytes of one step."""
-    return shake_256(f"{example.seed_of(step)} {attempt} {step}".encode()).digest(_BYTES)
+        return Example(self._space.scenario(seed, log))
 
 
 class _ExampleEndedError(Exception):
@@ -68,7 +65,7 @@ class SeededExamples:
     def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
         self.name, self._machine = name, machine
 
-    def example(self, example: ExampleId) -> Example:
+    def example(self, seed: int, log: DrawLog) -> Example:
         """Run an example and return it, with the faults that the rules of the property have injected.
 
         Raises:
@@ -76,12 +73,13 @@ class SeededExamples:
         """
         found = self._recorder.found
         found.clear()
+        self._recorder.draw_log = log
         for attempt in range(_ATTEMPTS):
-            self._recorder.drawing = example, attempt
             with suppress(_ExampleEndedError):
-                self._run(_draws(example, attempt, 0))
+                self._run(shake_256(f"{seed} {attempt}".encode()).digest(_BYTES))
             if found:
                 return found.pop()  # type: ignore[no-any-return]
+            log.restart()
         raise InputError(file=self.name, field="scenarios", rule=f"gave no example in {_ATTEMPTS} attempts")
 
     @cached_property
@@ -103,31 +101,48 @@ class _Recorder(SimulationMachine):
     """Keeps the scenario of each example."""
 
     found: ClassVar[list[Example]]
-    drawing: ClassVar[tuple[ExampleId, int]]
-    """The current example, and the number of the attempt."""
-    _step = 0
-    _steps_ns: tuple[int, ...] = (0,)
+    draw_log: ClassVar[DrawLog]
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._draws_ns: list[int] = []
+        provider: Any = current_build_context().data.provider
+        provider.draw_integer = partial(self._logged_integer, provider.draw_integer)
+        provider.draw_boolean = partial(self._logged_boolean, provider.draw_boolean)
+
+    def _logged_integer(
+        self, draw: Callable[..., int], min_value: int | None = None, max_value: int | None = None, **options: Any
+    ) -> int:
+        drawn = draw(min_value, max_value, **options)
+        if min_value is None or max_value is None or not 0 < max_value - min_value < _WIDEST:
+            return drawn
+        return min_value + self._logged(max_value - min_value + 1, drawn - min_value)
+
+    def _logged_boolean(self, draw: Callable[[float], bool], p: float = 0.5) -> bool:
+        """Leave out nearly certain draws. Before each step, one of them decides whether the example goes on."""
+        drawn = draw(p)
+        return bool(self._logged(2, drawn)) if 0 < round(p * 256) < 256 else drawn  # noqa: PLR2004  # the provider reads one byte
+
+    def _logged(self, bound: int, drawn: int) -> int:
+        self._draws_ns.append(self.now_ns if hasattr(self, "run") else 0)
+        return self.draw_log.unnamed(bound, drawn)
 
     @invariant()
     def assertions_hold(self) -> None:
-        """Judge nothing. Give the next step its own bytes, so that a change of one step does not shift the draws of the others."""
-        provider: Any = current_build_context().data.provider
-        self._step += 1
-        provider.bytestring, provider.index = _draws(*self.drawing, self._step), 0
-        if self.now_ns < self._last_ns:  # later steps inject no faults
-            self._steps_ns += (self.now_ns,)
+        """Judge nothing. The next step begins after this call."""
+        self.draw_log.begin_step()
 
     def _judge(self, *, in_time: bool) -> None:
         del in_time
         played = self.run.finish(self.name)
         self._concluded = True
-        self.found.append(Example(played.scenario, self._steps_ns, (played, self._delays)))
+        self.found.append(Example(played.scenario, tuple(self._draws_ns), (played, self._delays)))
 
     def _report(self, conclusion: Conclusion) -> NoReturn:
         """End an example whose run was aborted."""
         self._concluded = True
         assert conclusion.failure is not None, "only aborts are reported before the end"
-        self.found.append(Example(conclusion.failure.scenario, self._steps_ns))
+        self.found.append(Example(conclusion.failure.scenario, tuple(self._draws_ns)))
         raise _ExampleEndedError
 
 

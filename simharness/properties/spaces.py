@@ -10,9 +10,9 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.contracts.scenario import Scenario
+from simharness.core.draw_log import DrawLog
 from simharness.core.rng import Root
 from simharness.properties.assertion_templates import Declared, Facts, bound
-from simharness.properties.example_id import ExampleId
 from simharness.properties.number_strategies import ints, seeds
 
 Numbers = Mapping[str, int]
@@ -31,23 +31,17 @@ class Space(msgspec.Struct, frozen=True, kw_only=True):
     """Builds a complete scenario from the numbers, without assertions. The seed is set afterwards."""
     assertions: tuple[Declared, ...] = ()
 
-    def scenario(self, seed: int) -> Scenario:
-        """Return the scenario of a seed: a pure function of the space and the seed.
+    def scenario(self, seed: int, log: DrawLog | None = None) -> Scenario:
+        """Return the scenario of a seed: a pure function of the space, the seed, and the draws that `log` keeps.
 
         The numbers come from the stream ("mutation", 0) under the seed, one draw each; the scenario's own seed is the same.
         """
-        return self.variant(ExampleId(seed))
-
-    def variant(self, example: ExampleId) -> Scenario:
-        """Return the scenario of an example. Each number is one step, and the scenario's own seed is the last one."""
-        seed_of = {name: example.seed_of(step) for step, name in enumerate(self.numbers)}
-        by_seed = {seed: self._numbers_of(seed) for seed in dict.fromkeys(seed_of.values())}
-        drawn = {name: by_seed[seed][name] for name, seed in seed_of.items()}
-        return self.with_assertions(self.base(drawn, example.seed_of(len(drawn))))
-
-    def _numbers_of(self, seed: int) -> Numbers:
-        stream = Root(seed).mutation(0)
-        return {name: values[stream.below(len(values))] for name, values in self.numbers.items()}
+        stream, log = Root(seed).mutation(0), log or DrawLog()
+        drawn = {
+            name: values[log.named(name, len(values), stream.below(len(values)))]
+            for name, values in self.numbers.items()
+        }
+        return self.with_assertions(self.base(drawn, seed))
 
     def base(self, numbers: Numbers, seed: int) -> Scenario:
         """Return the scenario of these numbers, without assertions."""

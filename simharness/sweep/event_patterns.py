@@ -34,10 +34,17 @@ def event_patterns(records: Iterable[Record], peers: Container[str]) -> dict[str
     return first_ns
 
 
+def count_patterns(events: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Return only the patterns of the second kind, for events without a host."""
+    counts = Counter(_name_of(event, ()) for event in events)
+    return [f"{1 << power} times {name}" for name, count in counts.items() for power in range(count.bit_length())]
+
+
 def _name_of(event: Mapping[str, Any], peers: Container[str]) -> str:
     """Return the kind of an event with its values that are single words, such as states. Ids and data would make every run new."""
-    words = [value for field, value in event.items() if field != "kind" and _is_word(value) and value not in peers]
-    return " ".join([str(event["kind"]), *words])
+    return " ".join(
+        [str(value) for field, value in event.items() if field == "kind" or (_is_word(value) and value not in peers)]
+    )
 
 
 def _is_word(value: object) -> bool:

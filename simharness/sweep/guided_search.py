@@ -1,38 +1,62 @@
 """Chooses the examples of a guided sweep: variants of those that reached rare event patterns.
 
-A variant repeats the steps of an example until its rare pattern, and continues with other faults. Or it draws one earlier step
-anew, such as a fault or the time before it. The preference for rare patterns follows FairFuzz (Lemieux and Sen 2018).
+A variant keeps some draws of its parent, and takes the others from its own seed. Most variants keep the draws that are unusually
+frequent in runs with the pattern, such as a kind of fault (directed swarm testing, Alipour et al. 2016). The others repeat the
+parent until shortly before the pattern, and continue with other faults and times.
 """
 
-from collections import deque
-from typing import Final, Self
+from bisect import bisect_right
+from collections import Counter, deque
+from itertools import accumulate, islice
+from typing import Annotated, Final, NamedTuple, Self
 
 import msgspec
 
 from simharness.core.rng import Root, Stream
-from simharness.properties.example_id import TO_THE_END, ExampleId, Redraw
 from simharness.sweep.row_file import Row
 
 _LEAST_LAG: Final = 4
 _LAG_SHARE: Final = 16
 """A choice ignores the latest runs: a sixteenth of all, and at least four. So many can run at the same time."""
-_BLIND_EVERY: Final = 2
-"""Every second run is the plain example of its seed, because the patterns may say nothing about the bug."""
+_FIRST_BLIND: Final = 16
+_BLIND_EVERY: Final = 6
+"""The first runs, and each sixth one, are the plain examples of their seeds: the patterns may say nothing about the bug."""
+_REPEATS_EVERY: Final = 8
+"""One variant in so many repeats the beginning of its parent."""
+_PARENTS: Final = 4
+"""The parent is one of so many runs with the pattern: those whose patterns are rarest in total."""
+_KEPT_PERCENT: Final = {True: 90, False: 50}
+"""How often a draw is kept, by whether it seems to help."""
+_MOST_RUNS: Final = 4_096
 _MOST_PATTERNS: Final = 20_000
-"""Limits the memory if events contain random words."""
+"""These limit the memory, also if events contain random words."""
+_ONE: Final = 1 << 16
+"""The rarity of a pattern that one run has reached."""
 
 
-class _Pattern(msgspec.Struct):
-    """The latest example that reached a pattern in the fewest steps."""
+class ExampleId(NamedTuple):
+    """One example of a sweep."""
 
-    example: ExampleId
-    step: int
-    uses: int = 0
-    """The runs that reached the pattern, and the variants that were made for it."""
+    seed: int
+    kept: dict[str, int] | None = None
+    """The draws that a guide has chosen; None in a blind sweep."""
+
+    def fields(self) -> Row:
+        """Return the fields of a row that name the example."""
+        return {"seed": self.seed} | ({} if self.kept is None else {"guided": True})
+
+
+class GuidedRow(msgspec.Struct, kw_only=True):
+    """The fields of the rows of a guided sweep."""
+
+    kept: dict[str, int] = {}
+    draws: dict[str, int] = {}
+    patterns: dict[str, Annotated[int, msgspec.Meta(ge=0)]] = {}
+    """Each event pattern, and the number of draws before it first occurred."""
 
 
 class Guide:
-    """An iterator over the seeds from `first` to `last` (excluded), each with the example to run for it.
+    """An iterator over the examples for the seeds from `first` to `last` (excluded).
 
     It is exhausted for a while if it waits for rows, and continues after `learn`. Each choice depends on a fixed range of rows, so
     the number of workers does not change it.
@@ -41,49 +65,96 @@ class Guide:
     def __init__(self, first: int, last: int) -> None:
         self._first, self._runs = first, last - first
         self._chosen = self._used = 0
-        self._examples: deque[ExampleId] = deque()
-        self._rows: deque[Row] = deque()
-        self._patterns: dict[str, _Pattern] = {}
+        self._rows: deque[GuidedRow] = deque()
+        self._corpus = _Corpus()
 
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> tuple[int, ExampleId]:
-        needed = self._chosen + 1 - max(_LEAST_LAG, self._chosen // _LAG_SHARE)
+    def __next__(self) -> ExampleId:
+        needed = self._chosen + 1 - min(_MOST_RUNS, max(_LEAST_LAG, self._chosen // _LAG_SHARE))
         if self._chosen == self._runs or self._used + len(self._rows) < needed:
             raise StopIteration
         while self._used < needed:
-            self._use(self._examples.popleft(), self._rows.popleft())
+            self._used += 1
+            self._corpus.add(self._rows.popleft())
         seed = self._first + self._chosen
-        is_blind = self._chosen % _BLIND_EVERY == 0 or not self._patterns
-        self._examples.append(ExampleId(seed) if is_blind else self._variant(seed))
+        is_blind = self._chosen < _FIRST_BLIND or self._chosen % _BLIND_EVERY == 0
         self._chosen += 1
-        return seed, self._examples[-1]
+        return ExampleId(seed, {} if is_blind else self._corpus.variant(Root(seed).system("sweep", "guide")))
 
     def learn(self, row: Row) -> None:
         """Take the row of the next seed."""
-        self._rows.append(row)
+        self._rows.append(msgspec.convert(row, GuidedRow))
 
-    def _use(self, example: ExampleId, row: Row) -> None:
-        self._used += 1
-        for name, step in row.get("patterns", {}).items():
-            if name in self._patterns or len(self._patterns) < _MOST_PATTERNS:
-                pattern = self._patterns.setdefault(name, _Pattern(example, step))
-                pattern.uses += 1
-                if step <= pattern.step:
-                    pattern.example, pattern.step = example, step
 
-    def _variant(self, seed: int) -> ExampleId:
-        random = Root(seed).system("sweep", "guide")
-        pattern = self._rarest(random)
-        pattern.uses += 1
-        if random.below(2):
-            back = random.below(1 << random.below(4))  # the last steps may have injected faults that prevent more
-            return pattern.example.redrawn(Redraw(max(0, pattern.step + 1 - back), TO_THE_END, seed))
-        step = random.below(pattern.step + 1)
-        return pattern.example.redrawn(Redraw(step, step + 1, seed))
+class _Corpus:
+    """Earlier runs. A set of runs is an integer with one bit for each."""
 
-    def _rarest(self, random: Stream) -> _Pattern:
-        fewest = min(pattern.uses for pattern in self._patterns.values())
-        rarest = [pattern for pattern in self._patterns.values() if pattern.uses == fewest]
-        return rarest[random.below(len(rarest))]
+    def __init__(self) -> None:
+        self._reached: Counter[str] = Counter()
+        """How many runs of the whole sweep have reached each pattern."""
+        self._hold([])
+
+    def add(self, run: GuidedRow) -> None:
+        """Add a run. A full corpus keeps its best and its latest runs."""
+        has_room = len(self._reached) < _MOST_PATTERNS
+        run.patterns = {name: place for name, place in run.patterns.items() if has_room or name in self._reached}
+        self._reached.update(run.patterns.keys())
+        self._index(run)
+        size = len(self._runs)
+        if size == _MOST_RUNS:
+            staying = dict.fromkeys([*self._ranking[: size // 8], *range(size // 2, size)])
+            self._hold([self._runs[number] for number in staying])
+        elif size - len(self._ranking) > size // _LAG_SHARE:
+            self._rank()
+
+    def variant(self, random: Stream) -> dict[str, int]:
+        """Choose a pattern, a rare one more often, and return the draws to keep for it."""
+        if not self._targets:
+            return {}
+        pattern = self._targets[bisect_right(self._weights, random.u64() % self._weights[-1])]
+        reaching = self._with_pattern[pattern]
+        parents = list(islice((number for number in self._ranking if reaching >> number & 1), _PARENTS))
+        parent = self._runs[parents[random.below(len(parents))]]
+        if random.below(_REPEATS_EVERY) == 0:
+            back = random.below(1 << random.below(5))  # the last faults may prevent more
+            return dict(list(parent.draws.items())[: max(0, parent.patterns[pattern] - back)])
+        return dict(
+            draw
+            for draw in parent.draws.items()
+            if random.below(100) < _KEPT_PERCENT[self._helps(draw, reaching) or self._helps(draw, self._best)]
+        )
+
+    def _helps(self, draw: tuple[str, int], runs: int) -> bool:
+        """Tell whether these runs have a draw more often than chance would give, by over one standard deviation."""
+        asking, having = self._with_name[draw[0]], self._with_draw[draw]
+        asked, had, trials = asking.bit_count(), having.bit_count(), (runs & asking).bit_count()
+        excess = (runs & having).bit_count() * asked - trials * had
+        return excess > 0 and excess * excess > trials * had * (asked - had) + asked * asked // 4
+
+    def _hold(self, runs: list[GuidedRow]) -> None:
+        self._runs: list[GuidedRow] = []
+        self._with_pattern: dict[str, int] = {}
+        self._with_name: dict[str, int] = {}
+        self._with_draw: dict[tuple[str, int], int] = {}
+        for run in runs:
+            self._index(run)
+        self._rank()
+
+    def _index(self, run: GuidedRow) -> None:
+        bit = 1 << len(self._runs)
+        self._runs.append(run)
+        for pattern in run.patterns:
+            self._with_pattern[pattern] = self._with_pattern.get(pattern, 0) | bit
+        for draw in run.draws.items():
+            self._with_name[draw[0]] = self._with_name.get(draw[0], 0) | bit
+            self._with_draw[draw] = self._with_draw.get(draw, 0) | bit
+
+    def _rank(self) -> None:
+        """Order the runs by the total rarity of their patterns. The first tenth are the best."""
+        rarity = {pattern: 1 + _ONE // self._reached[pattern] for pattern in self._with_pattern}
+        self._targets, self._weights = list(rarity), list(accumulate(rarity.values()))
+        totals = [sum(map(rarity.__getitem__, run.patterns)) for run in self._runs]
+        self._ranking: list[int] = sorted(range(len(totals)), key=lambda number: (-totals[number], -number))
+        self._best = sum(1 << number for number in self._ranking[: max(_PARENTS, len(totals) // 10)])

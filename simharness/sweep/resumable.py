@@ -1,13 +1,16 @@
 """Runs the items of a sweep on several processes. A row file holds the results, so that a stopped sweep can resume."""
 
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeVar
+from collections.abc import Callable, Generator, Iterable, Iterator
+from typing import Any, Final, TypeVar
 
 from simharness.sweep import dask_cluster
+from simharness.sweep.guided_search import ExampleId, Guide
 from simharness.sweep.process_pool import ordered
 from simharness.sweep.row_file import Row, RowFile
 
 _Item = TypeVar("_Item")
+_FEW: Final = 4
+"""So many seeds are finished before another process has started."""
 
 
 def rows(
@@ -48,11 +51,33 @@ def rows(
         yield row
 
 
+def rows_of_seeds(
+    first: int,
+    last: int,
+    run: Callable[[ExampleId], Row],
+    jobs: int,
+    *,
+    is_guided: bool,
+    shared: Row,
+    file: RowFile | None = None,
+    start: Callable[[], Any] = int,
+    dask: str | None = None,
+) -> Generator[Row]:
+    """Yield the rows of the seeds `first` to `last` (excluded), as `rows` does. `shared` are fields that all of them have."""
+    guide = Guide(first, last) if is_guided else None
+    examples = guide or map(ExampleId, range(first, last))
+    jobs = 1 if last - first <= _FEW and dask is None else jobs
+    for row in rows(examples, run, jobs, file=file, fields=lambda one: shared | one.fields(), start=start, dask=dask):
+        if guide is not None:
+            guide.learn(row)
+        yield row
+
+
 def _held(
     left: Iterator[_Item], run: Callable[[_Item], Row], file: RowFile, fields: Callable[[_Item], Row]
 ) -> Iterator[Row]:
     """Yield the rows that the file holds, and remove their items from `left`."""
-    samples: dict[str, tuple[int, _Item, Row]] = {}
+    last, has_failed = None, False
     for place, row in enumerate(file.read()):
         item = next(left, None)
         if item is None:
@@ -61,10 +86,15 @@ def _held(
         if {name: row.get(name) for name in wanted} != wanted:
             words = [f"{name} {value}" for name, value in wanted.items()]
             raise file.foreign(place, f"it does not hold {', '.join(words)}")
-        samples["last"] = place, item, row
-        if row.get("outcome") in ("Fail", "Abort"):  # a fix often changes only the failing runs
-            samples.setdefault("failing", samples["last"])
+        last = place, item, row
+        if not has_failed and row.get("outcome") in ("Fail", "Abort"):  # a fix often changes only the failing runs
+            has_failed = True
+            _repeat(run, file, *last)
         yield row
-    for place, item, row in samples.values():
-        if run(item) != row:
-            raise file.foreign(place, "running its seed again gives another row: the code or the options have changed")
+    if last is not None:
+        _repeat(run, file, *last)
+
+
+def _repeat(run: Callable[[_Item], Row], file: RowFile, place: int, item: _Item, row: Row) -> None:
+    if run(item) != row:
+        raise file.foreign(place, "running its seed again gives another row: the code or the options have changed")

@@ -3,27 +3,20 @@
 from collections.abc import Iterator
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import printable
 from simharness.properties import session_options
-from simharness.properties.example_id import ExampleId
 from simharness.properties.registry import PROPERTIES, property_named
 from simharness.properties.seeded_examples import SEPARATOR, examples_of, examples_of_machine
 from simharness.properties.session_options import KINDS, Options
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
 from simharness.sweep import resumable
-from simharness.sweep.guided_search import Guide
+from simharness.sweep.guided_search import ExampleId
 from simharness.sweep.row_file import RowFile
-from simharness.sweep.seed_run import FileSource, Row, Source, id_fields, row_of
-
-_FEW: Final = 4
-"""So many seeds are finished before another process has started."""
-
-_Item = tuple[int, ExampleId | None]
-"""A seed, and the example that a guided sweep has chosen for it."""
+from simharness.sweep.seed_run import FileSource, Row, Source, row_of
 
 
 class Task(NamedTuple):
@@ -80,21 +73,19 @@ def rows(
     task: Task, first: int, last: int, jobs: int, file: RowFile | None = None, dask: str | None = None
 ) -> Iterator[Row]:
     """Yield the rows of the seeds `first` to `last` (excluded), in that order, on `jobs` processes or on a Dask cluster."""
-    guide = Guide(first, last) if task.is_guided else None
-    items: Iterator[_Item] = guide or ((seed, None) for seed in range(first, last))
-    jobs = 1 if last - first <= _FEW and dask is None else jobs
-    run, fields = partial(_row, task), partial(_fields, task)
-    for row in resumable.rows(items, run, jobs, file=file, fields=fields, start=task.source, dask=dask):
-        if guide is not None:
-            guide.learn(row)
-        yield row
+    shared = {"space": task.source().name}
+    return resumable.rows_of_seeds(
+        first,
+        last,
+        partial(_row, task),
+        jobs,
+        is_guided=task.is_guided,
+        shared=shared,
+        file=file,
+        start=task.source,
+        dask=dask,
+    )
 
 
-def _fields(task: Task, item: _Item) -> Row:
-    seed, guided = item
-    return {"space": task.source().name, "seed": seed} | (id_fields(guided) if guided else {})
-
-
-def _row(task: Task, item: _Item) -> Row:
-    seed, guided = item
-    return row_of(task.source(), seed, KINDS, guided)
+def _row(task: Task, example: ExampleId) -> Row:
+    return row_of(task.source(), example.seed, KINDS, example.kept)

@@ -12,14 +12,15 @@ from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import kind_of
 from simharness.contracts.scenario import Scenario
+from simharness.core.draw_log import DrawLog
 from simharness.core.errors import EngineAbort
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
-from simharness.properties.example_id import TO_THE_END, ExampleId
 from simharness.properties.run_in_memory import Played, play
 from simharness.properties.seeded_examples import Example
 from simharness.scenario.emit import emit
 from simharness.sweep.event_patterns import event_patterns
+from simharness.sweep.guided_search import ExampleId, GuidedRow
 
 TWICE_EVERY: Final = 20
 """One seed in twenty runs twice, and both runs must have the same digest."""
@@ -41,7 +42,7 @@ class Abort(msgspec.Struct):
     rule: str
 
 
-class RowForm(msgspec.Struct):
+class RowForm(GuidedRow, msgspec.Struct):
     """The fields that a row from a file must have."""
 
     space: str
@@ -51,7 +52,6 @@ class RowForm(msgspec.Struct):
     faults: dict[str, int] = {}
     failed: list[FailedCheck] = []
     error: Abort | None = None
-    patterns: dict[str, Annotated[int, msgspec.Meta(ge=0, lt=TO_THE_END)]] = {}
 
 
 class Source(Protocol):
@@ -62,8 +62,8 @@ class Source(Protocol):
         """Its name in rows."""
         ...
 
-    def example(self, example: ExampleId) -> Example:
-        """Return an example; a pure function of its id."""
+    def example(self, seed: int, log: DrawLog) -> Example:
+        """Return an example; a pure function of the seed and of the draws that `log` keeps."""
         ...
 
 
@@ -73,23 +73,20 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     base: Scenario
 
-    def example(self, example: ExampleId) -> Example:
+    def example(self, seed: int, log: DrawLog) -> Example:
         """Return the file's scenario with another seed."""
-        return Example(msgspec.structs.replace(self.base, seed=example.seed))
+        del log
+        return Example(msgspec.structs.replace(self.base, seed=seed))
 
 
-def id_fields(guided: ExampleId) -> Row:
-    """Return the fields of a row that identify its example in a guided sweep."""
-    return {"example": [guided.seed, [list(redraw) for redraw in guided.redraws]]}
-
-
-def row_of(source: Source, seed: int, kinds: KindRegistry, guided: ExampleId | None = None) -> Row:
-    """Run one seed and return its row. A guided sweep chooses the example, and gets the step of each event pattern."""
-    scenario, steps_ns, run = source.example(guided or ExampleId(seed))
+def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] | None = None) -> Row:
+    """Run one seed and return its row. A guided sweep says which draws are `kept`, and gets all draws and the event patterns."""
+    log = DrawLog(kept)
+    scenario, draws_ns, run = source.example(seed, log)
     head: Row = {
         "space": source.name,
-        "seed": seed,
-        **(id_fields(guided) if guided else {}),
+        **ExampleId(seed, kept).fields(),
+        **({} if kept is None else {"kept": kept, "draws": log.values}),
         "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
     }
     try:
@@ -99,9 +96,10 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, guided: ExampleId | N
             result["outcome"] = "Diverged"
     except EngineAbort as abort:
         return head | {"outcome": "Abort", "error": {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}}
-    if guided:
+    if kept is not None:
         patterns = event_patterns(played.records, {peer.id for peer in scenario.peers})
-        result["patterns"] = {name: bisect_right(steps_ns, at_ns) - 1 for name, at_ns in patterns.items()}
+        draws_ns = draws_ns or (0,) * len(log.values)
+        result["patterns"] = {name: bisect_right(draws_ns, at_ns) for name, at_ns in patterns.items()}
     return head | result
 
 

@@ -5,8 +5,6 @@ from typing import Final
 
 from simharness.core.safe_repr import without_controls
 
-PICTURE_MARK: Final = b'class="lanes"'
-"""Each page and picture of a run contains it."""
 STYLE: Final = """
 :root { color-scheme: light; font-family: system-ui, sans-serif; color: #1f2933; background: #f5f7fa; line-height: 1.45; }
 body { margin: 0 auto; max-width: 70rem; padding: 1.5rem 1rem 3rem; }

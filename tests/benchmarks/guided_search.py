@@ -1,65 +1,114 @@
-"""Runs until a sweep finds a planted bug, blind and guided.
+"""Runs until a sweep finds a planted bug, blind and guided: the median of five sweeps, for each bug of each system.
 
-`python -m tests.benchmarks.guided_search [BUG...]` prints the medians of five sweeps, for the planted bugs of Raft and SWIM.
+`python -m tests.benchmarks.guided_search [SYSTEM | BUG]...` takes about an hour of one core with the compiled build.
 """
 
 import sys
-from collections.abc import Sequence
-from statistics import geometric_mean, median
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from statistics import geometric_mean
+from types import SimpleNamespace
 from typing import Final
 
+from msgspec.structs import replace
+
+from simharness.core.code_reference import load_reference
+from simharness.core.garbage_collection import collect_rarely
+from simharness.core.rng import Root
 from simharness.properties import session_options
-from simharness.properties.example_id import ExampleId
 from simharness.properties.registry import property_named
-from simharness.properties.seeded_examples import examples_of_machine
+from simharness.properties.seeded_examples import Example, examples_of_machine
 from simharness.properties.session_options import KINDS, Options
-from simharness.sweep.guided_search import Guide
-from simharness.sweep.seed_run import Source, row_of
-from simharness.systems.raft import planted_bugs as raft
-from simharness.systems.raft.strategies import LINK, clusters
-from simharness.systems.swim import planted_bugs as swim
+from simharness.registry import PLANTED_BUGS
+from simharness.sweep.guided_search import ExampleId
+from simharness.sweep.resumable import rows_of_seeds
+from simharness.sweep.seed_run import Row, row_of
 
-MOST_RUNS: Final = 300
-FIRST_SEEDS: Final = range(0, 5_000, 1_000)
+FIRST_SEEDS: Final = range(0, 500_000, 100_000)
+MOST_RUNS: Final = {"raft": 600, "supervisor": 8_000, "swim": 300, "training": 100}
+"""A search that has found nothing by then counts as this number."""
+
+Run = Callable[[ExampleId], Row]
 
 
-def runs_until_found(source: Source, first: int, most: int) -> tuple[int, int]:
-    """Return the runs of a blind and of a guided sweep, each at most `most`. Examples that both have run once."""
-    rows = {}
-    guide = Guide(first, first + most)
+def _rows_of(source) -> Run:
+    return lambda example: row_of(source, example.seed, KINDS, example.kept)
 
-    def fails(seed: int, example: ExampleId) -> bool:
-        if example not in rows:
-            rows[example] = row_of(source, seed, KINDS, example)
-        return rows[example]["outcome"] in ("Fail", "Abort", "Diverged")
 
-    blind = next((run + 1 for run in range(most) if fails(first + run, ExampleId(first + run))), most)
-    for seed, example in guide:
-        if fails(seed, example):
-            return blind, seed - first + 1
-        guide.learn(rows[example])
-    return blind, most
+@contextmanager
+def raft(bug) -> Iterator[Run]:
+    from simharness.systems.raft.strategies import LINK, clusters
+
+    machine = type("Raft", (property_named(bug.searched_with),), {"scenarios": clusters(LINK, bug.name)})
+    yield _rows_of(examples_of_machine(bug.name, machine))
+
+
+@contextmanager
+def swim(bug) -> Iterator[Run]:
+    with session_options.using(Options(swim_defects=(bug.name,))):
+        yield _rows_of(examples_of_machine(bug.name, property_named(bug.searched_with)))
+
+
+@contextmanager
+def supervisor(bug) -> Iterator[Run]:
+    from simharness.systems.supervisor.config import SupervisorDefect
+    from simharness.systems.supervisor.sweep import Worlds
+
+    yield Worlds(None, frozenset({SupervisorDefect(bug.name)})).row_of
+
+
+@contextmanager
+def training(bug) -> Iterator[Run]:
+    """Search the bug's own mix of faults, as `simharness bugs` does, but without the schedules that were written for a bug."""
+    from simharness.systems.training.config import POLICIES
+    from simharness.systems.training.schedules import Case, scenario_of
+
+    mix = replace(bug.mix, table={**bug.mix.table, "defects": [bug.name], "guards": False})
+
+    def example(seed, log) -> Example:
+        stream = Root(seed).mutation(0)
+        logged = SimpleNamespace(below=lambda bound: log.unnamed(bound, stream.below(bound)))
+        return Example(scenario_of(Case(seed, bug.strategy, POLICIES[logged.below(len(POLICIES))]), mix, logged))
+
+    yield _rows_of(SimpleNamespace(name=bug.name, example=example))
+
+
+SEARCHES: Final = {"raft": raft, "supervisor": supervisor, "swim": swim, "training": training}
+
+
+def median_runs(run: Run, most: int, *, is_guided: bool) -> int:
+    """Let five sweeps take turns until three have failed. That gives their median, without finishing the two longest."""
+    sweeps = [rows_of_seeds(first, first + most, run, 1, is_guided=is_guided, shared={}) for first in FIRST_SEEDS]
+    for runs in range(1, most + 1):
+        sweeps = [sweep for sweep in sweeps if next(sweep)["outcome"] in ("Pass", "Inconclusive")]
+        if len(sweeps) <= len(FIRST_SEEDS) // 2:
+            return runs
+    return most
+
+
+def summary(name: str, pairs: Sequence[tuple[int, int]]) -> str:
+    """Return a row for several bugs: the ratio of their total runs, and the geometric mean of their ratios."""
+    blind, guided = map(sum, zip(*pairs, strict=True))
+    mean = geometric_mean([two / one for one, two in pairs])
+    return f"{f'{name}, {len(pairs)} bugs':<40} blind {blind:>5}  guided {guided:>5}  ratio {guided / blind:.2f}  mean {mean:.2f}\n"
 
 
 def main(names: Sequence[str]) -> None:
-    """Print a row for each bug, and the geometric mean of the ratios."""
-    ratios = []
-    for bug in [bug for bug in (*raft.BUGS, *swim.BUGS) if bug.name in names or not names]:
-        if bug in raft.BUGS:
-            machine, options = (
-                type("Raft", (property_named(bug.searched_with),), {"scenarios": clusters(LINK, bug.name)}),
-                Options(),
-            )
-        else:
-            machine, options = property_named(bug.searched_with), Options(swim_defects=(bug.name,))
-        with session_options.using(options):
-            source = examples_of_machine(bug.name, machine)
-            blind, guided = zip(*[runs_until_found(source, first, MOST_RUNS) for first in FIRST_SEEDS], strict=True)
-        ratios.append(median(guided) / median(blind))
-        sys.stdout.write(f"{bug.name:<28} blind {median(blind):>3} {blind}  guided {median(guided):>3} {guided}\n")
-        sys.stdout.flush()
-    sys.stdout.write(f"guided / blind: {geometric_mean(ratios):.2f}\n")
+    """Print a row for each bug, for each system, and for all. A bug with several variants counts once."""
+    found: dict[str, dict[str, tuple[int, int]]] = {}
+    for system, search in SEARCHES.items():
+        for bug in load_reference(PLANTED_BUGS[system]):
+            if bug.exempt or bug.name in found.get(system, ()) or (names and not {system, bug.name} & {*names}):
+                continue
+            with search(bug) as run:
+                blind, guided = (median_runs(run, MOST_RUNS[system], is_guided=way) for way in (False, True))
+            found.setdefault(system, {})[bug.name] = blind, guided
+            sys.stdout.write(f"{system:<11} {bug.name:<28} blind {blind:>5}  guided {guided:>5}\n")
+            sys.stdout.flush()
+    sys.stdout.writelines(summary(system, list(pairs.values())) for system, pairs in found.items())
+    sys.stdout.write(summary("all", [pair for pairs in found.values() for pair in pairs.values()]))
 
 
 if __name__ == "__main__":
+    collect_rarely()
     main(sys.argv[1:])

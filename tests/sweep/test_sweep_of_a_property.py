@@ -5,9 +5,9 @@ from typing import ClassVar
 
 import pytest
 
+from simharness.core.draw_log import DrawLog
 from simharness.core.errors import InputError
 from simharness.properties import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
-from simharness.properties.example_id import ExampleId
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.scenario.emit import emit
 from simharness.sweep.resumable import rows as resumed
@@ -91,7 +91,7 @@ class Idle(SimulationMachine):
 def test_a_seed_runs_one_example() -> None:
     """The search of Hypothesis runs the simplest example before each random one, which doubled the time of a sweep."""
     examples = SeededExamples("idle", Idle)
-    one, other, again = (examples.example(ExampleId(seed)).scenario for seed in (1, 2, 1))
+    one, other, again = (examples.example(seed, DrawLog()).scenario for seed in (1, 2, 1))
     assert len(Idle._begun) == 3
     assert emit(one) == emit(again) != emit(other)
 
@@ -101,7 +101,7 @@ def test_a_property_without_examples_is_refused() -> None:
     """A filter that nothing passes ends in one structured error."""
     none = type("NoExample", (Idle,), {"__doc__": "Has none.", "scenarios": meshes(peers=2).filter(lambda _: False)})
     with pytest.raises(InputError, match="gave no example"):
-        SeededExamples("none", none).example(ExampleId(0))
+        SeededExamples("none", none).example(0, DrawLog())
 
 
 def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -25,6 +25,7 @@ from simharness.scenario.kind_config import ConfigReader
 
 _TAGS: Final = {"echo::Ping": False, "echo::Pong": True}
 _HEADER: Final = Struct(">QB")
+_HEADER_BYTES: Final = _HEADER.size
 _MAX_PAYLOAD: Final = 1 << 20
 
 
@@ -55,13 +56,13 @@ class EchoCodec:
         tag, payload = wire.tag, wire.payload
         pong = _TAGS.get(tag)
         size = len(payload)
-        if pong is None or size < _HEADER.size:
+        if pong is None or size < _HEADER_BYTES:
             raise ValueError(f"not an echo message: {tag}")
         number, length = _HEADER.unpack_from(payload)
-        end = _HEADER.size + length
+        end = _HEADER_BYTES + length
         if size < end:
             raise ValueError(f"not an echo message: {tag}")
-        return Echo(payload[_HEADER.size : end].decode(), number, size, pong)
+        return Echo(payload[_HEADER_BYTES:end].decode(), number, size, pong)
 
     def frame_overhead(self, tag: str) -> int:
         """Return 0: the echo transport adds nothing (ruling N19)."""
@@ -94,11 +95,8 @@ class EchoHost:
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
         """Answer a ping, and record the message."""
         del now_ns
-        if isinstance(message, SendFailed):
-            self._failures += 1
-            return (RecordEvent({"kind": "EchoFailed", "to": message.to, "reason": message.reason}),)
         if not isinstance(message, App):
-            return ()
+            return self._failed(message) if isinstance(message, SendFailed) else ()
         echo: Echo = message.message
         actions: list[Action] = []
         if self._records:
@@ -110,6 +108,10 @@ class EchoHost:
             if self._answers:
                 actions.append(Send(echo.sender, Echo(self.id, echo.number, self._size, pong=True)))
         return actions
+
+    def _failed(self, message: SendFailed) -> Sequence[Action]:
+        self._failures += 1
+        return (RecordEvent({"kind": "EchoFailed", "to": message.to, "reason": message.reason}),)
 
     def snapshot(self) -> bytes:
         """Return the counters."""

@@ -82,9 +82,9 @@ class _Incarnation:
                     yield from self._acquire()
                     continue
                 reply = yield from self._store.read(self._state.version)
-                if isinstance(reply, Tombstoned):
-                    return Ending.TOMBSTONED
                 if not isinstance(reply, Batches):
+                    if isinstance(reply, Tombstoned):
+                        return Ending.TOMBSTONED
                     yield Sleep(until_ns=self._ctx.now() + STORE_RETRY_NS)
                     continue
                 self._state = extend(self._state, reply.batches, self._defects)
@@ -125,7 +125,7 @@ class _Incarnation:
         sent_at = self._ctx.now()
         self._local_view.sending(call, sent_at)
         reply = yield call
-        assert isinstance(reply, Ok | Refused | Unknown | Created | Found | Ceased), "a reply of another call"
+        assert isinstance(reply, (Found, Ok, Refused, Unknown, Created, Ceased)), "a reply of another call"
         if isinstance(reply, Unknown) and SupervisorDefect.UNKNOWN_MEANS_REFUSED in self._defects:
             reply = Refused()
         self._local_view.learn(call, reply, self._state, sent_at, self._ctx.now())

@@ -26,9 +26,10 @@ from simharness.contracts.mutations import (
     ProcessSignal,
 )
 from simharness.contracts.scenario import Scenario
-from simharness.core.rng import Root, Stream
+from simharness.core.rng import Root
 from simharness.core.units import NS_PER_MS
 from simharness.systems.training.config import Policy, Strategy
+from simharness.systems.training.data import Draws
 from simharness.systems.training.kind_config import default_shard_sizes
 from simharness.systems.training.strategies import HUB, MODELS, SIX_INVARIANTS, training_job, workers_named
 
@@ -81,9 +82,9 @@ class Mix(msgspec.Struct, frozen=True, kw_only=True):
 EVERYTHING: Final = Mix()
 
 
-def scenario_of(case: Case, mix: Mix = EVERYTHING) -> Scenario:
-    """Return the complete scenario of a case: job, faults, restoration, and what must hold."""
-    draw = _Draw(Root(case.seed).mutation(0))
+def scenario_of(case: Case, mix: Mix = EVERYTHING, stream: Draws | None = None) -> Scenario:
+    """Return the complete scenario of a case: job, faults, restoration, and what must hold. `stream` replaces the seed's."""
+    draw = _Draw(stream or Root(case.seed).mutation(0))
     workers = _workers(draw, mix)
     names = workers_named(workers)
     table = _table(draw, workers, case)
@@ -115,7 +116,7 @@ def scenario_of(case: Case, mix: Mix = EVERYTHING) -> Scenario:
 class _Draw:
     """Draws from one stream."""
 
-    def __init__(self, stream: Stream) -> None:
+    def __init__(self, stream: Draws) -> None:
         self.stream = stream
 
     def below(self, bound: int) -> int:
@@ -182,7 +183,7 @@ def _shards(draw: _Draw, workers: int) -> list[int]:
 class _Fault(_Draw):
     """Draws one fault that begins at `at_ns` and is over at `end_ns`."""
 
-    def __init__(self, stream: Stream, workers: tuple[str, ...], at_ns: int, end_ns: int) -> None:
+    def __init__(self, stream: Draws, workers: tuple[str, ...], at_ns: int, end_ns: int) -> None:
         super().__init__(stream)
         self.workers, self.peers = workers, (*workers, HUB)
         self.at_ns, self.end_ns, self.lasts_ns = at_ns, end_ns, end_ns - at_ns

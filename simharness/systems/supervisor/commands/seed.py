@@ -65,6 +65,14 @@ def minimised(args: argparse.Namespace) -> int:
     place = Path(args.out) if args.out is not None else _REGRESSIONS.joinpath(f"{found.violated}-{found.seed}.toml")
     check_own(place, _is_minimised, by="minimise")
     formatting.print_defects(() if args.json else task.defects)
+    report = write_minimised(found, task, place, quiet=args.json)
+    if args.json:
+        formatting.print_json(report)
+    return PASSED
+
+
+def write_minimised(found: Run, task: Task, place: Path, *, quiet: bool) -> dict[str, Any]:
+    """Minimise a failing run and write its file. Return the facts about it; print them too, unless `quiet`."""
     small = minimise(found, defects=task.switched_off)
     _, text = regression(small, found_with=task.defects)
     with structured_io(place):
@@ -78,12 +86,10 @@ def minimised(args: argparse.Namespace) -> int:
         "file": str(place),
         "replay": _replay_line(place, task.defects),
     }
-    if args.json:
-        formatting.print_json(report)
-    else:
+    if not quiet:
         print(f"minimised    invariant {found.violated}: {small.before} -> {small.size} entries, {place}")
         print(f"replay       {report['replay']}")
-    return PASSED
+    return report
 
 
 def _is_minimised(data: bytes) -> bool:

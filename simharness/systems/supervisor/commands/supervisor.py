@@ -12,11 +12,11 @@ import msgspec
 from simharness.cli import argument_types, formatting, progress
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.parser import add_actions, refuse_with
-from simharness.cli.seed_options import seeds
+from simharness.cli.seed_options import add_guided_option, add_seed_options, seeds
 from simharness.core.choices import choose_defects
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_S
-from simharness.systems.supervisor.commands import seed
+from simharness.systems.supervisor.commands import seed, sweep
 from simharness.systems.supervisor.commands.batch_file import merged
 from simharness.systems.supervisor.commands.pool import tallies
 from simharness.systems.supervisor.world.batch import DEFECT_NAMES, Breach, Tally, Task, plain
@@ -32,10 +32,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the actions of `simharness supervisor`."""
     summaries = {
         "batch": "run many seeds",
+        "sweep": "run seeds until the first violation, and minimise it; also guided, or on a cluster",
         "replay": "run one seed twice and its recorded schedule once, or the schedule of a file twice",
         "minimise": "write the smallest schedule of a failing seed as a scenario",
     }
-    batch, replay, minimise = add_actions(parser, summaries)
+    batch, search, replay, minimise = add_actions(parser, summaries)
 
     which = batch.add_mutually_exclusive_group(required=True)
     which.add_argument("--seeds", metavar="A..B", help="seeds from A to B, B excluded")
@@ -51,6 +52,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     batch.add_argument("--common", action="store_true", help="with --coverage: only the counters of a merge request")
     batch.add_argument("--stop-at-first", action="store_true", help="stop after the block with a violation")
     batch.add_argument("--shard", metavar="I/K", help="only the seeds that are I modulo K")
+
+    add_seed_options(search)
+    add_guided_option(search)
+    search.add_argument("--shape", choices=SHAPES, help="(each seed draws one)")
+    _add_defects(search)
 
     which = replay.add_mutually_exclusive_group(required=True)
     which.add_argument("--seed", type=argument_types.unsigned, help="this seed")
@@ -75,6 +81,7 @@ def run(args: argparse.Namespace) -> int:
         "batch": _batch,
         "minimise": seed.minimised,
         "replay": seed.replay,
+        "sweep": sweep.run,
     }
     return actions[args.action](args)
 

@@ -5,6 +5,7 @@ from typing import Any, Final, Literal, get_args, get_origin
 
 import msgspec
 
+from simharness.core.draw_log import DrawLog
 from simharness.core.units import NS_PER_S, PPM
 from simharness.systems.supervisor.world.fault_modes import CLASS_SHARES, CLASSES, KINDS
 from simharness.systems.supervisor.world.schedule_source import Draws
@@ -51,8 +52,10 @@ FIELDS: Final = tuple(field.encode_name for field in msgspec.structs.fields(Prof
 """The names of the fields as a scenario spells them."""
 
 
-def draw(draws: Draws, shape: Shape | None = None, given: Mapping[str, Any] | None = None) -> Profile:
-    """Draw the profile of a seed; what is `given`, under its scenario name, stands.
+def draw(
+    draws: Draws, shape: Shape | None = None, given: Mapping[str, Any] | None = None, log: DrawLog | None = None
+) -> Profile:
+    """Draw the profile of a seed; what is `given`, under its scenario name, stands. `log` may replace draws.
 
     Raises:
         ValueError: If a given value is not one that the field can have; one line a mistake.
@@ -63,32 +66,39 @@ def draw(draws: Draws, shape: Shape | None = None, given: Mapping[str, Any] | No
     mistakes = complaints(fixed)
     if mistakes:
         raise ValueError("\n".join([f"{field}: {rule}" for field, rule in mistakes]))
-    below = draws.below
-    name = fixed.get("class") or _class(draws)
+    noted = log or DrawLog()
+
+    def below(bound: int, name: str) -> int:
+        return noted.named(f"{name} of {bound}", bound, draws.below(bound, f"param/{name}"))
+
+    def happens(ppm: int, name: str) -> bool:
+        return bool(noted.named(name, 2, int(draws.ppm(ppm, f"param/{name}"))))
+
+    name = fixed.get("class") or _class(below(sum([share for _, share in CLASS_SHARES]), "class"))
     kind = CLASSES[name]
     storm = name == "launch_storm"
-    store = fixed.get("store") or ("memory", "file")[below(2, "param/store")]
-    steps = _FEWEST_STEPS + below(_MOST_STEPS - _FEWEST_STEPS + 1, "param/steps")
-    everyone = draws.ppm(700_000 if storm else PPM // _THIRD, "param/lock")
-    density = _DENSITIES[below(len(_DENSITIES), "param/density")]
-    tampered = store == "file" and draws.ppm(_TAMPER_PPM, "param/tamper")
+    store = fixed.get("store") or ("memory", "file")[below(2, "store")]
+    steps = _FEWEST_STEPS + below(_MOST_STEPS - _FEWEST_STEPS + 1, "steps")
+    everyone = happens(700_000 if storm else PPM // _THIRD, "lock")
+    density = _DENSITIES[below(len(_DENSITIES), "density")]
+    tampered = store == "file" and happens(_TAMPER_PPM, "tamper")
     lingers = _STORM_LINGERS if name == "requeue_storm" else _LINGERS
     drawn: dict[str, Any] = {
-        "shape": SHAPES[below(len(SHAPES), "param/shape")],
+        "shape": SHAPES[below(len(SHAPES), "shape")],
         "store": store,
         "class": name,
-        "supervisors": 2 + below(2, "param/supervisors") if storm else 1 + below(_THIRD, "param/supervisors"),
+        "supervisors": 2 + below(2, "supervisors") if storm else 1 + below(_THIRD, "supervisors"),
         "lock": "everyone" if everyone else "exclusive",
-        "kinds": tuple([one for one in KINDS if one in kind.forced or draws.ppm(density, f"param/kind/{one}")]),
-        "rate_ppm": _RATES[below(len(_RATES), "param/rate")],
-        "start_wait_ns": NS_PER_S * ((45, 10)[below(2, "param/start_wait")] if kind.short_waits else 45),
-        "shared": draws.ppm(350_000 if name == "requeue_storm" else 200_000, "param/shared"),
-        "node_loss": "hold" if draws.ppm(250_000, "param/node_loss") else "resubmit",
-        "abandon": "manual" if draws.ppm(300_000, "param/abandon") else "auto",
-        "tamper": TAMPERS[below(len(TAMPERS), "param/tamper_kind")] if tampered else "none",
-        "tamper_step": 20 + below(steps, "param/tamper_step"),
+        "kinds": tuple([one for one in KINDS if one in kind.forced or happens(density, f"kind/{one}")]),
+        "rate_ppm": _RATES[below(len(_RATES), "rate")],
+        "start_wait_ns": NS_PER_S * ((45, 10)[below(2, "start_wait")] if kind.short_waits else 45),
+        "shared": happens(350_000 if name == "requeue_storm" else 200_000, "shared"),
+        "node_loss": "hold" if happens(250_000, "node_loss") else "resubmit",
+        "abandon": "manual" if happens(300_000, "abandon") else "auto",
+        "tamper": TAMPERS[below(len(TAMPERS), "tamper_kind")] if tampered else "none",
+        "tamper_step": 20 + below(steps, "tamper_step"),
         "steps": steps,
-        "linger_ns": lingers[below(len(lingers), "param/linger")],
+        "linger_ns": lingers[below(len(lingers), "linger")],
     }
     return msgspec.convert(drawn | fixed, Profile)
 
@@ -134,8 +144,7 @@ def table(profile: Profile) -> dict[str, Any]:
     return found
 
 
-def _class(draws: Draws) -> str:
-    left = draws.below(sum([share for _, share in CLASS_SHARES]), "param/class")
+def _class(left: int) -> str:
     for name, share in CLASS_SHARES:
         left -= share
         if left < 0:

@@ -5,9 +5,10 @@ from typing import Any
 
 import msgspec
 
+from simharness.core.draw_log import DrawLog
 from simharness.systems.supervisor.config import NO_DEFECTS, Defects
 from simharness.systems.supervisor.world.causes import CauseLog
-from simharness.systems.supervisor.world.invariants import Violation
+from simharness.systems.supervisor.world.invariants import Batch, Violation
 from simharness.systems.supervisor.world.params import Profile, Shape, draw
 from simharness.systems.supervisor.world.schedule import Entry
 from simharness.systems.supervisor.world.schedule_source import Draws, ReplayedSchedule
@@ -25,6 +26,8 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     quiet_steps: int
     now_ns: int
     seen: frozenset[str]
+    record: tuple[Batch, ...] = ()
+    """The acknowledged batches of the job's record."""
     violated: str | None = None
     message: str = ""
     refused: bool = False
@@ -36,9 +39,10 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
 
 def run(
     seed: int,
-    shape: Shape,
+    shape: Shape | None,
     *,
     given: Mapping[str, Any] | None = None,
+    log: DrawLog | None = None,
     schedule: Sequence[Entry] | None = None,
     defects: Defects = NO_DEFECTS,
     skip: Iterable[str] = (),
@@ -50,8 +54,9 @@ def run(
 
     Args:
         seed: The scenario seed.
-        shape: The scheduler's shape.
+        shape: The scheduler's shape; None to draw it.
         given: Profile fields, under their scenario names, that are not drawn.
+        log: Notes the draws of the profile, and may replace some.
         schedule: Replayed in place of the drawn schedule.
         defects: Rules that are switched off.
         skip: Invariants that are not looked at.
@@ -63,7 +68,7 @@ def run(
         ValueError: If a given field is not one that a profile can have.
     """
     draws = Draws.of_seed(seed)
-    profile = draw(draws, shape, given)
+    profile = draw(draws, shape, given, log)
     replay = None if schedule is None else ReplayedSchedule(schedule)
     violated, message = None, ""
     world = World(draws, profile, schedule=replay, defects=defects, skip=skip, keep=keep, causes=causes)
@@ -85,6 +90,7 @@ def run(
         quiet_steps=world.quiet_steps,
         now_ns=world.now,
         seen=frozenset(world.seen),
+        record=tuple(world.checks.acknowledged),
         violated=violated,
         message=message,
         refused=world.ledger.tampered,
