@@ -1,6 +1,8 @@
 """The compiled build (SIMHARNESS_COMPILE=1) writes the same bundles as the sources."""
 
+import ast
 import os
+import runpy
 import shutil
 import subprocess
 import sys
@@ -28,6 +30,32 @@ def test_each_pattern_names_a_module() -> None:
     settings = tomllib.loads(ROOT.joinpath("pyproject.toml").read_text(encoding="utf-8"))
     patterns = settings["tool"]["hatch"]["build"]["targets"]["wheel"]["hooks"]["custom"]["compiled"]
     assert [pattern for pattern in patterns if not list(ROOT.joinpath("simharness").glob(pattern))] == []
+
+
+BUILD = runpy.run_path(str(ROOT / ".build" / "compile_modules.py"))
+
+
+def test_the_ancestors_of_a_planted_bug_stay_open() -> None:
+    """A class that only compiled classes inherit from does not."""
+    texts = {
+        "a.py": "class A: ...\nclass B(A): ...\nclass C: ...\nclass D(C): ...",
+        "b.py": "from a import B\nclass Bug(B): ...",
+    }
+    found = BUILD["subclassed"]({Path(name): ast.parse(text) for name, text in texts.items()}, [Path("a.py")])
+    assert sorted(name for _, name in found) == ["A", "B", "Bug"]
+
+
+def test_a_native_class_behaves_like_its_source() -> None:
+    """It has the same defaults and comparison, and no line moves."""
+    text = ROOT.joinpath("simharness", "contracts", "network.py").read_text(encoding="utf-8")
+    changed, module = (
+        BUILD["prepared"](text, ()),
+        {"mypyc_attr": lambda **_: lambda marked: marked, "__name__": __name__},
+    )
+    exec(changed, module)  # noqa: S102
+    drop = module["Drop"]
+    assert (drop.__bases__, changed.count("\n")) == ((object,), text.count("\n"))
+    assert drop("lossy") == drop("lossy", -1, notices=()) != drop("lossy", 0)
 
 
 def bundles(place: Path, package: Path) -> dict[str, bytes]:

@@ -92,10 +92,19 @@ def responsible_frame(error: BaseException) -> "FrameSummary | None":
 
     Without such code, return the last frame outside of the standard library, if there is one.
     """
+    frames = [frame for frame in frames_of(error) if not _is_standard(frame.filename)]
+    return next((frame for frame in reversed(frames) if _is_under_test(frame.filename)), frames[-1] if frames else None)
+
+
+def frames_of(error: BaseException) -> "list[FrameSummary]":
+    """Return the frames of an exception. Compiled modules give relative file names; these become absolute too."""
     from traceback import extract_tb  # noqa: PLC0415  # slow to import, and needed only here
 
-    frames = [frame for frame in extract_tb(error.__traceback__) if not _is_standard(frame.filename)]
-    return next((frame for frame in reversed(frames) if _is_under_test(frame.filename)), frames[-1] if frames else None)
+    frames = extract_tb(error.__traceback__)
+    for frame in frames:
+        if frame.filename.startswith("simharness/"):
+            frame.filename = _HARNESS + frame.filename.removeprefix("simharness/")
+    return frames
 
 
 def _is_standard(file: str) -> bool:

@@ -30,8 +30,7 @@ from simharness.contracts.scenario import Scenario
 from simharness.contracts.triggers import Triggered, aimed
 from simharness.core.errors import EngineAbort, SimharnessError
 from simharness.core.rng import Root
-from simharness.core.safe_repr import describe_exception, shown, text_of
-from simharness.engine import clocks, peer_state
+from simharness.core.safe_repr import describe_exception, frames_of, shown, text_of
 from simharness.engine.event_counts import EventCounts
 from simharness.engine.peer_state import PeerState
 from simharness.engine.queue import (
@@ -52,7 +51,7 @@ from simharness.engine.queue import (
     band,
 )
 
-_OWN_FILES: Final = (__file__, clocks.__file__, peer_state.__file__)
+_OWN_FILES: Final = tuple([f"simharness/engine/{name}.py" for name in ("host_runtime", "clocks", "peer_state")])
 
 
 def _last_sender_first(held: Sequence[Entry]) -> Sequence[Entry]:
@@ -69,10 +68,8 @@ def host_raised(error: BaseException, host_id: str | None, at_ns: int) -> Engine
 
     An exception inside the engine counts too, because an invalid return value of the host causes it.
     """
-    from traceback import extract_tb  # noqa: PLC0415  # slow to import, and rarely needed
-
     detail = describe_exception(error)
-    if error.__traceback__ is not None and extract_tb(error.__traceback__)[-1].filename in _OWN_FILES:
+    if error.__traceback__ is not None and frames_of(error)[-1].filename.endswith(_OWN_FILES):
         return EngineAbort(
             rule="kind-contract", detail=f"what was returned is of another form: {detail}", host_id=host_id, at_ns=at_ns
         )
@@ -347,9 +344,10 @@ class HostCalls:
         if target is slot:
             self._abort("self-send", "a host may not send to itself", slot)
         now_ns = self._now_ns
-        wire = send.wire or slot.codec.encode(send.message)
+        codec: Any = slot.codec  # without types, so that a compiled build reports wrong ones as below
+        wire: Any = send.wire or codec.encode(send.message)
         tag, payload = wire.tag, wire.payload
-        overhead = slot.codec.frame_overhead(tag)
+        overhead = codec.frame_overhead(tag)
         if type(payload) is not bytes or type(overhead) is not int or overhead < 0:
             self._abort("kind-contract", _wrong_frame(slot.tag, tag, payload, overhead), slot)
         if slot.sizes_wanted:  # for `message_size_bounded`, because the kind does not record its own sends

@@ -46,7 +46,8 @@ class PeerState:
         self.decl = decl
         self.kind = kind
         self.tag = kind.kind_tag
-        self.codec = kind.codec
+        self.codec = codec = kind.codec
+        _ = codec.encode, codec.decode, codec.frame_overhead  # a codec that lacks one is refused now (ruling C8)
         self.ticked = is_ticked(kind)
         self.period_ns = scenario.tick_period_ns(decl)
         if self.ticked and not self.period_ns:

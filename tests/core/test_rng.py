@@ -183,6 +183,7 @@ def test_a_triple_is_three_draws(before: int, times: int) -> None:
         assert at_once.u64() == singly.u64()
     for _ in range(times):
         assert at_once.triple() == (singly.u64() >> 32, singly.u64() >> 32, singly.u64() >> 32)
+    assert at_once.triple(0, 0) == (0, singly.triple()[1], 0)
     assert at_once.state == singly.state
 
 
@@ -192,7 +193,8 @@ def test_halves_are_draws(counts: list[int]) -> None:
     at_once, singly = Root(2).link("a", "b"), Root(2).link("a", "b")
     for count in counts:
         assert [at_once.halves() for _ in range(count)] == [divmod(singly.u64(), 2**32) for _ in range(count)]
-        assert at_once.state == singly.state
+        assert at_once.triple(0, 0) == (0, singly.triple()[1], 0)
+    assert at_once.state == singly.state
 
 
 def test_an_all_zero_state_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:

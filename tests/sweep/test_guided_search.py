@@ -9,12 +9,13 @@ from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.contracts.records import EventRecord
+from simharness.core.draw_log import DrawLog
 from simharness.core.rng import Root
-from simharness.properties.example_id import TO_THE_END, ExampleId, Redraw
 from simharness.properties.run_in_memory import play
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.session_options import KINDS
-from simharness.sweep.event_patterns import event_patterns
+from simharness.sweep import guided_search
+from simharness.sweep.event_patterns import count_patterns, event_patterns
 from simharness.sweep.guided_search import Guide
 from simharness.sweep.seed_run import row_of
 from tests.cli.support import Terminal
@@ -81,55 +82,72 @@ def test_patterns_of_a_run() -> None:
     }
 
 
-@given(st.lists(st.builds(Redraw, st.integers(0, 6), st.integers(0, 6), st.integers(1, 9))))
-def test_the_latest_redraw_of_a_step_wins(redraws: list[Redraw]) -> None:
-    """The oracle keeps one seed for each step."""
-    example, seeds = ExampleId(0), [0] * 7
-    for redraw in redraws:
-        example = example.redrawn(redraw)
-        for step in range(redraw.first, redraw.last):
-            seeds[step] = redraw.seed
-    assert [example.seed_of(step) for step in range(7)] == seeds
+def test_patterns_of_events_without_a_host() -> None:
+    events = [{"event": "ended", "why": "lost", "at": 1}] * 3 + [{"event": "settled"}]
+    assert count_patterns(events) == ["1 times ended lost", "2 times ended lost", "1 times settled"]
+
+
+@given(st.lists(st.tuples(st.integers(1, 4), st.integers(0, 99))), st.integers())
+def test_kept_draws_repeat_an_example_and_stay_in_their_range(draws: list[tuple[int, int]], wrong: int) -> None:
+    first = DrawLog()
+    values = [first.unnamed(bound, drawn % bound) for bound, drawn in draws]
+    again, edited = DrawLog(first.values), DrawLog(dict.fromkeys(first.values, wrong))
+    assert [again.unnamed(bound, 0) for bound, _ in draws] == values
+    assert all(0 <= edited.unnamed(bound, 0) < bound for bound, _ in draws)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_variant_repeats_the_earlier_steps(seed: int) -> None:
-    """Its records are the same until the redrawn step, and its scenario file gives the digest of its row."""
-    changed = ExampleId(seed, (Redraw(10, TO_THE_END, 99),))
-    parent, variant = EXAMPLES.example(ExampleId(seed)), EXAMPLES.example(changed)
-    early = [
-        [one for one in each.run[0].records if one.virtual_time_ns < parent.steps_ns[10]] for each in (parent, variant)
-    ]
+def test_a_variant_repeats_the_kept_draws(seed: int) -> None:
+    """Its records are the same until the first new draw, and its scenario file gives the digest of its row."""
+    log = DrawLog()
+    parent = EXAMPLES.example(seed, log)
+    kept = dict(list(log.values.items())[: len(log.values) // 2])
+    variant = EXAMPLES.example(99, DrawLog(kept))
+    until_ns = parent.draws_ns[len(kept)]
+    early = [[one for one in each.run[0].records if one.virtual_time_ns < until_ns] for each in (parent, variant)]
     assert early[0] == early[1]
+    assert (variant.scenario.seed, variant.draws_ns[len(kept)]) == (parent.scenario.seed, until_ns)
     assert parent.scenario != variant.scenario
-    assert row_of(EXAMPLES, 1, KINDS, changed)["events_sha256"] == play(variant.scenario, KINDS).digest()
+    assert row_of(EXAMPLES, 99, KINDS, kept)["events_sha256"] == play(variant.scenario, KINDS).digest()
 
 
-def test_choices_do_not_depend_on_when_rows_arrive() -> None:
-    """One worker returns each row at once. Many workers take all examples that the guide gives."""
+def staged(example) -> dict:
+    """Return a row of a model in which six steps must each draw one of four values."""
+    log, stream = DrawLog(example.kept), Root(example.seed).mutation(0)
+    is_right = [log.unnamed(4, stream.below(4)) == 0 for _ in range(6)]
+    return {
+        "draws": log.values,
+        "patterns": {f"stage {step}": step + 1 for step in range([*is_right, False].index(False))},
+    }
+
+
+def test_choices_do_not_depend_on_when_rows_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One worker returns each row at once. Many workers take all examples that the guide gives. The corpus gets full meanwhile."""
+    monkeypatch.setattr(guided_search, "_MOST_RUNS", 64)
     one, many, singly, in_batches = Guide(0, 200), Guide(0, 200), [], []
-    for item in one:
-        singly.append(item)
-        one.learn({"patterns": {str(item[0] % 37): item[0] % 5}})
+    for example in one:
+        singly.append(example)
+        one.learn(staged(example))
     while batch := list(many):
         in_batches += batch
-        for seed, _ in batch:
-            many.learn({"patterns": {str(seed % 37): seed % 5}})
+        for example in batch:
+            many.learn(staged(example))
     assert singly == in_batches
-    assert [seed for seed, _ in singly] == list(range(200))
-    assert sum(bool(example.redraws) for _, example in singly) == 98
+    assert [example.seed for example in singly] == list(range(200))
+    assert 80 < sum(bool(example.kept) for example in singly) < 170
+    assert len(one._corpus._runs) < 64
 
 
 def test_a_bug_behind_several_stages_is_found_sooner() -> None:
-    """Six steps must each draw one of four values. A blind sweep needs 4,096 runs on average."""
+    """A blind sweep needs 4,096 runs on average."""
 
     def runs(first: int) -> int:
         guide = Guide(first, first + 4_096)
-        for seed, example in guide:
-            is_right = [Root(example.seed_of(step)).mutation(step).below(4) == 0 for step in range(6)]
-            if all(is_right):
-                return seed - first
-            guide.learn({"patterns": {f"stage {step}": step for step in range(is_right.index(False))}})
+        for example in guide:
+            row = staged(example)
+            if "stage 5" in row["patterns"]:
+                return example.seed - first
+            guide.learn(row)
         return 4_096
 
     assert median(runs(first) for first in range(0, 50_000, 10_000)) < 410

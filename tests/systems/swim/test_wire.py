@@ -95,7 +95,7 @@ def test_what_lifeguard_adds_to_the_wire() -> None:
     assert update_json(same(2), SUSPECT, 2, same(9)) == claim[:-1] + b',"accuser":"' + b"09" * 32 + b'"}'
     nack = IndirectNack(sender=same(1), target=same(2), sequence=7)
     assert TAGS[IndirectNack] == "swactor_dist::IndirectNack"
-    assert encode(nack) == b'{"from":%b,"target":%b,"sequence":7}' % (BYTE_ARRAYS[same(1)](same(2)))
+    assert encode(nack) == b'{"from":%b,"target":%b,"sequence":7}' % (BYTE_ARRAYS[same(1)], BYTE_ARRAYS[same(2)])
     gossip = unpack(pack_updates([claim, update_json(same(2), SUSPECT, 2, same(9))]))
     assert gossip.updates == (Record(same(2), SUSPECT, 2),) * 2
     assert gossip.accusers == (None, same(9))

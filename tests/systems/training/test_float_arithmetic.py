@@ -67,6 +67,7 @@ def test_training_equals_plain_loops(fields: dict[str, object], seed: int, steps
     config = job(3, features=features, **fields)
     data = draw_data(streams(seed)("data"), config)
     code = Kernel(config, data)
+    code._is_small = bool(seed % 2)  # with the rows of all samples, or only those of the batch
     weights, momentum = vector(draw_start(streams(seed)("init"), config), 16), zeros(config.entries)
     for step in range(steps):
         ids = [(7 * step + 3 * at) % config.samples for at in range(1 + (seed + step) % 9)]

@@ -34,7 +34,8 @@ def run(args: argparse.Namespace) -> int:
         if not args.json:
             print(f"invariant {row['violated']}: {row['message']}", flush=True)
         found = worlds.run(row["seed"], DrawLog(row.get("kept")), keep=True)
-        report |= write_minimised(found, task, SWEEPS.joinpath(f"supervisor-{found.seed}.toml"), quiet=args.json)
+        small = write_minimised(found, task, SWEEPS.joinpath(f"supervisor-{found.seed}.toml"), quiet=args.json)
+        report |= {name: small[name] for name in ("file", "size", "replay")}
     if args.json:
         formatting.print_json(report)
     return FAILED if row["violated"] else PASSED

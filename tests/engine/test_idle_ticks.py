@@ -1,0 +1,39 @@
+"""The engine skips the ticks that a host has declared idle (ruling H6)."""
+
+import pytest
+
+from simharness.contracts.idle_ticks import IdleTicks
+from simharness.contracts.mutations import ClockOffset, PeerKill, PeerPause, PeerResurrect
+from simharness.engine.engine import Engine
+from simharness.network.link_network import LinkNetwork
+from tests.engine.scripted import MS, Log, ScriptedKind, disks_of, scenario
+
+
+class Sleepy(ScriptedKind):
+    """Its host has ten ticks, at 3.7 ms and then every 10 ms. It has nothing to do before 80 ms."""
+
+    uses_wall_clock = True
+
+    def new(self, context):
+        host = super().new(context)
+        host.idle_ticks = self.idle = IdleTicks()
+        self.idle.until_ns = 80 * MS
+        return host
+
+
+@pytest.mark.parametrize(
+    ("mutations", "called_ms", "skipped"),
+    [
+        ((), [3, 83, 93], 7),
+        ((PeerPause(at_ns=20 * MS, peer="a", duration_ns=20 * MS),), [3, 43, 83, 93], 4),
+        ((PeerKill(at_ns=20 * MS, peer="a"), PeerResurrect(at_ns=45 * MS, peer="a")), [3, 55, 85, 95], 2),
+        ((ClockOffset(at_ns=60 * MS, peer="a", offset_ns=MS),), [3, 64, 74, 84, 94], 5),
+    ],
+)
+def test_which_ticks_are_skipped(mutations, called_ms: list[int], skipped: int) -> None:
+    """Ticks that a pause suppresses do not count as skipped. A new instance has its own count."""
+    calls = []
+    kind = Sleepy(lambda host, now_ns: calls.append(now_ns // MS) or ())
+    script = scenario("a", mutations=mutations)
+    Engine(script, network=LinkNetwork(script), kinds={"scripted": kind}, disks=disks_of(script), sink=Log()).run()
+    assert (calls, kind.idle.skipped) == (called_ms, skipped)
