@@ -8,6 +8,7 @@ parent until shortly before the pattern, and continue with other faults and time
 from bisect import bisect_right
 from collections import Counter, deque
 from itertools import accumulate, islice
+from math import isqrt
 from typing import Annotated, Final, NamedTuple, Self
 
 import msgspec
@@ -19,12 +20,13 @@ _LEAST_LAG: Final = 4
 _LAG_SHARE: Final = 16
 """A choice ignores the latest runs: a sixteenth of all, and at least four. So many can run at the same time."""
 _FIRST_BLIND: Final = 16
-_BLIND_EVERY: Final = 6
-"""The first runs, and each sixth one, are the plain examples of their seeds: the patterns may say nothing about the bug."""
+_BLIND_EVERY: Final = 4
+"""The first runs, and each fourth one, are the plain examples of their seeds: the patterns may say nothing about the bug."""
 _REPEATS_EVERY: Final = 8
 """One variant in so many repeats the beginning of its parent."""
 _PARENTS: Final = 4
-"""The parent is one of so many runs with the pattern: those whose patterns are rarest in total."""
+_BEST_SHARE: Final = 8
+"""The parent is among the best eighth of the runs with the pattern, or the best four: those whose patterns are rarest in total."""
 _KEPT_PERCENT: Final = {True: 90, False: 50}
 """How often a draw is kept, by whether it seems to help."""
 _MOST_RUNS: Final = 4_096
@@ -115,7 +117,9 @@ class _Corpus:
             return {}
         pattern = self._targets[bisect_right(self._weights, random.u64() % self._weights[-1])]
         reaching = self._with_pattern[pattern]
-        parents = list(islice((number for number in self._ranking if reaching >> number & 1), _PARENTS))
+        ranked = (number for number in self._ranking if reaching >> number & 1)
+        parents = list(islice(ranked, max(_PARENTS, reaching.bit_count() // _BEST_SHARE)))
+        best = sum(1 << number for number in parents)
         parent = self._runs[parents[random.below(len(parents))]]
         if random.below(_REPEATS_EVERY) == 0:
             back = random.below(1 << random.below(5))  # the last faults may prevent more
@@ -123,7 +127,7 @@ class _Corpus:
         return dict(
             draw
             for draw in parent.draws.items()
-            if random.below(100) < _KEPT_PERCENT[self._helps(draw, reaching) or self._helps(draw, self._best)]
+            if random.below(100) < _KEPT_PERCENT[self._helps(draw, reaching) or self._helps(draw, best)]
         )
 
     def _helps(self, draw: tuple[str, int], runs: int) -> bool:
@@ -152,9 +156,11 @@ class _Corpus:
             self._with_draw[draw] = self._with_draw.get(draw, 0) | bit
 
     def _rank(self) -> None:
-        """Order the runs by the total rarity of their patterns. The first tenth are the best."""
+        """Order the runs by the total rarity of their patterns.
+
+        A pattern is chosen by the square root of its rarity. By rarity itself, a few rich runs would get nearly all variants.
+        """
         rarity = {pattern: 1 + _ONE // self._reached[pattern] for pattern in self._with_pattern}
-        self._targets, self._weights = list(rarity), list(accumulate(rarity.values()))
+        self._targets, self._weights = list(rarity), list(accumulate(map(isqrt, rarity.values())))
         totals = [sum(map(rarity.__getitem__, run.patterns)) for run in self._runs]
         self._ranking: list[int] = sorted(range(len(totals)), key=lambda number: (-totals[number], -number))
-        self._best = sum(1 << number for number in self._ranking[: max(_PARENTS, len(totals) // 10)])
