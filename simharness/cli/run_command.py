@@ -37,6 +37,7 @@ _RUNS: Final = Path(".simharness", "runs")
 _PROGRAMS: Final = Path(".simharness", "programs")
 _MOST_DISPATCHES: Final = 50_000
 """The longest run whose page `run` writes by itself, because that takes a few seconds."""
+_MOST_NOTES: Final = 3
 _LIMITS: Final = ("dispatch-budget", "pending-budget")
 """The rules that break off a run only because the command line says so."""
 _WORST_FIRST: Final = (ABORTED, FAILED, INCONCLUSIVE, PASSED)
@@ -301,8 +302,10 @@ def _show_page(
 
 
 def _print_result(result: Result, quotes: Mapping[str, str], note: str | None) -> None:
-    for text in (*([] if note is None else [note]), *result.not_applied):
+    for text in (*([] if note is None else [note]), *result.not_applied[:_MOST_NOTES]):
         print(f"note         {text}")
+    if more := result.not_applied[_MOST_NOTES:]:
+        print(f"note         and {len(more)} more that were not applied")
     if result.termination.reason == "early":
         print(f"ended early  {formatting.seconds(result.termination.at_ns)}: every assertion had its final verdict")
     formatting.print_verdicts(result.verdicts, quotes)

@@ -110,7 +110,11 @@ def what_is_wrong(outcomes: Mapping[str, int]) -> str:
 
 def _switched_on(task: Task) -> str:
     profile = "" if task.profile is None else f", swim profile {task.profile}"
-    return profile + (f", defects switched on: {', '.join(task.defects)}" if task.defects else "")
+    return (
+        (", guided" if task.is_guided else "")
+        + profile
+        + (f", defects switched on: {', '.join(task.defects)}" if task.defects else "")
+    )
 
 
 def _counts(counts: Any) -> str:
@@ -121,8 +125,9 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
     """Write the scenario of the first failing seed, shrunk on request; return the command that replays it, and the file."""
     scenario = task.source().example(row["seed"], DrawLog(row.get("kept"))).scenario
     stem = f"{task.name if task.name in PROPERTIES else default_name(task.target)}-{row['seed']}"
+    stem += "-guided" if task.is_guided else ""  # a blind sweep has another example for this seed
     shown_by_file = _shown_by_file(row)
-    origin = f"a guided sweep of {task.name}" if task.is_guided else task.name
+    origin = f"a guided sweep of {task.name} from seed {chosen_seeds(args)[0]}" if task.is_guided else task.name
     about = f"# Seed {row['seed']} of {origin}.\n#\n# reproduces: {_what_failed(row)}\n"
     expected = "fail-until-fix" if shown_by_file else "pass-now"
     header = f"{about}# expected: {expected}\n# extends: none\n\n"

@@ -12,6 +12,6 @@ class IdleTicks:
 
     def __init__(self) -> None:
         self.until_ns = 0
-        """Ticks before this time would return no action."""
+        """Ticks before this time would return no action. The engine sets it to 0 before each `recv`, which may move a deadline."""
         self.skipped = 0
         """The engine adds one for each tick that it skips. A host that counts ticks reads it and sets it back to 0."""

@@ -2,8 +2,10 @@
 
 import pytest
 
+from simharness.contracts.host import ScheduleTimer, Send
 from simharness.contracts.idle_ticks import IdleTicks
 from simharness.contracts.mutations import ClockOffset, PeerKill, PeerPause, PeerResurrect
+from simharness.contracts.scenario import MeshDecl
 from simharness.engine.engine import Engine
 from simharness.network.link_network import LinkNetwork
 from tests.engine.scripted import MS, Log, ScriptedKind, disks_of, scenario
@@ -37,3 +39,15 @@ def test_which_ticks_are_skipped(mutations, called_ms: list[int], skipped: int) 
     script = scenario("a", mutations=mutations)
     Engine(script, network=LinkNetwork(script), kinds={"scripted": kind}, disks=disks_of(script), sink=Log()).run()
     assert (calls, kind.idle.skipped) == (called_ms, skipped)
+
+
+@pytest.mark.parametrize(
+    "action", [lambda host: Send("b" if host.id == "a" else "a", b""), lambda host: ScheduleTimer(10 * MS, 1)]
+)
+def test_a_message_or_timer_ends_the_idle_time(action) -> None:
+    """It may have moved a deadline, and the host need not think of that."""
+    hosts = {}
+    kind = Sleepy(lambda host, now_ns: (action(hosts.setdefault(host.id, host)),) if host.ticks == 1 else ())
+    script = scenario("a", "b", meshes=(MeshDecl(),))
+    Engine(script, network=LinkNetwork(script), kinds={"scripted": kind}, disks=disks_of(script), sink=Log()).run()
+    assert [host.ticks for host in hosts.values()] == [10, 10]

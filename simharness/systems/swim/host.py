@@ -232,7 +232,6 @@ class SwimHost:
                 return self._backlog.add(message.message, now_ns)
             return self._receive(message.message, now_ns)
         if isinstance(message, SendFailed):
-            self.idle_ticks.until_ns = 0
             return self._actions(self.node.report_send_failure(self._directory.ids[message.to], now_ns), [])
         if isinstance(message, TimerFired):
             return self._served(message.token, now_ns)
