@@ -32,7 +32,13 @@ def encode_line(record: EventRecord | MutationRecord) -> bytes:
     if type(event) is not dict:
         _check_event(record, event)
     for value in event.values():
-        if type(value) is not str and type(value) is not int and value is not True and unwritable(value):
+        if (
+            type(value) is not str
+            and type(value) is not int
+            and value is not None
+            and value is not True
+            and unwritable(value)
+        ):
             _check_event(record, event)
     try:
         line: bytes = _DUMPS(

@@ -1,6 +1,9 @@
 """Lets a host say when it next has something to do, so that the engine skips its ticks until then."""
 
+from typing import Any, final
 
+
+@final
 class IdleTicks:
     """Keep one as the attribute `idle_ticks` of a host, and set `until_ns` in any call.
 
@@ -8,10 +11,25 @@ class IdleTicks:
     pause, nor a tick while a host reads a wrong clock. Live runs skip none.
     """
 
-    __slots__ = ("skipped", "until_ns")
+    __slots__ = ("checked_until_ns", "skipped")
 
     def __init__(self) -> None:
-        self.until_ns = 0
-        """Ticks before this time would return no action. The engine sets it to 0 before each `recv`, which may move a deadline."""
+        self.checked_until_ns = 0
+        """The value of `until_ns`, for the engine: a property would slow each dispatch."""
         self.skipped = 0
         """The engine adds one for each tick that it skips. A host that counts ticks reads it and sets it back to 0."""
+
+    @property
+    def until_ns(self) -> Any:
+        """Ticks before this time would return no action. The engine sets it to 0 before each `recv`, which may move a deadline.
+
+        Raises:
+            TypeError: If it is set to something other than an integer.
+        """
+        return self.checked_until_ns
+
+    @until_ns.setter
+    def until_ns(self, at_ns: Any) -> None:
+        if type(at_ns) is not int:
+            raise TypeError(f"until_ns must be an integer, such as 2**60 for no deadline, not {type(at_ns).__name__}")
+        self.checked_until_ns = at_ns

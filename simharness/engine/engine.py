@@ -341,7 +341,7 @@ class Engine(HostCalls):
                     tick = cast("Tick", entry[4])
                 slot = tick.slot
                 if slot.life == tick.life:
-                    if slot.may_skip and at_ns < slot.idle_ticks.until_ns:
+                    if slot.may_skip and at_ns < slot.idle_ticks.checked_until_ns:
                         slot.idle_ticks.skipped += 1
                     elif at_ns >= slot.no_ticks_before_ns:
                         self._current, slot.may_skip = slot, True

@@ -200,7 +200,7 @@ class HostCalls:
                 self._observer.duplicated(source, slot.id, arrive.at_ns)
         if slot.evidence and wire.tag in slot.evidence:
             self._record_delivery(source, slot.id, wire, sent_at_ns)
-        slot.idle_ticks.until_ns = 0
+        slot.idle_ticks.checked_until_ns = 0
         self._perform(slot, slot.host.recv(App(message), now_ns))
 
     def _record_delivery(self, source: str, target: str, wire: Wire, sent_at_ns: int) -> None:
@@ -224,7 +224,7 @@ class HostCalls:
         """Deliver an envelope to its host, now or after its pause. A dead host, or one that stopped receiving, never gets it."""
         if self._now_ns >= slot.no_calls_before_ns:
             self._current = slot
-            slot.idle_ticks.until_ns = 0
+            slot.idle_ticks.checked_until_ns = 0
             self._perform(slot, slot.host.recv(envelope, self._now_ns))
         elif not (slot.dead or slot.deaf):
             self._hold(slot, entry)
@@ -279,7 +279,7 @@ class HostCalls:
         if factor_x100 != slot.told_x100 and self._now_ns >= slot.no_calls_before_ns:
             slot.told_x100 = factor_x100
             self._current = slot
-            slot.idle_ticks.until_ns = 0
+            slot.idle_ticks.checked_until_ns = 0
             self._perform(slot, slot.host.recv(Slow(factor_x100), self._now_ns))
 
     # --- actions (§4.6) --------------------------------------------------------------------------------------------

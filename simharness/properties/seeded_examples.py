@@ -1,7 +1,6 @@
 """Examples of a property by seed, for a sweep: each seed gives one example, with its faults."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import cached_property, partial
 from hashlib import shake_256
 from types import FunctionType
@@ -14,7 +13,8 @@ from hypothesis.stateful import get_state_machine_test, invariant
 from simharness.contracts.scenario import Scenario
 from simharness.core.code_reference import load_reference, reference_of
 from simharness.core.draw_log import DrawLog
-from simharness.core.errors import InputError
+from simharness.core.errors import InputError, SimharnessError
+from simharness.core.safe_repr import describe_exception
 from simharness.properties.effects import Effects
 from simharness.properties.judge_run import Conclusion
 from simharness.properties.machine import SimulationMachine, machine_settings
@@ -69,14 +69,21 @@ class SeededExamples:
         """Run an example and return it, with the faults that the rules of the property have injected.
 
         Raises:
-            InputError: If the strategies of the property reject everything.
+            InputError: If the strategies of the property reject everything, or its own code raises an exception.
         """
         found = self._recorder.found
         found.clear()
         self._recorder.draw_log = log
         for attempt in range(_ATTEMPTS):
-            with suppress(_ExampleEndedError):
+            try:
                 self._run(shake_256(f"{seed} {attempt}".encode()).digest(_BYTES))
+            except _ExampleEndedError:
+                pass
+            except SimharnessError:
+                raise
+            except Exception as error:
+                rule = f"a strategy or rule of the property raised {describe_exception(error)}; a sweep judges only `assertions`"
+                raise InputError(file=self.name, field=f"seed {seed}", rule=rule) from error
             if found:
                 return found.pop()  # type: ignore[no-any-return]
             log.restart()
@@ -119,7 +126,7 @@ class _Recorder(SimulationMachine):
         return min_value + self._logged(max_value - min_value + 1, drawn - min_value)
 
     def _logged_boolean(self, draw: Callable[[float], bool], p: float = 0.5) -> bool:
-        """Leave out nearly certain draws. Before each step, one of them decides whether the example goes on."""
+        """Leave out nearly certain draws. Before each step, one of them decides whether the example continues."""
         drawn = draw(p)
         return bool(self._logged(2, drawn)) if 0 < round(p * 256) < 256 else drawn  # noqa: PLR2004  # the provider reads one byte
 

@@ -1,12 +1,16 @@
 """The engine against a bare heap loop and against SimPy, with and without recording, and as runs grow."""
 
+import signal
+import time
 from pathlib import Path
+from statistics import mean, median
 
 from tests.benchmarks.baselines import heap_loop, simpy_mesh
 from tests.benchmarks.measuring import Row, Scale, Spread, child, processor_s, ratio, rounds
 from tests.benchmarks.meshes import echo_text, loaded, run_dropping, scratch
 
 PEERS = 8
+ADDITIONS = 5_000
 EVENTS_A_SECOND = PEERS * 100 * (1 + 2 * (PEERS - 1))
 """Of virtual time: a tick, a ping to each other peer, its pong, all a hundred times."""
 
@@ -68,9 +72,9 @@ def growth(scale: Scale) -> list[Row]:
             for _ in range(1 if scale.tiny or size > 10**6 else 3)
         ]
         assert all(one.code == 0 for one in spent), spent[0].output
-        costs.append(min(float(one.output) for one in spent))
+        costs.append(median(float(one.output) for one in spent))
         memory = max(one.memory_mib for one in spent)
-        rows.append(Row(f"{size:,} events", f"{costs[-1] * 1e6:.2f} us an event, {memory:,.0f} MiB at most"))
+        rows.append(Row(f"{size:,} events", f"{costs[-1]:.0f} additions an event, {memory:,.0f} MiB at most"))
     worst = max(costs) / min(costs)
     rows.append(
         Row(
@@ -84,12 +88,27 @@ def growth(scale: Scale) -> list[Row]:
 
 
 def _one_size(events: int) -> float:
-    """Return the processor seconds an event of one recorded run of about that many events."""
+    """Return the cost of an event in one recorded run of about that many, in additions of a plain loop.
+
+    The speed of a machine can vary more than the budget allows. So a timer interrupts the run every 10 ms, and times that loop.
+    """
+    samples: list[float] = []
+
+    def sample(*_: object) -> None:
+        began, total = time.thread_time(), 0
+        for number in range(ADDITIONS):
+            total += number
+        samples.append(time.thread_time() - began)
+
     scenario = loaded(echo_text(PEERS, events * 1_000_000_000 // EVENTS_A_SECOND, records=True))
     with scratch() as bundles:
         bundles.run_recording(loaded(echo_text(PEERS, 20_000_000, records=True)))
         counts: list[int] = []
-        return processor_s(lambda: counts.append(bundles.run_recording(scenario))) / counts[0]
+        signal.signal(signal.SIGALRM, sample)
+        signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
+        seconds = processor_s(lambda: (sample(), counts.append(bundles.run_recording(scenario))))
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        return (seconds - sum(samples)) / counts[0] / mean(samples) * ADDITIONS
 
 
 if __name__ == "__main__":

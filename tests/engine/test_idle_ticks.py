@@ -51,3 +51,9 @@ def test_a_message_or_timer_ends_the_idle_time(action) -> None:
     script = scenario("a", "b", meshes=(MeshDecl(),))
     Engine(script, network=LinkNetwork(script), kinds={"scripted": kind}, disks=disks_of(script), sink=Log()).run()
     assert [host.ticks for host in hosts.values()] == [10, 10]
+
+
+@pytest.mark.parametrize("wrong", [None, 0.5e9])
+def test_a_deadline_is_an_integer(wrong) -> None:
+    with pytest.raises(TypeError, match="until_ns must be an integer"):
+        IdleTicks().until_ns = wrong

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 import simharness as sim
 from simharness.contracts.records import EventRecord
 from simharness.core.draw_log import DrawLog
+from simharness.core.errors import InputError
 from simharness.core.rng import Root
 from simharness.properties.run_in_memory import play
 from simharness.properties.seeded_examples import SeededExamples
@@ -181,3 +182,9 @@ def test_a_scenario_file_cannot_be_guided(simharness: Terminal) -> None:
     """It has no steps to draw anew."""
     said = simharness("sweep", str(ROOT / "scenarios/parity/reference.toml"), "--guided", "--seeds", "0..5")
     assert (said.code, "a scenario file has fixed faults" in said.err) == (2, True)
+
+
+def test_an_error_in_a_strategy_names_its_seed() -> None:
+    broken = type("Broken", (NeverBroken,), {"step_ms": st.just(0).map(lambda zero: 1 // zero), "__doc__": "Broken."})
+    with pytest.raises(InputError, match=r"(?s)seed 3.*ZeroDivisionError"):
+        SeededExamples("broken", broken).example(3, DrawLog())

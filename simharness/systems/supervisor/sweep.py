@@ -23,7 +23,7 @@ class RowForm(GuidedRow):
 
 
 class Worlds(NamedTuple):
-    """What all runs of a sweep share. Without a shape, each seed draws one."""
+    """The settings of all runs of a sweep. Without a shape, each seed draws one."""
 
     shape: Shape | None
     defects: Defects

@@ -55,7 +55,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
     add_seed_options(search)
     add_guided_option(search)
-    search.add_argument("--shape", choices=SHAPES, help="(each seed draws one)")
+    search.add_argument("--shape", choices=[*SHAPES, "both"], help="(both: each seed draws one)")
     _add_defects(search)
 
     which = replay.add_mutually_exclusive_group(required=True)

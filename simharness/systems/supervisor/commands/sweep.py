@@ -23,7 +23,7 @@ def run(args: argparse.Namespace) -> int:
     """Run the seeds that the row file does not hold yet."""
     first, last = chosen_seeds(args)
     task = Task(first=first, last=last, defects=choose_defects(args.defect, DEFECT_NAMES))
-    worlds = Worlds(args.shape, task.switched_off)
+    worlds = Worlds(None if args.shape == "both" else args.shape, task.switched_off)
     check_writable(SWEEPS.joinpath("x.toml"))
     formatting.print_defects(() if args.json else task.defects)
     row = _last_row(args, worlds, first, last)
@@ -34,7 +34,9 @@ def run(args: argparse.Namespace) -> int:
         if not args.json:
             print(f"invariant {row['violated']}: {row['message']}", flush=True)
         found = worlds.run(row["seed"], DrawLog(row.get("kept")), keep=True)
-        small = write_minimised(found, task, SWEEPS.joinpath(f"supervisor-{found.seed}.toml"), quiet=args.json)
+        small = write_minimised(
+            found, task, SWEEPS.joinpath(f"supervisor-{found.seed}-{found.trace_hash[:8]}.toml"), quiet=args.json
+        )
         report |= {name: small[name] for name in ("file", "size", "replay")}
     if args.json:
         formatting.print_json(report)
