@@ -1,6 +1,6 @@
 """Runs until a sweep finds a planted bug, blind and guided: the median of five sweeps, for each bug of each system.
 
-`python -m tests.benchmarks.guided_search [SYSTEM | BUG]...` takes about an hour of one core with the compiled build.
+`python -m tests.benchmarks.guided_search [SYSTEM | BUG]...` takes about half an hour of one core with the compiled build.
 """
 
 import sys
