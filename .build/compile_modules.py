@@ -32,7 +32,10 @@ def subclassed(trees, compiled):
 
 
 def make_native(node, lines):
-    """Give a subclass of `Fields` its own constructor and comparison. Compiled code then reads its fields from a C struct."""
+    """Give a subclass of `Fields` its own constructor and comparison. Compiled code then reads its fields from a C struct.
+
+    Do not mark it `acyclic`. With mypyc 2.5, such an object corrupts memory if it is freed inside a deeply nested value.
+    """
     fields = [one for one in node.body if isinstance(one, ast.AnnAssign)]
     names = [one.target.id for one in fields]
     stores = "; ".join(f"self.{name} = {name}" for name in names)
@@ -52,14 +55,10 @@ def prepared(text, open_classes):
     lines[tree.body[0].end_lineno] = "from typing import TYPE_CHECKING"
     for node in reversed(classes_of(tree)):
         if node.name in open_classes:
-            mark = "allow_interpreted_subclasses"
+            lines[node.lineno - 3] += "if TYPE_CHECKING: from mypy_extensions import mypyc_attr"
+            lines[node.lineno - 2] += "@mypyc_attr(allow_interpreted_subclasses=True)"
         elif [*map(ast.unparse, node.bases)] == ["Fields"]:
-            mark = "acyclic"
             make_native(node, lines)
-        else:
-            continue
-        lines[node.lineno - 3] += "if TYPE_CHECKING: from mypy_extensions import mypyc_attr"
-        lines[node.lineno - 2] += f"@mypyc_attr({mark}=True)"
     return "\n".join(lines)
 
 
@@ -84,8 +83,8 @@ def main(patterns):
         opt_level=os.environ.get("MYPYC_OPT_LEVEL", "2"),
         debug_level="0",
     )
-    for module in modules:
-        module.extra_compile_args += ["-fwrapv", "-fvisibility=hidden"]  # the random streams rely on the first
+    for module in modules:  # they share one list; the random streams rely on the first flag
+        module.extra_compile_args = [*module.extra_compile_args, "-fwrapv", "-fvisibility=hidden", "-fno-plt"]
     arguments = ["build_ext", "--inplace", f"--parallel={os.cpu_count() or 1}"]
     setup(name="compiled", packages=[], ext_modules=modules, script_args=arguments)
 

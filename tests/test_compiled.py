@@ -23,6 +23,14 @@ SCENARIOS = (
     "supervisor/smoke_slurm",
     "training/one_death",
 )
+FREE_NESTED = """
+from simharness.contracts.network import Drop
+chain = None
+for _ in range(200_000):
+    chain = [chain, Drop("lossy")]
+del chain
+"""
+"""Python postpones the freeing of deeply nested objects. That once corrupted the memory before a native object."""
 
 
 def test_each_pattern_names_a_module() -> None:
@@ -48,10 +56,7 @@ def test_the_ancestors_of_a_planted_bug_stay_open() -> None:
 def test_a_native_class_behaves_like_its_source() -> None:
     """It has the same defaults and comparison, and no line moves."""
     text = ROOT.joinpath("simharness", "contracts", "network.py").read_text(encoding="utf-8")
-    changed, module = (
-        BUILD["prepared"](text, ()),
-        {"mypyc_attr": lambda **_: lambda marked: marked, "__name__": __name__},
-    )
+    changed, module = BUILD["prepared"](text, ()), {"__name__": __name__}
     exec(changed, module)  # noqa: S102
     drop = module["Drop"]
     assert (drop.__bases__, changed.count("\n")) == ((object,), text.count("\n"))
@@ -91,6 +96,8 @@ def test_compiled_and_pure_runs_are_equal(tmp_path: Path) -> None:
     (wheel,) = tmp_path.glob("*.whl")
     zipfile.ZipFile(wheel).extractall(tmp_path / "compiled")
     assert list(tmp_path.joinpath("compiled", "simharness", "engine").glob("engine.*.so"))
+    checked = {**os.environ, "PYTHONMALLOC": "debug"}
+    subprocess.run([sys.executable, "-c", FREE_NESTED], cwd=tmp_path / "compiled", env=checked, check=True)
     pure, compiled = bundles(tmp_path / "a", ROOT), bundles(tmp_path / "b", tmp_path / "compiled")
     assert pure.keys() == compiled.keys()
     assert [name for name in pure if pure[name] != compiled[name] and not name.endswith("manifest.json")] == []
