@@ -97,7 +97,7 @@ def read_envelope(value: Any, payload: str) -> tuple[int, str | None, str, dict[
     """
     if not isinstance(value, dict) or [*value] != ["virtual_time_ns", "host_id", "kind_tag", payload]:
         raise ValueError(f"must be an object of virtual_time_ns, host_id, kind_tag, {payload}")
-    at_ns, host_id, kind_tag, body = value.values()
+    at_ns, host_id, kind_tag, body = value["virtual_time_ns"], value["host_id"], value["kind_tag"], value[payload]
     if type(at_ns) is not int or not 0 <= at_ns <= U64_MAX:
         raise ValueError("virtual_time_ns must be an unsigned 64-bit integer")
     if host_id is not None and not (type(host_id) is str and is_valid_id(host_id)):

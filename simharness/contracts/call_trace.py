@@ -6,6 +6,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from simharness.contracts.fields import Fields
 from simharness.contracts.host import HostKind, Wire
 from simharness.contracts.scenario import Scenario
 from simharness.core.safe_repr import describe_exception, shown
@@ -34,7 +35,7 @@ class Reading(NamedTuple):
     """Whether pictures leave it out: it carries no data, or a part of a message that a later one completes."""
 
 
-class Message(msgspec.Struct, kw_only=True):
+class Message(Fields):
     """One message, from its sending to its arrival or loss."""
 
     source: str

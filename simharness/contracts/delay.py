@@ -30,4 +30,4 @@ class Delay(msgspec.Struct, frozen=True, gc=False):
 
 
 NO_DELAY: Final = Delay()
-"""Stands for the parts of a delay in a run whose deliveries nobody observes."""
+"""Stands for the parts of a delay in a run without an observer."""

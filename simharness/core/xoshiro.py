@@ -82,7 +82,7 @@ class Stream:
     def triple(self, first: int = 1, third: int = 1) -> tuple[int, int, int]:
         """Draw `u32` three times, as each send on a link needs. One call keeps sends fast.
 
-        If `first` or `third` is 0, nobody reads that value. It is then 0, and the stream advances all the same.
+        If `first` or `third` is 0, the caller does not need that value. It is then 0, and the stream advances all the same.
         """
         a, b = self._a, self._b
         c, d = self._c ^ a, self._d ^ b

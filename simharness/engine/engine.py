@@ -118,7 +118,8 @@ class Engine(HostCalls):
         max_pending: int | None = None,
         max_same_instant: int = SAME_INSTANT_LIMIT,
     ) -> None:
-        super().__init__(scenario, network, kinds, disks, sink, evaluator, observer, root)
+        with rare_collections():
+            super().__init__(scenario, network, kinds, disks, sink, evaluator, observer, root)
         self._duration_ns = scenario.duration_ns
         self._early = evaluator is not None and scenario.early_terminate_on_all_assertions_resolved
         self._max_dispatches, self._max_same_instant, self._max_pending = max_dispatches, max_same_instant, max_pending

@@ -200,8 +200,13 @@ class HostCalls:
                 self._observer.duplicated(source, slot.id, arrive.at_ns)
         if slot.evidence and wire.tag in slot.evidence:
             self._record_delivery(source, slot.id, wire, sent_at_ns)
+        self._receive(slot, App(message))
+
+    def _receive(self, slot: PeerState, envelope: HostMessage) -> None:
+        """Call `recv` of a host, which ends its idle time (ruling H6)."""
+        self._current = slot
         slot.idle_ticks.checked_until_ns = 0
-        self._perform(slot, slot.host.recv(App(message), now_ns))
+        self._perform(slot, slot.host.recv(envelope, self._now_ns))
 
     def _record_delivery(self, source: str, target: str, wire: Wire, sent_at_ns: int) -> None:
         """Record a delivery, for the type tags in the `evidence_tags` of the receiving kind."""
@@ -223,9 +228,7 @@ class HostCalls:
     def _hear(self, slot: PeerState, envelope: HostMessage, entry: Entry) -> None:
         """Deliver an envelope to its host, now or after its pause. A dead host, or one that stopped receiving, never gets it."""
         if self._now_ns >= slot.no_calls_before_ns:
-            self._current = slot
-            slot.idle_ticks.checked_until_ns = 0
-            self._perform(slot, slot.host.recv(envelope, self._now_ns))
+            self._receive(slot, envelope)
         elif not (slot.dead or slot.deaf):
             self._hold(slot, entry)
 
@@ -278,9 +281,7 @@ class HostCalls:
         factor_x100 = slot.factor_x100(self._now_ns)
         if factor_x100 != slot.told_x100 and self._now_ns >= slot.no_calls_before_ns:
             slot.told_x100 = factor_x100
-            self._current = slot
-            slot.idle_ticks.checked_until_ns = 0
-            self._perform(slot, slot.host.recv(Slow(factor_x100), self._now_ns))
+            self._receive(slot, Slow(factor_x100))
 
     # --- actions (§4.6) --------------------------------------------------------------------------------------------
 

@@ -68,7 +68,7 @@ class MessageTracingEngine(Engine):
         finally:  # a fault of its disk may crash the host
             self._received = None
 
-    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002
+    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
         if self._received is not None:
             self._received.ended_at_ns, self._received.received_by = self._now_ns, self._call
         super()._perform(slot, actions, in_recv)
@@ -93,7 +93,7 @@ class CallTracingEngine(MessageTracingEngine):
         self._timers: dict[tuple[str, int, int], int] = {}
         self._cause: int | None = None
 
-    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002
+    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
         """Note the call before its actions. Ticks without an action are left out."""
         message, cause = self._received, self._cause
         if message is not None:

@@ -5,7 +5,7 @@ from typing import Final
 
 from simharness.contracts.fields import Fields
 
-_FEW: Final = 64
+_FEW: Final = 16
 
 
 class InFlight(Fields):

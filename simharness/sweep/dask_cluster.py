@@ -64,7 +64,7 @@ def _connect(address: str, jobs: int) -> "Client":
     try:
         from distributed import Client  # noqa: PLC0415  # slow to import, and an extra
     except ImportError:
-        rule = "needs the extra `dask`: pip install 'simharness[dask]'"
+        rule = "needs the extra `dask`: pip install 'simharness[dask]' (in a clone: pip install -e '.[dask]')"
         raise InputError(file="(command line)", field="--dask", rule=rule) from None
     try:
         if address:

@@ -186,11 +186,16 @@ class _Labels:
         """Reserve space for a label; return its place, or None if another label or the end of the part is in the way."""
         x = self._axis.x(at_ns) + shift
         box = (x, x + _CHAR * (len(words) + 1), y - 11, y + 2)
-        free = all(box[1] < a or b < box[0] or box[3] < c or d < box[2] for a, b, c, d in self._taken)
-        if anyway or (free and x + 2 * _CHAR >= 0 and box[1] <= self._axis.right + _RIGHT):
+        if anyway or (x + 2 * _CHAR >= 0 and box[1] <= self._axis.right + _RIGHT and self._is_free(*box)):
             self._taken.append(box)
             return f'x="{self._axis.percent(at_ns)}" dx="{shift}" y="{y}"'
         return None
+
+    def _is_free(self, left: int, right: int, top: int, bottom: int) -> bool:
+        """Look at the latest labels first: they are usually the nearest."""
+        return not any(
+            True for a, b, c, d in reversed(self._taken) if left <= b and a <= right and top <= d and c <= bottom
+        )
 
 
 def lanes(

@@ -66,7 +66,7 @@ def zoomable(
         part = timeline.between(from_ns, until_ns)
         drawn = "\n".join(draw_part(frame, part, width))
         is_first = from_ns == first.start_ns
-        packed.append("" if is_first else b64encode(zlib.compress(drawn.encode(), 9)).decode())
+        packed.append("" if is_first else b64encode(zlib.compress(drawn.encode())).decode())
         opacity = 0.06 + 0.3 * shortest_ns / max(1, until_ns - from_ns)  # a short part has many records a second
         place = f'x="{axis.percent(from_ns)}" width="{axis.percent(start_ns + until_ns - from_ns)}"'
         place += f' data-records="{len(part.messages) + len(part.events)}"'

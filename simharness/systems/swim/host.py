@@ -36,7 +36,7 @@ from simharness.systems.swim.host_codec import Malformed
 from simharness.systems.swim.ids import Directory, NodeId, node_id
 from simharness.systems.swim.messages import IndirectAck, JoinResponse, Message
 from simharness.systems.swim.outbox import Outgoing
-from simharness.systems.swim.wire import TAGS, encode
+from simharness.systems.swim.wire import TAGS, encode, encoded_size
 
 _NOTHING: Final[tuple[Action, ...]] = ()
 _directory: Final = lru_cache(maxsize=8)(Directory)
@@ -276,7 +276,7 @@ class SwimHost:
             "kind": "MessageReceived",
             "peer": None if sender is None else self._directory.name(sender),
             "message_kind": TAGS[type(message)],
-            "size": len(encode(message)),
+            "size": encoded_size(message),
         }
         outputs = self.node.handle(message, now_ns)
         self.idle_ticks.until_ns = self.node.idle_until_ns()

@@ -63,10 +63,12 @@ class SwimCodec:
 
 def _describe(message: msgspec.Struct, name: Callable[[NodeId], str]) -> str:
     """Return the fields of a message, with its gossip decoded and names in place of node ids."""
-    fields = {field: getattr(message, field) for field in message.__struct_fields__}
-    blob = fields.pop("piggyback", b"")
-    fields.pop("sender", None)  # the picture shows it
-    words = [f"{field}={_value(value, name)}" for field, value in fields.items()]
+    words = [
+        f"{field}={_value(getattr(message, field), name)}"
+        for field in message.__struct_fields__
+        if field not in ("sender", "piggyback")  # the picture shows the sender
+    ]
+    blob = getattr(message, "piggyback", b"")
     if blob:
         words.append(_gossip(blob, name))
     return " ".join(words)
@@ -84,6 +86,8 @@ def _gossip(blob: bytes, name: Callable[[NodeId], str]) -> str:
 
 def _value(value: Any, name: Callable[[NodeId], str]) -> str:
     match value:
+        case int():
+            return str(value)
         case Record(node, state, incarnation):
             return f"{name(node)} {STATE_NAMES[state]} {incarnation}"
         case NameEntry():

@@ -60,7 +60,8 @@ class Introspector:
         self._ring: deque[bytes] = deque(maxlen=RING)
 
     def _contact(self, peer: NodeId) -> _Contact:
-        self._stale[peer] = None
+        if self._texts:  # the first snapshot renders all entries anyway
+            self._stale[peer] = None
         found = self._contacts.get(peer)
         if found is None:
             self._contacts[peer] = found = _Contact()
@@ -123,7 +124,7 @@ class Introspector:
     def _peers(self) -> bytes:
         texts, known = self._texts, len(self._texts)
         if not known:
-            self._stale.update(dict.fromkeys(node for node, _ in self._members))
+            self._stale.update(dict.fromkeys([*self._contacts, *(node for node, _ in self._members)]))
         self._stale.pop(self._members.self_id, None)
         for node in self._stale:
             member = self._members.get(node)

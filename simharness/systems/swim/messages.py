@@ -39,7 +39,7 @@ class MetadataEntry(NamedTuple):
     generation: int
 
 
-class Ping(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class Ping(msgspec.Struct, frozen=True, gc=False):
     """A direct or relayed probe. The receiver answers `sender` with an Ack of the same sequence."""
 
     sender: NodeId
@@ -47,7 +47,7 @@ class Ping(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     piggyback: bytes = b""
 
 
-class Ack(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class Ack(msgspec.Struct, frozen=True, gc=False):
     """Answer to a Ping."""
 
     sender: NodeId

@@ -103,7 +103,7 @@ class Outbox:
         """Send a Ping to `to`."""
         claims = self._claims_against(to, in_ping=True)
         self._introspector.ping_sent(to, now_ns)
-        out.append(self._with_gossip(to, Ping(sender=self._id, sequence=sequence), claims))
+        out.append(self._with_gossip(to, Ping(self._id, sequence), claims))
         if not self._wasted_on(to):
             self._follow(to, out)
 
@@ -112,7 +112,7 @@ class Outbox:
         claims = self._claims_against(to, in_ping=False)
         if self._leaving:
             claims = [Record(self._id, MemberState.DEAD, self._members.self_incarnation)]
-        out.append(self._with_gossip(to, Ack(sender=self._id, sequence=sequence), claims))
+        out.append(self._with_gossip(to, Ack(self._id, sequence), claims))
         self._follow(to, out)
 
     def ping_req(self, relay: NodeId, target: NodeId, sequence: int, out: list[Output]) -> None:

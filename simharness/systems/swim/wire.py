@@ -140,18 +140,20 @@ def nested_cost(text: bytes) -> int:
     return len(BYTE_ARRAYS[text]) + 2
 
 
-def _probe(message: Any) -> bytes:
-    sender, sequence, gossip = (
+_SEQUENCES: Final = Cache[int, bytes](lambda sequence: b',"sequence":%d,"piggyback":' % sequence)
+
+
+def _probe_parts(message: Any) -> list[bytes]:
+    return [
+        b'{"from":',
         BYTE_ARRAYS[message.sender],
-        str(message.sequence).encode(),
+        _SEQUENCES[message.sequence],
         BYTE_ARRAYS[message.piggyback],
-    )
-    return b"".join([b'{"from":', sender, b',"sequence":', sequence, b',"piggyback":', gossip, b"}"])
+        b"}",
+    ]
 
 
 _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
-    Ping: _probe,
-    Ack: _probe,
     PingReq: lambda message: (
         b'{"from":%b,"target":%b,"sequence":%d,"piggyback":%b%b}'
         % (
@@ -191,7 +193,19 @@ def _entries(message: Any, text: Callable[[Any], bytes]) -> bytes:
 
 def encode(message: Message) -> bytes:
     """Return the payload of `message`. Its tag is `TAGS[type(message)]`."""
-    return _ENCODERS[type(message)](message)
+    kind = type(message)
+    return b"".join(_probe_parts(message)) if kind is Ping or kind is Ack else _ENCODERS[kind](message)
+
+
+def encoded_size(message: Message) -> int:
+    """Return `len(encode(message))`. For probes, which are most messages, this needs no payload."""
+    kind = type(message)
+    if kind is not Ping and kind is not Ack:
+        return len(encode(message))
+    size = 0
+    for part in _probe_parts(message):
+        size += len(part)
+    return size
 
 
 # --- decoding -------------------------------------------------------------------------------------------------------
@@ -241,16 +255,8 @@ def _sequence(body: Body) -> int:
 
 
 _READERS: Final[dict[str, Callable[[Body], Message]]] = {
-    TAGS[Ping]: lambda body: Ping(
-        sender=_IDS[bytes(body.sender)],
-        sequence=_sequence(body),
-        piggyback=_GOSSIP[bytes(body.piggyback)],
-    ),
-    TAGS[Ack]: lambda body: Ack(
-        sender=_IDS[bytes(body.sender)],
-        sequence=_sequence(body),
-        piggyback=_GOSSIP[bytes(body.piggyback)],
-    ),
+    TAGS[Ping]: lambda body: Ping(_IDS[bytes(body.sender)], _sequence(body), _GOSSIP[bytes(body.piggyback)]),
+    TAGS[Ack]: lambda body: Ack(_IDS[bytes(body.sender)], _sequence(body), _GOSSIP[bytes(body.piggyback)]),
     TAGS[PingReq]: lambda body: PingReq(
         sender=_IDS[bytes(body.sender)],
         target=_IDS[bytes(body.target)],

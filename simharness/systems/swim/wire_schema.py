@@ -13,7 +13,7 @@ _Natural = Annotated[int, msgspec.Meta(ge=0)]
 _MISSING: Final = msgspec.Raw(b"")
 
 
-class Body(msgspec.Struct, rename={"sender": "from"}):
+class Body(msgspec.Struct, rename={"sender": "from"}, gc=False):
     """The fields of all messages. Each type has some of them. Parts that repeat are decoded separately, and cached."""
 
     sender: msgspec.Raw = _MISSING
