@@ -49,16 +49,20 @@ def engine_for(
     limits: Limits = RUNAWAY,
     trace: CallTrace | None = None,
     root: Root | None = None,
+    wanted_events: frozenset[str] | None = None,
 ) -> Engine:
     """Create the engine, the hosts and the network of a scenario. The streaming evaluator is added if the scenario may end early.
 
     With a `trace`, the engine also notes each call of a host and each message there. `root` replaces the source of random numbers.
+    With `wanted_events`, hosts record only events of these kinds, and those that trigger faults.
 
     Raises:
         InputError: If a peer's kind is not known to `kinds`.
     """
     if evaluator is None and scenario.early_terminate_on_all_assertions_resolved:
         evaluator = StreamingEvaluator(scenario)
+    if wanted_events is not None:
+        wanted_events |= {one.after.event for one in scenario.triggered}
     engine: Callable[..., Engine] = Engine
     if trace is not None:
         engine = partial(CallTracingEngine if trace.most_messages is None else MessageTracingEngine, trace)
@@ -71,6 +75,7 @@ def engine_for(
         evaluator=evaluator,
         observer=observer,
         root=root,
+        wanted_events=wanted_events,
         max_dispatches=limits.dispatches,
         max_pending=limits.pending,
     )

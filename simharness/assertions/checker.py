@@ -67,7 +67,7 @@ class Checker:
         """An explanation of the outcome, where the cited records do not explain it."""
 
     def subscriptions(self) -> tuple[Subscription, ...]:
-        """Return the events that this checker reads."""
+        """Return the events that this checker reads. A later call may not add a kind: a run may have stopped building it."""
         return ()
 
     def snapshot_hosts(self) -> tuple[str, ...]:

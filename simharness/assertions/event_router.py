@@ -45,6 +45,10 @@ class EventRouter:
                 for handler in by_value[value]:
                     handler(at_ns, host, event, key)
 
+    def wanted_events(self) -> frozenset[str] | None:
+        """Return the kinds of events that checkers read from now on; None if one of them reads events of any kind."""
+        return None if self._every_event or self._awaited else frozenset(self._routes)
+
     def wants_snapshot(self, host: str) -> bool:
         """Tell whether any checker reads the snapshots of `host`."""
         return host in self._snapshots or host in self._awaited

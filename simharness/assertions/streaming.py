@@ -34,6 +34,10 @@ class StreamingEvaluator:
         elif self._feed.wants_snapshot(record.host_id):
             self._feed.snapshot(record.virtual_time_ns, record.host_id, snapshot_object(record), record.sequence)
 
+    def wanted_events(self) -> frozenset[str] | None:
+        """Return the kinds of events that the assertions read; None if they may read any."""
+        return self._feed.wanted_events()
+
     def all_final(self, now_ns: int) -> bool:
         """Tell whether every assertion has its final verdict. All dispatches before `now_ns` must be done (ruling V1)."""
         self._feed.advance(now_ns)

@@ -229,6 +229,8 @@ class HostContext(msgspec.Struct, frozen=True, kw_only=True):
     """0 for the first instance of the run, one more at every rebuild (ruling E8)."""
     clock: Clock = Clock(lambda: 0)  # it cannot be changed
     """The machine's clocks. By default they always show 0, which is enough for tests that build a context by hand."""
+    wanted_events: frozenset[str] | None = None
+    """The only kinds of events that are read in this run, or None for all. A host need not build the others (ruling H7)."""
 
 
 class HostKind(Protocol):

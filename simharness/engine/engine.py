@@ -95,6 +95,7 @@ class Engine(HostCalls):
         evaluator: The streaming evaluator; it sees every record, and decides early termination if the scenario allows it.
         observer: Sees the delay decomposition of each delivery.
         root: The source of random numbers; None for that of the scenario's seed.
+        wanted_events: Record only these kinds of the events of hosts; None for all (ruling H7).
         max_dispatches: Abort after this many dispatches in total; None for no limit.
         max_pending: Abort when more entries than this are queued; checked every 4096 dispatches. None for no limit.
         max_same_instant: Abort after this many dispatches at one virtual instant.
@@ -114,12 +115,13 @@ class Engine(HostCalls):
         evaluator: LiveEvaluator | None = None,
         observer: DeliveryObserver | None = None,
         root: Root | None = None,
+        wanted_events: frozenset[str] | None = None,
         max_dispatches: int | None = None,
         max_pending: int | None = None,
         max_same_instant: int = SAME_INSTANT_LIMIT,
     ) -> None:
         with rare_collections():
-            super().__init__(scenario, network, kinds, disks, sink, evaluator, observer, root)
+            super().__init__(scenario, network, kinds, disks, sink, evaluator, observer, root, wanted_events)
         self._duration_ns = scenario.duration_ns
         self._early = evaluator is not None and scenario.early_terminate_on_all_assertions_resolved
         self._max_dispatches, self._max_same_instant, self._max_pending = max_dispatches, max_same_instant, max_pending

@@ -96,9 +96,10 @@ class HostCalls:
         evaluator: LiveEvaluator | None,
         observer: DeliveryObserver | None,
         root: Root | None,
+        wanted_events: frozenset[str] | None,
     ) -> None:
         self._network, self._evaluator, self._observer = network, evaluator, observer
-        self._write_record = sink.write_record
+        self._write_record, self._wanted_events = sink.write_record, wanted_events
         self._dial = network.dial if scenario.dials_can_fail else None
         root = root or Root(scenario.seed)
         self._slots: dict[str, PeerState] = {}
@@ -109,7 +110,9 @@ class HostCalls:
             try:
                 with redirect_stdout(sys.stderr):
                     kind, disk = kinds[peer.kind], disks[peer.id]
-                    self._slots[peer.id] = PeerState(peer, scenario, kind, root, disk, lambda: self._now_ns, observer)
+                    self._slots[peer.id] = PeerState(
+                        peer, scenario, kind, root, disk, lambda: self._now_ns, observer, wanted_events
+                    )
             except (SimharnessError, KeyboardInterrupt):
                 self.close()
                 raise
@@ -295,12 +298,14 @@ class HostCalls:
                     self._send(slot, action)  # type: ignore[arg-type]  # `kind is Send` narrows nothing for the checker
             elif kind is RecordEvent:
                 event = action.event  # type: ignore[union-attr]
-                if type(event) is not dict or "kind" not in event:
-                    self._abort("unwritable-event", f"{shown(event)} is not an object with a kind", slot)
-                self._write(EventRecord(self._now_ns, self._records, slot.id, slot.tag, event))
-                self.event_counts.add(event["kind"], slot.id, self._now_ns)
-                if self._triggers:
-                    self._enqueue_triggered(slot.id, event["kind"])
+                name = event.get("kind") if type(event) is dict else None
+                if not isinstance(name, str):
+                    self._abort("unwritable-event", f"{shown(event)} is not an object with a kind that is text", slot)
+                if self._wanted_events is None or name in self._wanted_events:
+                    self._write(EventRecord(self._now_ns, self._records, slot.id, slot.tag, event))
+                    self.event_counts.add(name, slot.id, self._now_ns)
+                    if self._triggers:
+                        self._enqueue_triggered(slot.id, name)
             elif kind is ScheduleTimer:
                 self._schedule(slot, action)  # type: ignore[arg-type]
             elif kind is Halt:

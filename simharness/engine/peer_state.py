@@ -41,6 +41,7 @@ class PeerState:
         disk: CrashableDisk,
         read_now: Callable[[], int],
         observer: DeliveryObserver | None = None,
+        wanted_events: frozenset[str] | None = None,
     ) -> None:
         self.id = decl.id
         self.decl = decl
@@ -68,7 +69,7 @@ class PeerState:
         self.accepts = accepted(kind)
         self.evidence = evidence_tags(kind)
         self.sizes_wanted = records_sizes(scenario, kind)
-        self._observer, self._read_now = observer, read_now
+        self._observer, self._read_now, self._wanted_events = observer, read_now, wanted_events
         self._peers = scenario.peers
         self._root = root
         self.disk = disk
@@ -90,6 +91,7 @@ class PeerState:
                 disk=self.disk,
                 instance=self.instance,
                 clock=Clock(self._read_now, self._read_wall),
+                wanted_events=self._wanted_events,
             )
         )
         self.closed = False

@@ -65,16 +65,21 @@ def play(scenario: Scenario, kinds: KindRegistry, *, observer: DeliveryObserver 
 
 
 def attempt(
-    scenario: Scenario, kinds: KindRegistry, *, trace: CallTrace | None = None, limits: Limits = RUNAWAY
+    scenario: Scenario,
+    kinds: KindRegistry,
+    *,
+    trace: CallTrace | None = None,
+    limits: Limits = RUNAWAY,
+    wanted_events: frozenset[str] | None = None,
 ) -> Played:
-    """Run a scenario. If it is aborted, return the records up to that time, and the error.
+    """Run a scenario. If it is aborted, return the records up to that time, and the error. The options are those of `engine_for`.
 
     Raises:
         InputError: If a kind is not known.
     """
     sink, engine = MemorySink(), None
     try:
-        engine = engine_for(scenario, kinds, sink, trace=trace, limits=limits)
+        engine = engine_for(scenario, kinds, sink, trace=trace, limits=limits, wanted_events=wanted_events)
         return Played(scenario, sink, engine.run())
     except EngineAbort as abort:  # the time in the error comes from the host's clock, which may be wrong
         ended = None if engine is None else engine.termination

@@ -123,9 +123,8 @@ def find_failure(
         drive: Runs the engine to its end.
         limits: The limits after which the run is aborted.
     """
-    evaluator = StreamingEvaluator(scenario)
     try:
-        engine = engine_for(scenario, kinds, _Nowhere(), evaluator=evaluator, root=root, limits=limits)
+        engine, evaluator = judging_engine(scenario, kinds, limits, root)
         end = drive(engine)
     except EngineAbort as abort:
         same = abort_of(abort, scenario) == failure
@@ -133,6 +132,18 @@ def find_failure(
     verdicts = evaluator.close(end.at_ns, cut=end.reason == "early")
     fails = not failure.aborts and verdicts[0].outcome == "Fail"
     return Seen(verdicts[0].failed_at_ns, applied=engine.applied_triggers()) if fails else None
+
+
+def judging_engine(
+    scenario: Scenario, kinds: KindRegistry, limits: Limits = RUNAWAY, root: Root | None = None
+) -> tuple[Engine, StreamingEvaluator]:
+    """Create a run whose only result is its verdicts. Events that no assertion reads are not built."""
+    evaluator = StreamingEvaluator(scenario)
+    wanted = evaluator.wanted_events()
+    engine = engine_for(
+        scenario, kinds, _Nowhere(), evaluator=evaluator, root=root, limits=limits, wanted_events=wanted
+    )
+    return engine, evaluator
 
 
 class _Nowhere:
@@ -235,8 +246,8 @@ class Shrinker:
 
     def _judge(self, scenario: Scenario) -> tuple[Verdict, ...]:
         """Run a scenario in memory and judge it."""
-        evaluator = StreamingEvaluator(scenario)
-        end = self._run(engine_for(scenario, self._kinds, _Nowhere(), evaluator=evaluator, limits=self._limits))
+        engine, evaluator = judging_engine(scenario, self._kinds, self._limits)
+        end = self._run(engine)
         return evaluator.close(end.at_ns, cut=end.reason == "early")
 
     def _run(self, engine: Engine) -> Termination:

@@ -152,7 +152,7 @@ def sample_states(story: RunStory, kinds: KindRegistry, start_ns: int, end_ns: i
         duration_ns=last_ns,
     )
     hosts: dict[str, dict[int, dict[str, Any]]] = {peer.id: {} for peer in scenario.peers}
-    for record, _ in attempt(again, kinds).ordered.snapshots:
+    for record, _ in attempt(again, kinds, wanted_events=frozenset()).ordered.snapshots:
         hosts[record.host_id][record.virtual_time_ns] = snapshot_object(record)
     return SampledStates(ordered, hosts, last_ns)
 

@@ -175,6 +175,7 @@ def test_closed_action_set(bad: Any) -> None:
         ((Send("nobody", b"x"),), "unknown-destination"),
         ((ScheduleTimer(0, 1),), "timer-in-the-past"),
         ((RecordEvent({"what": "no kind"}),), "unwritable-event"),
+        ((RecordEvent({"kind": 7}),), "unwritable-event"),
         ((RecordEvent(["kind"]),), "unwritable-event"),  # type: ignore[arg-type]
         ((Send("b", b"garbage"),), "undecodable-message"),
         (None, "kind-contract"),

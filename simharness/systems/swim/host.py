@@ -183,6 +183,7 @@ class SwimHost:
         tick_period_ns: The tick period of the peer.
         peers: Every declared peer.
         instance: 0 for the first process of this peer. A later process starts without any state, also without its incarnation.
+        wanted_events: The kinds of events that are read, or None for all. Most events are the two for each message.
     """
 
     kind_tag = "swim"
@@ -196,8 +197,11 @@ class SwimHost:
         tick_period_ns: int,
         peers: Sequence[PeerDecl],
         instance: int,
+        wanted_events: frozenset[str] | None = None,
     ) -> None:
         self.id = host_id
+        self._records_sends = wanted_events is None or "MessageSent" in wanted_events
+        self._records_receipts = wanted_events is None or "MessageReceived" in wanted_events
         self._backlog = Backlog()
         directory = _directory(tuple([peer.id for peer in peers]))
         self._directory = directory
@@ -271,6 +275,12 @@ class SwimHost:
         if type(message) is Malformed:
             text = f"{message.tag} of {len(message.payload)} bytes dropped: {message.detail}"
             return self._actions([Fault("codec", text, None)], [])
+        receipts: list[Action] = [self._receipt(message)] if self._records_receipts else []
+        outputs = self.node.handle(message, now_ns)
+        self.idle_ticks.until_ns = self.node.idle_until_ns()
+        return self._actions(outputs, receipts)
+
+    def _receipt(self, message: Any) -> RecordEvent:
         sender = _sender(message)
         receipt = {
             "kind": "MessageReceived",
@@ -278,9 +288,7 @@ class SwimHost:
             "message_kind": TAGS[type(message)],
             "size": encoded_size(message),
         }
-        outputs = self.node.handle(message, now_ns)
-        self.idle_ticks.until_ns = self.node.idle_until_ns()
-        return self._actions(outputs, [RecordEvent(receipt)])
+        return RecordEvent(receipt)
 
     def _actions(self, outputs: Iterable[Any], actions: list[Action]) -> list[Action]:
         """Translate outputs into actions: first every message with its diagnostics, then every event, each in order."""
@@ -300,8 +308,8 @@ class SwimHost:
         if tag is None:
             raise EngineAbort(rule="unknown-output", detail=f"the node sent {message!r}", host_id=self.id)
         payload = encode(message)
-        accounting = {"kind": "MessageSent", "peer": to, "message_kind": tag, "size": len(payload)}
-        actions.append(RecordEvent(accounting))
+        if self._records_sends:
+            actions.append(RecordEvent({"kind": "MessageSent", "peer": to, "message_kind": tag, "size": len(payload)}))
         actions.append(Send(to, message, Wire(tag, payload)))
 
 

@@ -67,6 +67,7 @@ class SwimKind:
             tick_period_ns=context.tick_period_ns,
             peers=context.peers,
             instance=context.instance,
+            wanted_events=context.wanted_events,
         )
 
 

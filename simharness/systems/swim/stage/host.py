@@ -175,6 +175,7 @@ def _embedded(context: HostContext) -> SwimHost | None:
         tick_period_ns=context.tick_period_ns,
         peers=context.peers,
         instance=context.instance,
+        wanted_events=context.wanted_events,
     )
 
 
