@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
 _RUNS: Final = Path(".simharness", "runs")
 _PROGRAMS: Final = Path(".simharness", "programs")
-_MOST_DISPATCHES: Final = 50_000
-"""The longest run whose page `run` writes by itself, because that takes a few seconds."""
+_MOST_DISPATCHES: Final = 10_000
+"""The longest run whose page `run` writes by itself. A page takes three times as long as its run: here about half a second."""
 _MOST_NOTES: Final = 3
 _LIMITS: Final = ("dispatch-budget", "pending-budget")
 """The rules that break off a run only because the command line says so."""
@@ -94,7 +94,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help=f"write the messages into the bundle if there are at most N ({MOST_MESSAGES}); 0 for never",
     )
     parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of a run that was aborted")
-    parser.add_argument("--no-page", action="store_true", help="after a failure, only name the command for its page")
+    parser.add_argument(
+        "--page",
+        action=argparse.BooleanOptionalAction,
+        help=f"after a failure, write its page, or only name the command for it (write it up to {_MOST_DISPATCHES} dispatches)",
+    )
     argument_types.add_swim_options(parser)
 
 
@@ -285,11 +289,11 @@ def _show_page(
 ) -> None:
     """Write the page of a failed run, which takes two more runs, and print its path.
 
-    After a long run, print the command that writes the page. `again` is the command that repeats the run, and its file.
+    After a long run without `--page`, print the command that writes the page. `again` is the command that repeats the run, and its file.
     """
     if args.json or args.debug is not None:
         return
-    if args.no_page or dispatches > _MOST_DISPATCHES:
+    if not (dispatches <= _MOST_DISPATCHES if args.page is None else args.page):
         print(f"view         {shlex.join(('simharness', 'view', printable(again[1])))}")
         return
     from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here

@@ -89,11 +89,13 @@ def test_a_run_leaves_no_page_of_an_earlier_one(simharness: Terminal) -> None:
 def test_a_long_run_names_the_command_that_writes_its_page(
     simharness: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The page takes two more runs."""
+    """The page takes two more runs. `--page` asks for it."""
     monkeypatch.setattr(run_command, "_MOST_DISPATCHES", 10)
     simharness.write("x.toml", BREAKS)
     assert "\nview         simharness view x\n" in simharness("run", "x.toml", "--out", "x").out
     assert not Path("x.html").exists()
+    assert "\nview         x.html\n" in simharness("run", "x.toml", "--out", "x", "--page").out
+    assert "What broke" in Path("x.html").read_text("utf-8")
 
 
 def test_a_live_run_is_shown_from_its_bundle(simharness: Terminal) -> None:
