@@ -6,11 +6,12 @@ snapshot and an event of one instant. A checker therefore judges an instant only
 """
 
 from collections.abc import Callable
-from typing import Any, ClassVar, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from simharness.assertions.mark import Mark
 from simharness.assertions.snapshot_view import Shown
 from simharness.contracts.assertions import Outcome
+from simharness.contracts.checks import Line
 
 Payload = dict[str, Any]
 Handler = Callable[[int, str | None, Payload, int], None]
@@ -43,6 +44,8 @@ class Board:
         """Requests `(time, index)` that the event router has not read yet."""
         self.stale = False
         """Whether a checker has changed its subscriptions."""
+        self.lines: list[Line] | None = None
+        """Every event so far. The router keeps them if a checker has set this to a list."""
 
 
 class Checker:
@@ -55,9 +58,6 @@ class Checker:
 
     keeps_listening = False
     """Whether the checker still needs records after its outcome is final, to improve the evidence."""
-
-    wants_every_event: ClassVar[bool] = False
-    """Whether `on_event` receives every event, not only the subscribed ones."""
 
     def __init__(self, board: Board, place: int) -> None:
         self._board, self._place = board, place
@@ -77,10 +77,6 @@ class Checker:
     def awaited(self) -> str | None:
         """Return the host whose first record this checker waits for."""
         return None
-
-    def on_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Handle an event, if `wants_every_event` is set."""
-        raise NotImplementedError  # a subclass that asks for this call defines it
 
     def on_snapshot(self, at_ns: int, host: str, shown: Shown, key: int) -> None:
         """Handle a snapshot of one of the `snapshot_hosts`."""

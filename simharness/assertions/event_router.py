@@ -9,6 +9,7 @@ from heapq import heappop, heappush
 from simharness.assertions.checker import Board, Checker, Handler, Payload
 from simharness.assertions.mark import Mark
 from simharness.assertions.snapshot_view import Shown
+from simharness.contracts.checks import Line
 
 _Routes = dict[str, dict[str, dict[str, list[Handler]]]]
 """Handlers by event kind, field and value."""
@@ -34,9 +35,9 @@ class EventRouter:
             self.advance(at_ns)
         if host in self._awaited and kind_tag == self._kinds.get(host):
             self._present(host, Mark(at_ns, "", key))
-        for checker in self._every_event:
-            checker.on_event(at_ns, host, event, key)
         kind = event.get("kind")
+        if self._board.lines is not None:
+            self._board.lines.append(Line(key, at_ns, host, str(kind), event))
         if type(kind) is not str or kind not in self._routes:
             return
         for field, by_value in self._routes[kind].items():
@@ -47,7 +48,7 @@ class EventRouter:
 
     def wanted_events(self) -> frozenset[str] | None:
         """Return the kinds of events that checkers read from now on; None if one of them reads events of any kind."""
-        return None if self._every_event or self._awaited else frozenset(self._routes)
+        return None if self._board.lines is not None or self._awaited else frozenset(self._routes)
 
     def wants_snapshot(self, host: str) -> bool:
         """Tell whether any checker reads the snapshots of `host`."""
@@ -99,7 +100,6 @@ class EventRouter:
         self._routes: _Routes = {}
         self._snapshots: dict[str, list[Checker]] = {}
         self._awaited: dict[str | None, list[Checker]] = {}
-        self._every_event = [checker for checker in self._checkers if checker.wants_every_event]
         for checker in self._checkers:
             if checker.outcome is not None and not checker.keeps_listening:
                 continue

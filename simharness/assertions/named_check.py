@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.assertions.checker import Board, Checker, Payload, whole_stream
+from simharness.assertions.checker import Board, Checker, whole_stream
 from simharness.assertions.context import RunContext
 from simharness.assertions.mark import Mark
 from simharness.contracts.assertions import NamedCheck
@@ -16,18 +16,14 @@ _MOST_EVIDENCE = 32
 
 
 class NamedCheckChecker(Checker):
-    """Collects every event, and calls the function when the run is over."""
-
-    wants_every_event = True
+    """Calls the function with every event when the run is over. All such checkers share the events."""
 
     def __init__(self, assertion: NamedCheck, context: RunContext, board: Board, place: int) -> None:
         super().__init__(board, place)
         self._named, self._scenario = assertion, context.scenario
-        self._lines: list[Line] = []
-
-    def on_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Keep an event."""
-        self._lines.append(Line(key, at_ns, host, str(event.get("kind")), event))
+        if board.lines is None:
+            board.lines = []
+        self._lines = board.lines
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Judge the run.
@@ -47,7 +43,7 @@ class NamedCheckChecker(Checker):
         reference = self._named.kind
         function: Any = load_check(reference)
         try:
-            found: Any = function(RunTrace(self._scenario, self._lines), **self._named.parameters)
+            found: Any = function(RunTrace(self._scenario, list(self._lines)), **self._named.parameters)
         except (InputError, KeyboardInterrupt):
             raise
         except BaseException as error:  # `SystemExit` included: a check must not end the command
