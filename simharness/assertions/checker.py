@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from simharness.assertions.mark import Mark
 from simharness.assertions.snapshot_view import Shown
 from simharness.contracts.assertions import Outcome
-from simharness.contracts.checks import Line
+from simharness.contracts.checks import Line  # noqa: TC001  # the router loads it anyway
 
 Payload = dict[str, Any]
 Handler = Callable[[int, str | None, Payload, int], None]

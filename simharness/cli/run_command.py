@@ -289,7 +289,7 @@ def _show_page(
 ) -> None:
     """Write the page of a failed run, which takes two more runs, and print its path.
 
-    After a long run without `--page`, print the command that writes the page. `again` is the command that repeats the run, and its file.
+    After a long run without `--page`, print the command for it. `again` is the command that repeats the run, and its file.
     """
     if args.json or args.debug is not None:
         return

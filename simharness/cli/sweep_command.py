@@ -56,7 +56,7 @@ def run(args: argparse.Namespace) -> int:
             failure = "" if failing is None else f", seed {failing['seed']} is {failing['outcome']}"
             show(totals.seeds, f"{totals.seeds} of {last - first}{failure}")
     _report(args, task, totals)
-    return exit_code(totals.outcomes, inconclusive=bool(totals.silent or totals.verdicts["Inconclusive"]))
+    return exit_code(totals.outcomes, inconclusive=totals.is_inconclusive)
 
 
 def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
@@ -78,7 +78,7 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
             report["first_failing"] = first | {"replay": _write_failing(args, task, first)[0]}
         formatting.print_json(report)
         return
-    verdict = what_is_wrong(totals.outcomes) or "clean"
+    verdict = what_is_wrong(totals.outcomes) or ("inconclusive" if totals.is_inconclusive else "clean")
     print(f"{verdict:<12} {task.name}, {formatting.count(totals.seeds, 'seed')}{_switched_on(task)}")
     print(f"outcomes     {_counts(totals.outcomes)}")
     print(f"verdicts     {_counts(totals.verdicts)}")

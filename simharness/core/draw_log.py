@@ -2,6 +2,10 @@
 
 from collections import Counter
 from collections.abc import Mapping
+from typing import Final
+
+LARGEST: Final = -1
+"""A kept value that stands for the largest one, whatever the bound."""
 
 
 class DrawLog:
@@ -14,6 +18,8 @@ class DrawLog:
         self._kept = kept or {}
         self.values: dict[str, int] = {}
         """The draws so far, in order."""
+        self.sizes: list[str] = []
+        """The names of those that are sizes."""
         self._counts: Counter[str] = Counter()
         self._bound = self._bound_before = 0
 
@@ -21,6 +27,11 @@ class DrawLog:
         """Return the kept value of this name, or else the one that was drawn."""
         value = self.values[name] = self._kept.get(name, drawn) % bound
         return value
+
+    def size(self, name: str, bound: int, drawn: int) -> int:
+        """Do the same for a size: a larger value lets more happen in a run, as more steps or more processes do."""
+        self.sizes.append(name)
+        return self.named(name, bound, drawn)
 
     def unnamed(self, bound: int, drawn: int) -> int:
         """Do the same for a draw without a name. It is known by its bound, the bound before it, and how often that pair occurred.
@@ -39,5 +50,5 @@ class DrawLog:
 
     def restart(self) -> None:
         """Begin again without any kept value, because the example was rejected."""
-        self._kept, self.values, self._counts = {}, {}, Counter()
+        self._kept, self.values, self.sizes, self._counts = {}, {}, [], Counter()
         self.begin_step()

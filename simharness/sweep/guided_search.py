@@ -1,18 +1,21 @@
 """Chooses the examples of a guided sweep: variants of those that reached rare event patterns.
 
-A variant keeps some draws of its parent, and takes the others from its own seed. Most variants keep the draws that are unusually
-frequent in runs with the pattern, such as a kind of fault (directed swarm testing, Alipour et al. 2016). The others repeat the
-parent until shortly before the pattern, and continue with other faults and times.
+A variant keeps some draws of its parent, and takes the others from its own seed. Most variants keep only the draws that are
+unusually frequent in runs with the pattern, such as a kind of fault (directed swarm testing, Alipour et al. 2016). They also give
+most sizes their largest value. The others repeat the parent until shortly before the pattern, and continue with other faults and
+times.
 """
 
 from bisect import bisect_right
 from collections import Counter, deque
+from collections.abc import Mapping
 from itertools import accumulate, islice
 from math import isqrt
 from typing import Annotated, Final, NamedTuple, Self
 
 import msgspec
 
+from simharness.core.draw_log import LARGEST, DrawLog
 from simharness.core.rng import Root, Stream
 from simharness.sweep.row_file import Row
 
@@ -20,15 +23,17 @@ _LEAST_LAG: Final = 4
 _LAG_SHARE: Final = 16
 """A choice ignores the latest runs: a sixteenth of all, and at least four. So many can run at the same time."""
 _FIRST_BLIND: Final = 16
-_BLIND_EVERY: Final = 4
-"""The first runs, and each fourth one, are the plain examples of their seeds: the patterns may say nothing about the bug."""
-_REPEATS_EVERY: Final = 8
-"""One variant in so many repeats the beginning of its parent."""
+_BLIND_EVERY: Final = 8
+"""The first runs, and each eighth one, are the plain examples of their seeds: the patterns may say nothing about the bug."""
+_REPEATS_EVERY: Final = 16
+"""One variant in so many repeats the beginning of its parent. With more of them, a sweep sees too few new examples."""
 _PARENTS: Final = 4
 _BEST_SHARE: Final = 8
 """The parent is among the best eighth of the runs with the pattern, or the best four: those whose patterns are rarest in total."""
-_KEPT_PERCENT: Final = {True: 90, False: 50}
-"""How often a draw is kept, by whether it seems to help."""
+_KEPT_PERCENT: Final = 90
+"""How often a draw is kept that seems to help."""
+_LARGEST_PERCENT: Final = 85
+"""How often a size gets its largest value."""
 _MOST_RUNS: Final = 4_096
 _MOST_PATTERNS: Final = 20_000
 """These limit the memory, also if events contain random words."""
@@ -47,12 +52,16 @@ class ExampleId(NamedTuple):
         """Return the fields of a row that name the example."""
         return {"seed": self.seed} | ({} if self.kept is None else {"guided": True})
 
+    def fields_for_guide(self, log: DrawLog, patterns: Mapping[str, int]) -> Row:
+        """Return the fields of `GuidedRow` for the run of this example, and the draws that repeat it."""
+        return {"kept": self.kept, "draws": log.values, "sizes": log.sizes, "patterns": patterns}
+
 
 class GuidedRow(msgspec.Struct, kw_only=True):
-    """The fields of the rows of a guided sweep."""
+    """The fields of a row that the guide reads."""
 
-    kept: dict[str, int] = {}
     draws: dict[str, int] = {}
+    sizes: list[str] = []
     patterns: dict[str, Annotated[int, msgspec.Meta(ge=0)]] = {}
     """Each event pattern, and the number of draws before it first occurred."""
 
@@ -124,11 +133,9 @@ class _Corpus:
         if random.below(_REPEATS_EVERY) == 0:
             back = random.below(1 << random.below(5))  # the last faults may prevent more
             return dict(list(parent.draws.items())[: max(0, parent.patterns[pattern] - back)])
-        return dict(
-            draw
-            for draw in parent.draws.items()
-            if random.below(100) < _KEPT_PERCENT[self._helps(draw, reaching) or self._helps(draw, best)]
-        )
+        helping = [draw for draw in parent.draws.items() if self._helps(draw, reaching) or self._helps(draw, best)]
+        kept = dict(draw for draw in helping if random.below(100) < _KEPT_PERCENT)
+        return kept | {name: LARGEST for name in parent.sizes if random.below(100) < _LARGEST_PERCENT}
 
     def _helps(self, draw: tuple[str, int], runs: int) -> bool:
         """Tell whether these runs have a draw more often than chance would give, by over one standard deviation."""

@@ -81,12 +81,11 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True):
 
 def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] | None = None) -> Row:
     """Run one seed and return its row. A guided sweep says which draws are `kept`, and gets all draws and the event patterns."""
-    log = DrawLog(kept)
+    example, log = ExampleId(seed, kept), DrawLog(kept)
     scenario, draws_ns, run = source.example(seed, log)
     head: Row = {
         "space": source.name,
-        **ExampleId(seed, kept).fields(),
-        **({} if kept is None else {"kept": kept, "draws": log.values}),
+        **example.fields(),
         "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
     }
     try:
@@ -94,12 +93,16 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
         result = _judged(played, effects)
         if seed % TWICE_EVERY == 0 and play(scenario, kinds).digest() != result["events_sha256"]:
             result["outcome"] = "Diverged"
+        records = played.records
     except EngineAbort as abort:
-        return head | {"outcome": "Abort", "error": {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}}
+        result = {"outcome": "Abort", "error": {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}}
+        records = ()
     if kept is not None:
-        patterns = event_patterns(played.records, {peer.id for peer in scenario.peers})
+        first_ns = event_patterns(records, {peer.id for peer in scenario.peers})
         draws_ns = draws_ns or (0,) * len(log.values)
-        result["patterns"] = {name: bisect_right(draws_ns, at_ns) for name, at_ns in patterns.items()}
+        result |= example.fields_for_guide(
+            log, {name: bisect_right(draws_ns, at_ns) for name, at_ns in first_ns.items()}
+        )
     return head | result
 
 
@@ -169,6 +172,11 @@ class Totals:
     def first_failing(self) -> Row | None:
         """The row of the lowest seed that failed in any way."""
         return min(self.failing.values(), key=lambda row: row["seed"], default=None)
+
+    @property
+    def is_inconclusive(self) -> bool:
+        """Whether a verdict was Inconclusive, or a fault kind never had an effect."""
+        return bool(self.silent or self.verdicts["Inconclusive"])
 
     @property
     def silent(self) -> tuple[str, ...]:

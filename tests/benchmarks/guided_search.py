@@ -3,12 +3,14 @@
 `python -m tests.benchmarks.guided_search [SYSTEM | BUG]...` takes about half an hour of one core with the compiled build.
 """
 
+import argparse
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from statistics import geometric_mean
 from types import SimpleNamespace
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,6 +29,8 @@ from simharness.sweep.seed_run import Row, row_of
 FIRST_SEEDS: Final = range(0, 500_000, 100_000)
 MOST_RUNS: Final = {"raft": 600, "supervisor": 8_000, "swim": 300, "training": 100}
 """A search that has found nothing by then counts as this number."""
+RARITIES: Final = {"up to 16 runs": range(17), "17 to 99 runs": range(17, 100), "100 runs or more": range(100, 10**6)}
+"""Groups of bugs, by the runs of the blind search."""
 
 Run = Callable[[ExampleId], Row]
 
@@ -76,39 +80,53 @@ def training(bug) -> Iterator[Run]:
 SEARCHES: Final = {"raft": raft, "supervisor": supervisor, "swim": swim, "training": training}
 
 
-def median_runs(run: Run, most: int, *, is_guided: bool) -> int:
+class Cost(NamedTuple):
+    """What a search takes until it finds a bug."""
+
+    runs: int
+    seconds: float
+    """Processor time, the guide's own included."""
+
+
+def median_cost(run: Run, most: int, offset: int, *, is_guided: bool) -> Cost:
     """Let five sweeps take turns until three have failed. That gives their median, without finishing the two longest."""
-    sweeps = [rows_of_seeds(first, first + most, run, 1, is_guided=is_guided, shared={}) for first in FIRST_SEEDS]
-    for runs in range(1, most + 1):
+    firsts, started, runs, all_runs = [offset + first for first in FIRST_SEEDS], time.process_time(), 0, 0
+    sweeps = [rows_of_seeds(first, first + most, run, 1, is_guided=is_guided, shared={}) for first in firsts]
+    while runs < most and len(sweeps) > len(firsts) // 2:
+        runs, all_runs = runs + 1, all_runs + len(sweeps)
         sweeps = [sweep for sweep in sweeps if next(sweep)["outcome"] in ("Pass", "Inconclusive")]
-        if len(sweeps) <= len(FIRST_SEEDS) // 2:
-            return runs
-    return most
+    return Cost(runs, (time.process_time() - started) * runs / all_runs)
 
 
-def summary(name: str, pairs: Sequence[tuple[int, int]]) -> str:
-    """Return a row for several bugs: the ratio of their total runs, and the geometric mean of their ratios."""
-    blind, guided = map(sum, zip(*pairs, strict=True))
-    mean = geometric_mean([two / one for one, two in pairs])
-    return f"{f'{name}, {len(pairs)} bugs':<40} blind {blind:>5}  guided {guided:>5}  ratio {guided / blind:.2f}  mean {mean:.2f}\n"
+def summary(name: str, pairs: Sequence[tuple[Cost, Cost]]) -> str:
+    """Return a row for several bugs: the ratio of their total runs, the geometric mean of their ratios, and the ratio of times."""
+    blind, guided = (Cost(*map(sum, zip(*costs, strict=True))) for costs in zip(*pairs, strict=True))
+    mean = geometric_mean([two.runs / one.runs for one, two in pairs])
+    ratios = f"ratio {guided.runs / blind.runs:.2f}  mean {mean:.2f}  time {guided.seconds / blind.seconds:.2f}"
+    return f"{f'{name}, {len(pairs)} bugs':<40} blind {blind.runs:>5}  guided {guided.runs:>5}  {ratios}\n"
 
 
-def main(names: Sequence[str]) -> None:
-    """Print a row for each bug, for each system, and for all. A bug with several variants counts once."""
-    found: dict[str, dict[str, tuple[int, int]]] = {}
+def main(names: Sequence[str], offset: int) -> None:
+    """Print a row for each bug, for each system, by rarity, and for all. A bug with several variants counts once."""
+    found: dict[str, dict[str, tuple[Cost, Cost]]] = {}
     for system, search in SEARCHES.items():
         for bug in load_reference(PLANTED_BUGS[system]):
             if bug.exempt or bug.name in found.get(system, ()) or (names and not {system, bug.name} & {*names}):
                 continue
             with search(bug) as run:
-                blind, guided = (median_runs(run, MOST_RUNS[system], is_guided=way) for way in (False, True))
+                blind, guided = (median_cost(run, MOST_RUNS[system], offset, is_guided=way) for way in (False, True))
             found.setdefault(system, {})[bug.name] = blind, guided
-            sys.stdout.write(f"{system:<11} {bug.name:<28} blind {blind:>5}  guided {guided:>5}\n")
+            sys.stdout.write(f"{system:<11} {bug.name:<28} blind {blind.runs:>5}  guided {guided.runs:>5}\n")
             sys.stdout.flush()
-    sys.stdout.writelines(summary(system, list(pairs.values())) for system, pairs in found.items())
-    sys.stdout.write(summary("all", [pair for pairs in found.values() for pair in pairs.values()]))
+    groups = {system: list(pairs.values()) for system, pairs in found.items()}
+    every = [pair for pairs in groups.values() for pair in pairs]
+    groups |= {name: [pair for pair in every if pair[0].runs in runs] for name, runs in RARITIES.items()}
+    sys.stdout.writelines(summary(name, pairs) for name, pairs in (groups | {"all": every}).items() if pairs)
 
 
 if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="*", metavar="SYSTEM | BUG")
+    parser.add_argument("--offset", type=int, default=0, help="add this to all seeds, for an independent measurement")
     collect_rarely()
-    main(sys.argv[1:])
+    main(**vars(parser.parse_args()))

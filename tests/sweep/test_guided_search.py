@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.contracts.records import EventRecord
-from simharness.core.draw_log import DrawLog
+from simharness.core.draw_log import LARGEST, DrawLog
 from simharness.core.errors import InputError
 from simharness.core.rng import Root
 from simharness.properties.run_in_memory import play
@@ -95,6 +95,21 @@ def test_kept_draws_repeat_an_example_and_stay_in_their_range(draws: list[tuple[
     again, edited = DrawLog(first.values), DrawLog(dict.fromkeys(first.values, wrong))
     assert [again.unnamed(bound, 0) for bound, _ in draws] == values
     assert all(0 <= edited.unnamed(bound, 0) < bound for bound, _ in draws)
+
+
+def test_most_variants_have_the_largest_sizes() -> None:
+    """Blind runs and other draws stay as chance gives them, if no pattern depends on them."""
+    guide, logs = Guide(0, 400), []
+    for example in guide:
+        log, stream = DrawLog(example.kept), Root(example.seed).mutation(0)
+        log.size("steps", 1_000, stream.below(1_000))
+        log.named("colour", 1_000, stream.below(1_000))
+        guide.learn(example.fields_for_guide(log, {"any": 0}))
+        logs.append(log.values)
+    assert DrawLog({"steps": LARGEST}).size("steps", 1_000, 3) == 999
+    assert 240 < sum(draws["steps"] == 999 for draws in logs) < 320
+    assert not any(draws["steps"] == 999 for draws in [*logs[:16], *logs[::8]])
+    assert not any(draws["colour"] == 999 for draws in logs)
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -10,6 +10,7 @@ from simharness.sweep.guided_search import ExampleId, GuidedRow
 from simharness.sweep.row_file import Row
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import Defects
+from simharness.systems.supervisor.world.abstract_states import AbstractStates
 from simharness.systems.supervisor.world.params import Shape
 from simharness.systems.supervisor.world.runner import Run, run
 
@@ -28,22 +29,23 @@ class Worlds(NamedTuple):
     shape: Shape | None
     defects: Defects
 
-    def run(self, seed: int, log: DrawLog, *, keep: bool = False) -> Run:
+    def run(self, seed: int, log: DrawLog, *, keep: bool = False, states: AbstractStates | None = None) -> Run:
         """Run one example."""
-        return run(seed, self.shape, log=log, defects=self.defects, keep=keep)
+        return run(seed, self.shape, log=log, defects=self.defects, keep=keep, states=states)
 
     def fields(self) -> Row:
         """Return the fields that all rows share."""
         return {"shape": self.shape, "defects": sorted(map(str, self.defects))}
 
     def row_of(self, example: ExampleId) -> Row:
-        """Run one example and return its row. Its patterns are the counters, and the events in the job's record."""
-        log = DrawLog(example.kept)
-        done = self.run(example.seed, log)
+        """Run one example and return its row. Its patterns are the counters, the abstract states and the recorded events."""
+        log, states = DrawLog(example.kept), None if example.kept is None else AbstractStates()
+        done = self.run(example.seed, log, states=states)
         row = self.fields() | example.fields()
         row |= {"outcome": "Pass" if done.violated is None else "Fail", "violated": done.violated}
         row |= {"message": done.message, "trace_hash": done.trace_hash}
-        if example.kept is not None:
-            patterns = [*sorted(done.seen), *count_patterns(event for batch in done.record for event in ev.raw(batch))]
-            row |= {"kept": example.kept, "draws": log.values, "patterns": dict.fromkeys(patterns, len(log.values))}
+        if states is not None:
+            events = count_patterns(event for batch in done.record for event in ev.raw(batch))
+            patterns = [*sorted(done.seen), *states.seen, *events]
+            row |= example.fields_for_guide(log, dict.fromkeys(patterns, len(log.values)))
         return row

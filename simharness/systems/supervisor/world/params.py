@@ -1,6 +1,6 @@
 """The parameters of one seed. Each is a keyed draw, so that fixing one of them changes no other."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final, Literal, get_args, get_origin
 
 import msgspec
@@ -71,26 +71,29 @@ def draw(
     def below(bound: int, name: str) -> int:
         return noted.named(f"{name} of {bound}", bound, draws.below(bound, f"param/{name}"))
 
-    def happens(ppm: int, name: str) -> bool:
-        return bool(noted.named(name, 2, int(draws.ppm(ppm, f"param/{name}"))))
+    def size(bound: int, name: str) -> int:
+        return noted.size(f"{name} of {bound}", bound, draws.below(bound, f"param/{name}"))
+
+    def happens(ppm: int, name: str, note: Callable[[str, int, int], int] = noted.named) -> bool:
+        return bool(note(name, 2, int(draws.ppm(ppm, f"param/{name}"))))
 
     name = fixed.get("class") or _class(below(sum([share for _, share in CLASS_SHARES]), "class"))
     kind = CLASSES[name]
     storm = name == "launch_storm"
     store = fixed.get("store") or ("memory", "file")[below(2, "store")]
-    steps = _FEWEST_STEPS + below(_MOST_STEPS - _FEWEST_STEPS + 1, "steps")
-    everyone = happens(700_000 if storm else PPM // _THIRD, "lock")
-    density = _DENSITIES[below(len(_DENSITIES), "density")]
+    steps = _FEWEST_STEPS + size(_MOST_STEPS - _FEWEST_STEPS + 1, "steps")
+    everyone = happens(700_000 if storm else PPM // _THIRD, "lock", noted.size)  # more supervisors act at once
+    density = _DENSITIES[size(len(_DENSITIES), "density")]
     tampered = store == "file" and happens(_TAMPER_PPM, "tamper")
     lingers = _STORM_LINGERS if name == "requeue_storm" else _LINGERS
     drawn: dict[str, Any] = {
         "shape": SHAPES[below(len(SHAPES), "shape")],
         "store": store,
         "class": name,
-        "supervisors": 2 + below(2, "supervisors") if storm else 1 + below(_THIRD, "supervisors"),
+        "supervisors": 2 + size(2, "supervisors") if storm else 1 + size(_THIRD, "supervisors"),
         "lock": "everyone" if everyone else "exclusive",
         "kinds": tuple([one for one in KINDS if one in kind.forced or happens(density, f"kind/{one}")]),
-        "rate_ppm": _RATES[below(len(_RATES), "rate")],
+        "rate_ppm": _RATES[size(len(_RATES), "rate")],
         "start_wait_ns": NS_PER_S * ((45, 10)[below(2, "start_wait")] if kind.short_waits else 45),
         "shared": happens(350_000 if name == "requeue_storm" else 200_000, "shared"),
         "node_loss": "hold" if happens(250_000, "node_loss") else "resubmit",

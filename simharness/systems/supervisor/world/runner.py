@@ -7,6 +7,7 @@ import msgspec
 
 from simharness.core.draw_log import DrawLog
 from simharness.systems.supervisor.config import NO_DEFECTS, Defects
+from simharness.systems.supervisor.world.abstract_states import AbstractStates
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.invariants import Batch, Violation
 from simharness.systems.supervisor.world.params import Profile, Shape, draw
@@ -48,6 +49,7 @@ def run(
     skip: Iterable[str] = (),
     keep: bool = False,
     causes: CauseLog | None = None,
+    states: AbstractStates | None = None,
     quiet: bool = True,
 ) -> Run:
     """Run one seed in one shape to its end or to the first violation.
@@ -62,6 +64,7 @@ def run(
         skip: Invariants that are not looked at.
         keep: Keep the schedule and a line for each step.
         causes: Takes what happens, in words.
+        states: Takes the abstract state after each step.
         quiet: Go through the quiet phase; else the run ends before it.
 
     Raises:
@@ -75,6 +78,8 @@ def run(
     try:
         while not world.done and (quiet or not world.quiet):
             world.step()
+            if states is not None:
+                states.note(world.state)
     except Violation as violation:
         violated, message = violation.invariant, violation.message
         if causes is not None and isinstance(world.checks, Recorded):
