@@ -9,6 +9,7 @@ from typing import Final
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor import faulty
 from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, SupervisorDefect
+from simharness.systems.supervisor.decisions import Commit, Decision, Done, Resolve, Send, Wait
 from simharness.systems.supervisor.effects import (
     Open,
     Start,
@@ -26,13 +27,7 @@ from simharness.systems.supervisor.state import (
 )
 from simharness.systems.supervisor.steps import (
     GONE,
-    Commit,
-    Decision,
-    Done,
     Look,
-    Resolve,
-    Send,
-    Wait,
     bounded,
     calls,
     clear_bit,

@@ -6,6 +6,7 @@ from typing import Final
 from simharness.systems.supervisor.checkpoint import resolve
 from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, SupervisorDefect
 from simharness.systems.supervisor.decide import next_step
+from simharness.systems.supervisor.decisions import Commit, Decision, Done, Resolve, Send, Wait
 from simharness.systems.supervisor.effects import (
     AcquireLock,
     BackendCall,
@@ -29,7 +30,6 @@ from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.local_view import LocalView, ResolvedCheckpoint
 from simharness.systems.supervisor.record_transitions import extend
 from simharness.systems.supervisor.state import State
-from simharness.systems.supervisor.steps import Commit, Decision, Done, Resolve, Send, Wait
 from simharness.systems.supervisor.store.codec import RecordCorrupt
 
 LOCK_RETRY_NS: Final = 3 * SECOND

@@ -1,14 +1,13 @@
-"""Decisions, what they are taken from, and the steps that running and cleaning up share (§5.3 of the design)."""
+"""What decisions are taken from, and the steps that running and cleaning up share (§5.3 of the design)."""
 
 from collections.abc import Iterable
 from typing import Final
 
-import msgspec
-
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import Defects, SupervisorDefect, Timing
-from simharness.systems.supervisor.effects import BackendCall, BoundedCall, Cessation, ClearBit, Find, Stop, View
-from simharness.systems.supervisor.events import Batch, EscalationKind, Event
+from simharness.systems.supervisor.decisions import Commit, Decision, Send, Wait
+from simharness.systems.supervisor.effects import BoundedCall, Cessation, ClearBit, Find, Stop, View
+from simharness.systems.supervisor.events import EscalationKind, Event
 from simharness.systems.supervisor.local_view import Evidence, LocalView
 from simharness.systems.supervisor.state import Call, Obj, State, condemned_at, requeue_in_flight
 
@@ -16,45 +15,11 @@ STALE_POLLS: Final = 4
 """How many polls the defect STALE_FIND_EVIDENCE lives on one Find."""
 
 
-class Commit(msgspec.Struct, frozen=True):
-    """Append this batch at the version that was read."""
-
-    batch: Batch
-
-
-class Send(msgspec.Struct, frozen=True):
-    """Make this backend call. `then` is committed after it: only the defect DEADLINE_AFTER_SEND has any."""
-
-    call: BackendCall
-    then: Batch = ()
-
-
-class Resolve(msgspec.Struct, frozen=True):
-    """Find the checkpoint to resume from."""
-
-
-class Wait(msgspec.Struct, frozen=True):
-    """Look again at `until_ns`."""
-
-    until_ns: int
-
-
-class Done(msgspec.Struct, frozen=True):
-    """The record is closed."""
-
-
-Decision = Commit | Send | Resolve | Wait | Done
-
-
-class Look(msgspec.Struct, frozen=True, gc=False):
+class Look:
     """All that one decision looks at. `found`: the Find that counts, if any."""
 
-    s: State
-    ob: LocalView
-    found: Evidence | None
-    now: int
-    me: str
-    defects: Defects
+    def __init__(self, s: State, ob: LocalView, found: Evidence | None, now: int, me: str, defects: Defects) -> None:
+        self.s, self.ob, self.found, self.now, self.me, self.defects = s, ob, found, now, me, defects
 
     @property
     def timing(self) -> Timing:

@@ -9,7 +9,8 @@ from typing import TypeVar
 
 from simharness.disk.crash import CrashDisk
 from simharness.systems.supervisor import effects, operator_commands
-from simharness.systems.supervisor.backend import Adapter, BackendObject, Env, MemoryBackend
+from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
+from simharness.systems.supervisor.backend_object import BackendObject
 from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, JobSpec
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.process import Ending, supervisor

@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 
 from simharness.systems.supervisor import effects
-from simharness.systems.supervisor.backend import ACTS, Act, Adapter, BackendObject, Env, MemoryBackend
+from simharness.systems.supervisor.backend import ACTS, Act, Adapter, Env, MemoryBackend
+from simharness.systems.supervisor.backend_object import BackendObject
 from simharness.systems.supervisor.config import SECOND, Defects, Shape, SupervisorDefect, Timing
 from tests.systems.supervisor.rig import Calm
 

@@ -12,11 +12,11 @@ from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import SECOND, JobSpec, Policy, SupervisorDefect, Timing
 from simharness.systems.supervisor.decide import next_step
+from simharness.systems.supervisor.decisions import Commit, Decision, Done, Send, Wait
 from simharness.systems.supervisor.events import Batch, Event
 from simharness.systems.supervisor.local_view import CessationAnswer, Evidence, LocalView, ResolvedCheckpoint
 from simharness.systems.supervisor.record_transitions import extend
 from simharness.systems.supervisor.state import State
-from simharness.systems.supervisor.steps import Commit, Decision, Done, Send, Wait
 from tests.systems.supervisor.histories import (
     A1,
     C1,

@@ -6,7 +6,7 @@ import pytest
 
 from simharness.systems.supervisor import effects, operator_commands
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.backend import BackendObject
+from simharness.systems.supervisor.backend_object import BackendObject
 from simharness.systems.supervisor.checkpoint import publish
 from simharness.systems.supervisor.config import SECOND, Defects, JobSpec, Policy, SupervisorDefect
 from simharness.systems.supervisor.events import kind_of

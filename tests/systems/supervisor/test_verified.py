@@ -19,10 +19,11 @@ from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
 from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, JobSpec, SupervisorDefect
 from simharness.systems.supervisor.decide import next_step
+from simharness.systems.supervisor.decisions import Commit, Decision, Send, Wait
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.local_view import LocalView
 from simharness.systems.supervisor.record_transitions import extend
-from simharness.systems.supervisor.steps import Commit, Decision, Send, Wait, bounded
+from simharness.systems.supervisor.steps import bounded
 from tests.systems.supervisor.histories import OBJ, P1, state
 from tests.systems.supervisor.rig import Calm
 

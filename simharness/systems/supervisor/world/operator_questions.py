@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.systems.supervisor.backend import BackendObject
+from simharness.systems.supervisor.backend_object import BackendObject
 from simharness.systems.supervisor.effects import Stop
 from simharness.systems.supervisor.events import CallClosed, CleanupCompleted, EscalationRaised, Event
 from simharness.systems.supervisor.state import Call, Obj, State, is_clean

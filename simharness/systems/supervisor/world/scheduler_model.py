@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from simharness.core.units import NS_PER_S
 from simharness.systems.supervisor import effects
-from simharness.systems.supervisor.backend import Act, Adapter, BackendObject, Env, MemoryBackend
+from simharness.systems.supervisor.backend import Act, Adapter, Env, MemoryBackend
+from simharness.systems.supervisor.backend_object import BackendObject
 from simharness.systems.supervisor.config import Defects, Timing
 from simharness.systems.supervisor.world.fault_modes import STYLES_BOUNDED, STYLES_UNBOUNDED
 from simharness.systems.supervisor.world.invariants import Checks

@@ -5,7 +5,7 @@ import pytest
 
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.backend import BackendObject
+from simharness.systems.supervisor.backend_object import BackendObject
 from simharness.systems.supervisor.config import SECOND
 from simharness.systems.supervisor.state import State
 from simharness.systems.supervisor.world.invariants import Checks, Violation

@@ -5,7 +5,8 @@ from typing import TYPE_CHECKING, Final
 from simharness.core.rng import Stream
 from simharness.core.units import NS_PER_S
 from simharness.systems.supervisor import effects
-from simharness.systems.supervisor.backend import Act, BackendObject
+from simharness.systems.supervisor.backend import Act
+from simharness.systems.supervisor.backend_object import BackendObject
 from simharness.systems.supervisor.world.schedule_source import happens, pick, span_ns, weighted
 from simharness.systems.supervisor.world.world_state import WorldState
 
