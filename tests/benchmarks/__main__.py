@@ -16,6 +16,7 @@ BENCHMARKS: dict[str, Callable[[Scale], list[Row]]] = {
     "dask": cluster.two_workers,
     "lifeguard": lifeguard.lifeguard,
     "check": processes.check,
+    "start": processes.start,
     "run": processes.run,
     "mesh": processes.large_mesh,
     "histories": histories.histories,

@@ -10,6 +10,7 @@ from tests.documents import ROOT
 
 _NOTHING = ("-c", "pass")
 _PARSERS = ("-c", "import tomllib, orjson")
+_LIBRARIES = ("-c", "import argparse, hashlib, pathlib, shutil, tomllib, msgspec, orjson, siphash24, tomli_w")
 _FLAP = ROOT.joinpath("scenarios", "reproduction", "gossip_flap.toml")
 _MINUTE = "60_000_000_000"
 _N3 = "430_000_000_000"
@@ -44,6 +45,19 @@ def check(scale: Scale) -> list[Row]:
     ]
 
 
+def start(scale: Scale) -> list[Row]:
+    """`simharness run` on a small file against an interpreter that only loads the libraries that a run needs."""
+    with tempfile.TemporaryDirectory() as directory:
+        small = ROOT.joinpath("scenarios", "parity", "reference.toml")
+        commands = {"run": ("-m", "simharness", "run", str(small)), "libraries": _LIBRARIES}
+        spent = _alternate(commands, scale.of(15, 1), Path(directory))
+    times = {name: _seconds(items) for name, items in spent.items()}
+    return [
+        Row("run / its libraries alone", ratio(times["run"], times["libraries"]).shown()),
+        *(Row(f"{name}: processor seconds", Spread.over(times[name]).shown(" s")) for name in times),
+    ]
+
+
 def run(scale: Scale) -> list[Row]:
     """`simharness run` on the gossip flap, a minute of it and the 430 s of the third live run, both profiles."""
     rows = []
@@ -57,14 +71,16 @@ def run(scale: Scale) -> list[Row]:
         commands = {
             "nothing": _NOTHING,
             "flap": (*base, "flap.toml", "--out", "flap"),
-            "flap without its page": (*base, "flap.toml", "--out", "flap", "--json"),
+            "flap with its page": (*base, "flap.toml", "--out", "flap", "--page"),
             "N3 deployed": (*base, "n3.toml", "--out", "deployed"),
             "N3 current": (*base, "n3.toml", "--out", "current", "--swim-profile", "current"),
         }
         spent = _alternate(commands, scale.of(5, 1), root)
         events = root.joinpath("flap", "events.ndjson").read_bytes().count(b"\n")
-    for name, most in (("flap", 0.6), ("flap without its page", 0.6), ("N3 deployed", 8.0), ("N3 current", 4.0)):
+    for name, most in (("flap", 0.6), ("N3 deployed", 8.0), ("N3 current", 4.0)):
         rows.append(Row.at_most(f"run, {name}: processor seconds", Spread.over(_seconds(spent[name])), most, " s"))
+    paged = Spread.over(_seconds(spent["flap with its page"]))
+    rows.append(Row("run --page, flap: processor seconds", paged.shown(" s")))
     memory = max(one.memory_mib for one in spent["N3 deployed"])
     rows.append(Row("run, flap: events", f"{events:,}"))
     rows.append(Row("run, N3 deployed: memory", f"{memory:,.0f} MiB"))

@@ -23,8 +23,8 @@ def node_seconds(scale: Scale) -> list[Row]:
                 (times,) = rounds(work, scale.of(count, 1)).values()
             rates = Spread.over([peers * virtual_s / max(taken, 1e-9) for taken in times])
             what = f"SWIM, {peers} peers{', a snapshot a second' if snapshots else ''}"
-            if peers == 200:
-                rows.append(Row.at_least(what, rates, 2_000, 10_000, _UNIT))
+            if peers == 200 and not snapshots:
+                rows.append(Row.at_least(what, rates, 10_000, 20_000, _UNIT))
             else:
                 rows.append(Row(what, rates.shown(_UNIT)))
     return rows

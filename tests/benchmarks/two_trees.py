@@ -28,8 +28,7 @@ def work():
     with scratch() as bundles: bundles.run_recording(scenario)
 """,
     "start": _COMMAND + "def work(): run('parity/reference', '--json')",
-    "flap": _COMMAND + "def work(): run('reproduction/gossip_flap', '--json')",
-    "flap_with_page": _COMMAND + "def work(): run('reproduction/gossip_flap')",
+    "flap": _COMMAND + "def work(): run('reproduction/gossip_flap')",
     "training": """
 import numpy
 from tests.benchmarks.training import Space, row_of
