@@ -4,6 +4,10 @@ The search is that of Wing and Gong ("Testing and Verifying Concurrent Objects",
 Linearizability", 2017): no set of executed operations is tried twice in the same state. Two savings are added. An operation that
 is possible now and changes nothing is executed at once. Of two ways to the same state, the one that has used fewer operations
 without a known outcome is enough.
+
+The first saving is wrong for a write of the present value, which may be needed later. So before the search reports that there is no
+order, it checks that no such operation could have changed a later state. If one could, it searches again without the saving for
+that call.
 """
 
 from bisect import bisect_left
@@ -13,6 +17,9 @@ from operator import or_
 
 from simharness.assertions.histories.models import Model, State
 from simharness.assertions.histories.operations import Operation
+
+_Visited = dict[tuple[int, State], list[int]]
+"""For the required operations that are done, and a state: the sets of other operations with which the search got there."""
 
 
 class GaveUpError(Exception):
@@ -37,6 +44,10 @@ class Search:
         """Every state that was reached, in the order of the search."""
         self.stuck_at = 0
         """The number of the operation that no order has got past."""
+        self._early = 0
+        """The operations that were executed at once, because they changed nothing."""
+        self._changing_calls: set[str] = set()
+        """The calls that are never executed at once."""
         clients = dict.fromkeys(one.client for one in operations) if by_client else [None]
         self._groups = [self._group(client) for client in clients]
         self._before = {number: started for group in self._groups for number, started in self._started_before(group)}
@@ -71,7 +82,41 @@ class Search:
         Raises:
             GaveUpError: If the steps are used up.
         """
-        visited: dict[tuple[int, State], list[int]] = {}
+        while True:
+            visited: _Visited = {}
+            self._early = 0
+            if self._explore(required, states, done, visited):
+                return True
+            changing = self._changing_call(visited)
+            if changing is None:
+                return False
+            self._changing_calls.add(changing)
+
+    def _changing_call(self, visited: _Visited) -> str | None:
+        """Return the call of an operation that was executed at once, and that changes a state in which it could still come."""
+        checked: dict[State, int] = {}
+        for done, state in visited:
+            for number in self._could_wait(done & self._early & ~checked.get(state, 0), done & ~self._early):
+                checked[state] = checked.get(state, 0) | 1 << number
+                if any(after != state for after in self._step(state, number)):
+                    return self.operations[number].call
+        return None
+
+    def _could_wait(self, numbers: int, done: int) -> Iterator[int]:
+        """Yield those of some operations that need not come before any that is `done`. The last to end comes first."""
+        for group in self._groups:
+            left = numbers & group
+            while left and not done & group & ~self._before[last := left.bit_length() - 1]:
+                yield last
+                left ^= 1 << last
+
+    def _step(self, state: State, number: int) -> Sequence[State]:
+        if not self._steps_left:
+            raise GaveUpError
+        self._steps_left -= 1
+        return self._model.step(state, self.operations[number])
+
+    def _explore(self, required: int, states: Collection[State], done: int, visited: _Visited) -> bool:
         stack: list[tuple[int, State]] = []
 
         def add(ways: Iterable[tuple[int, State]]) -> None:
@@ -101,15 +146,14 @@ class Search:
         found = []
         next_operation = self.operations[next_to_end.bit_length() - 1]
         for number in bits(self._possible(done, required)):
-            if not self._steps_left:
-                raise GaveUpError
-            self._steps_left -= 1
-            after = self._model.step(state, self.operations[number])
+            after = self._step(state, number)
             if len(after) == 1 and after[0] == state:
-                if required >> number & 1:
+                if not required >> number & 1:
+                    continue
+                if self.operations[number].call not in self._changing_calls:
+                    self._early |= 1 << number
                     return [(done | 1 << number, state)]
-            else:
-                found += [(done | 1 << number, one) for one in after]
+            found += [(done | 1 << number, one) for one in after]
         if len(found) > 1:
             found.sort(key=lambda way: not (way[0] & next_to_end or self._model.step(way[1], next_operation)))
         return found

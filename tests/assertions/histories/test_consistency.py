@@ -100,6 +100,28 @@ def get(client, value, start, end, key="k"):
     return Operation(client, "get", key, None, value, start, end)
 
 
+def test_a_write_of_the_present_value_may_take_effect_later():
+    """The write of `a` changes nothing at first. It explains the read only if it comes after both writes of `b`."""
+    history = [put("b", 2, 1, 2), put("b", 1, 3, 4), get("b", 2, 5, 6), put("a", 2, 0, 7)]
+    assert [judge(history, REGISTER).outcome for judge in (linearizable, sequentially_consistent)] == ["Pass", "Pass"]
+
+
+@pytest.mark.slow
+def test_histories_that_repeat_values_are_judged_like_brute_force():
+    """Six operations on two values, all with an end. Few of the generated histories above have such races."""
+    random = Random(1)  # noqa: S311
+    for _ in range(3_000):
+        clients = random.choices("abc", k=6)
+        turns = random.sample(clients * 2, 12)
+        history = []
+        for client in "abc":
+            times = [at for at, turn in enumerate(turns) if turn == client]
+            for start, end in zip(times[::2], times[1::2], strict=True):
+                history.append(random.choice((put, put, get))(client, random.choice((1, 2)), start, end))
+        for judge, by_client in ((linearizable, False), (sequentially_consistent, True)):
+            assert (judge(history, REGISTER).outcome == "Pass") == has_order(history, REGISTER, by_client=by_client)
+
+
 def test_a_stale_read_is_shown_with_the_write_it_misses():
     early = [put("a", number, 10 * number, 10 * number + 1) for number in range(1, 30)]
     stale = [put("a", 50, 500, 510), get("b", 29, 520, 530)]
