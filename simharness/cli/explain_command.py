@@ -13,7 +13,7 @@ from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 from simharness.shrink.causes import explain
-from simharness.view.causes_section import certainty_of, name_faults, needed_faults, seeds_of
+from simharness.view.causes_section import certainty_of, name_faults, needed_faults, seeds_of, unneeded_faults
 from simharness.view.run_page import draw_run
 from simharness.view.run_story import record_run
 
@@ -60,7 +60,7 @@ def run(args: argparse.Namespace) -> int:
         print(f"needed       {printable(needed)}")
         for other in instead:
             print(f"  or         {printable(other)}")
-    for other in name_faults(found.others):
+    for other in unneeded_faults(found):
         print(f"not needed   {printable(other)}")
     print(f"seeds        {seeds_of(found)}")
     print(f"certainty    {certainty_of(found)}")

@@ -23,6 +23,9 @@ Found = TypeVar("Found")
 _AHEAD: Final = 4
 """The most items for each thread of the cluster that are submitted before the oldest one is finished."""
 
+_NO_DASHBOARD: Final = {"dashboard": False, "dashboard_address": "127.0.0.1:0"}
+"""A scheduler always serves HTTP. On its usual port, a second sweep would print a warning."""
+
 _ONE_RUN: Final = Lock()
 """A process runs one item at a time, whatever the number of its threads: a run redirects the output of the whole process."""
 
@@ -71,7 +74,9 @@ def _connect(address: str, jobs: int) -> "Client":
             return Client(address)
         resource_tracker.ensure_running()  # else it starts below, and unblocks the signals
         with signals_blocked():
-            return Client(n_workers=jobs, threads_per_worker=1, dashboard_address=None, silence_logs=logging.CRITICAL)
+            return Client(
+                n_workers=jobs, threads_per_worker=1, scheduler_kwargs=_NO_DASHBOARD, silence_logs=logging.CRITICAL
+            )
     except (OSError, ValueError) as error:
         rule = f"no scheduler answers at {address!r}: {error}"
         raise InputError(file="(command line)", field="--dask", rule=rule) from None

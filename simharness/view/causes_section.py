@@ -1,6 +1,7 @@
 """The part of a page that explains a failure: which faults it needs, and from when on it was certain."""
 
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import msgspec
@@ -31,10 +32,15 @@ def name_faults(causes: Iterable[Cause]) -> list[str]:
     alike: dict[str, list[str]] = {}
     for cause in causes:
         alike.setdefault(_what(cause), []).append(_when(cause))
-    return [
-        f"{what}{times[0]}" if len(times) == 1 else f"{what}, {len(times)} times{times[0]} to {times[-1][2:]}"
-        for what, times in alike.items()
-    ]
+    return [what + _span(times) for what, times in alike.items()]
+
+
+def _span(times: Sequence[str]) -> str:
+    """Join the results of `_when` for faults that are alike."""
+    if len(times) == 1:
+        return times[0]
+    last = "" if times[-1] == times[0] else f" to {times[-1].removeprefix(', ').removeprefix('at ')}"
+    return f", {len(times)} times{times[0]}{last}"
 
 
 def _what(cause: Cause) -> str:
@@ -63,11 +69,20 @@ def needed_faults(found: Explanation) -> list[tuple[str, list[str]]]:
     return list(zip(name_faults(one.cause for one in found.needed), instead, strict=True))
 
 
+def unneeded_faults(found: Explanation) -> list[str]:
+    """Return a description of the faults that are not needed, and cannot take the place of a needed one."""
+    alike = Counter(_what(one.cause) for one in found.needed)
+    named = [cause for one in found.needed if alike[_what(one.cause)] == 1 for cause in one.instead]
+    return name_faults(cause for cause in found.others if cause not in named)
+
+
 def seeds_of(found: Explanation) -> str:
     """Return the sentence about runs with the needed faults alone."""
     counted = f"{found.failing} of {SEEDS} seeds fail."
     if not found.needed:
         return f"Without any fault, {counted}"
+    if len(found.needed) == 1 and found.is_complete:
+        return f"With this fault alone, {counted} Without it, none does."
     fewer = "With one of them less, none does." if found.is_complete else "Fewer may be enough: more runs can tell."
     return f"With these faults alone, {counted} {fewer}"
 
@@ -89,7 +104,8 @@ def causes_section(found: Explanation, *, width: int) -> str:
         for needed, instead in needed_faults(found)
     )
     table = f'<table class="short"><tr><th>needed</th><th>or in its place</th></tr>\n{rows}</table>' if rows else ""
-    others = f"<p>Not needed: {text('; '.join(name_faults(found.others)))}.</p>" if found.others else ""
+    unneeded = "; ".join(unneeded_faults(found))
+    others = f"<p>Not needed: {text(unneeded)}.</p>" if unneeded else ""
     return (
         f'<div class="wide">{table}</div>{others}<p>{seeds_of(found)}</p>'
         f"<h3>Runs that still fail if all random numbers change at a time</h3><p>{certainty_of(found)}</p>"

@@ -16,7 +16,7 @@ from simharness.registry import Kinds
 from simharness.scenario.loader import load, loads
 from simharness.scenario.swim_options import SwimOptions
 from simharness.shrink.causes import Explanation, explain
-from simharness.view.causes_section import certainty_of, name_faults, needed_faults, seeds_of
+from simharness.view.causes_section import certainty_of, name_faults, needed_faults, seeds_of, unneeded_faults
 from tests.documents import ROOT
 
 TWO_CUTS = """
@@ -51,7 +51,8 @@ def test_a_forgotten_vote() -> None:
         ("network cut: a | b, c, at 0.570 s", []),
         ("b: down, at 0.580 s", []),
     ]
-    assert name_faults(found.others) == ["jitter: latency differs between messages"]
+    assert seeds_of(found).endswith("With one of them less, none does.")
+    assert unneeded_faults(found) == ["jitter: latency differs between messages"]
     assert found.is_complete
     assert found.certain_ns is not None
     assert 650 * NS_PER_MS <= found.certain_ns < 990 * NS_PER_MS
@@ -62,8 +63,15 @@ def test_faults_that_replace_each_other() -> None:
     """One of two faults is enough. What ends a fault is no fault."""
     needed, found = _explain(loads(TWO_CUTS, Kinds()))
     assert needed == [("network cut: a | b, at 0.300 s", ["network cut: a | b, at 0.600 s"])]
-    assert seeds_of(found) == "With these faults alone, 16 of 16 seeds fail. With one of them less, none does."
+    assert seeds_of(found) == "With this fault alone, 16 of 16 seeds fail. Without it, none does."
+    assert "network cut: a | b, at 0.600 s" not in unneeded_faults(found)
     assert found.certain_ns == 0
+
+
+@pytest.mark.parametrize(("last_s", "times"), [(1, "at 1.000 s"), (2, "at 1.000 s to 2.000 s")])
+def test_faults_that_are_alike_share_a_line(last_s: int, times: str) -> None:
+    pauses = [PeerPause(at_ns=at_s * NS_PER_S, peer="a", duration_ns=1) for at_s in (1, last_s)]
+    assert name_faults(pauses) == [f"a: paused, 2 times, {times}"]
 
 
 def test_too_few_runs() -> None:

@@ -63,7 +63,7 @@ def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> l
         elif how not in ENDS:
             raise ValueError(f"{host}: an operation has the type {how!r}; choose from {INVOKE}, {', '.join(ENDS)}")
         elif place not in open_at:
-            raise ValueError(f"{host}: operation {event.get('id')!r} ends and has not started")
+            raise ValueError(f"{host}: operation {event.get('id')!r} ends, but it has not started, or has ended before")
         else:
             start = open_at.pop(place)
             if how == "ok":
@@ -73,10 +73,23 @@ def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> l
     return list(found.values())
 
 
+class _Object(tuple[tuple[str, Any], ...]):
+    """A JSON object as sorted pairs. It never equals an array."""
+
+    __slots__ = ()
+    __hash__ = tuple.__hash__
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is _Object and super().__eq__(other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+
 def frozen(value: Any) -> Any:
     """Return a JSON value in a form that can be compared and hashed: arrays as tuples, objects as sorted pairs."""
     if isinstance(value, list | tuple):
         return tuple([frozen(item) for item in value])
     if isinstance(value, Mapping):
-        return tuple(sorted((name, frozen(item)) for name, item in value.items()))
+        return _Object(sorted((name, frozen(item)) for name, item in value.items()))
     return value

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from simharness.assertions.histories.consistency import linearizable, sequentially_consistent
 from simharness.assertions.histories.models import LOCK, QUEUE, REGISTER, Model
-from simharness.assertions.histories.operations import Operation
+from simharness.assertions.histories.operations import Operation, frozen
 from tests.documents import block
 
 CALLS = {
@@ -98,6 +98,14 @@ def put(client, value, start, end, key="k"):
 
 def get(client, value, start, end, key="k"):
     return Operation(client, "get", key, None, value, start, end)
+
+
+@pytest.mark.parametrize(("written", "other"), [({}, []), ({"a": 1}, [["a", 1]]), ([{}], [[]]), ([], {})])
+def test_an_object_is_no_array(written, other):
+    for read, outcome in ((written, "Pass"), (other, "Fail")):
+        assert (
+            linearizable([put("a", frozen(written), 0, 1), get("b", frozen(read), 2, 3)], REGISTER).outcome == outcome
+        )
 
 
 def test_a_write_of_the_present_value_may_take_effect_later():
