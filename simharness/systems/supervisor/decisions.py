@@ -1,4 +1,4 @@
-"""What a supervisor can decide to do next (§5.3 of the design)."""
+"""The decisions that a supervisor can make (§5.3 of the design)."""
 
 import msgspec
 

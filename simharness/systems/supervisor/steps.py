@@ -1,4 +1,4 @@
-"""What decisions are taken from, and the steps that running and cleaning up share (§5.3 of the design)."""
+"""The input of a decision, and the steps that running and cleaning up share (§5.3 of the design)."""
 
 from collections.abc import Iterable
 from typing import Final
