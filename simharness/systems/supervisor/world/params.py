@@ -93,7 +93,7 @@ def draw(
         "supervisors": 2 + size(2, "supervisors") if storm else 1 + size(_THIRD, "supervisors"),
         "lock": "everyone" if everyone else "exclusive",
         "kinds": tuple([one for one in KINDS if one in kind.forced or happens(density, f"kind/{one}")]),
-        "rate_ppm": _RATES[size(len(_RATES), "rate")],
+        "rate_ppm": _RATES[below(len(_RATES), "rate")],
         "start_wait_ns": NS_PER_S * ((45, 10)[below(2, "start_wait")] if kind.short_waits else 45),
         "shared": happens(350_000 if name == "requeue_storm" else 200_000, "shared"),
         "node_loss": "hold" if happens(250_000, "node_loss") else "resubmit",

@@ -21,7 +21,7 @@ def test_watching_a_run_for_the_guide_does_not_change_it() -> None:
     blind, guided = (Worlds("slurm", NO_DEFECTS).row_of(ExampleId(1, kept)) for kept in (None, {}))
     assert blind.items() <= guided.items()
     assert {"attempt unresolved", "canonical pending"} <= guided["patterns"].keys()
-    assert {name.split()[0] for name in guided["sizes"]} == {"steps", "lock", "density", "supervisors", "rate"}
+    assert {name.split()[0] for name in guided["sizes"]} == {"steps", "lock", "density", "supervisors"}
 
 
 @pytest.mark.slow
