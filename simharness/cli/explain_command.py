@@ -13,7 +13,7 @@ from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 from simharness.shrink.causes import explain
-from simharness.view.causes_section import certainty_of, name_faults, needed_faults, seeds_of, unneeded_faults
+from simharness.view.causes_section import certainty_of, needed_faults, seeds_of, unneeded_faults
 from simharness.view.run_page import draw_run
 from simharness.view.run_story import record_run
 
@@ -46,7 +46,7 @@ def run(args: argparse.Namespace) -> int:
             {
                 "failure": str(found.failure),
                 "needed": [{"faults": needed, "instead": instead} for needed, instead in needed_faults(found)],
-                "others": name_faults(found.others),
+                "others": unneeded_faults(found),
                 "complete": found.is_complete,
                 "failing": found.failing,
                 "certain_ns": found.certain_ns,

@@ -1,6 +1,5 @@
 """The part of a page that explains a failure: which faults it needs, and from when on it was certain."""
 
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -60,19 +59,23 @@ def _when(cause: Cause) -> str:
     return f", at {seconds(cause.at_ns)}"
 
 
-def needed_faults(found: Explanation) -> list[tuple[str, list[str]]]:
-    """Return a description of each needed fault, and of those that can take its place. Several alike have one description."""
+def _replacements(found: Explanation) -> list[Sequence[Cause]]:
+    """Return the faults that can take the place of each needed one. Several alike count as one, and have none."""
     alike: dict[str, list[Needed]] = {}
     for one in found.needed:
         alike.setdefault(_what(one.cause), []).append(one)
-    instead = [name_faults(same[0].instead) if len(same) == 1 else [] for same in alike.values()]
-    return list(zip(name_faults(one.cause for one in found.needed), instead, strict=True))
+    return [same[0].instead if len(same) == 1 else () for same in alike.values()]
+
+
+def needed_faults(found: Explanation) -> list[tuple[str, list[str]]]:
+    """Return a description of each needed fault, and of those that can take its place. Several alike have one description."""
+    needed = name_faults(one.cause for one in found.needed)
+    return list(zip(needed, map(name_faults, _replacements(found)), strict=True))
 
 
 def unneeded_faults(found: Explanation) -> list[str]:
     """Return a description of the faults that are not needed, and cannot take the place of a needed one."""
-    alike = Counter(_what(one.cause) for one in found.needed)
-    named = [cause for one in found.needed if alike[_what(one.cause)] == 1 for cause in one.instead]
+    named = [cause for instead in _replacements(found) for cause in instead]
     return name_faults(cause for cause in found.others if cause not in named)
 
 
