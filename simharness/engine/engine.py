@@ -233,7 +233,7 @@ class Engine(HostCalls):
         for one, _ in self._triggers:
             number = self.event_counts.number(one.after.event, one.after.peers)
             if number < one.after.nth:
-                reasons.append((one, f"the event occurred {number} times"))
+                reasons.append((one, f"the event occurred {'once' if number == 1 else f'{number} times'}"))
         waiting = [entry[3] for entry in self._heap if entry[2] == MUTATE]
         reasons += [
             (triggered, "it was due after the end of the run")

@@ -32,5 +32,6 @@ def _find(run: RunTrace, name: str, judge: Callable[[Sequence[Operation], Model]
     if judgement.outcome == "Inconclusive":
         return Finding(0, ())
     places = sorted(place for one in judgement.operations for place in (one.start, one.end) if place is not None)
-    # The last answer shows the violation, so it is the time of the failure.
-    return Finding(len(operations), [run.lines[place] for place in places[-1:] + places[:-1]])
+    # The last answer shows the violation, so it is the time of the failure. Its call comes next: a terminal shows few lines.
+    first = places[-1:] + [one.start for one in judgement.operations if one.end == places[-1]]
+    return Finding(len(operations), [run.lines[place] for place in dict.fromkeys(first + places)])

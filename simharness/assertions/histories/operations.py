@@ -54,7 +54,7 @@ def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> l
         if event["kind"] != EVENT:
             continue
         client, how = host or "", event.get("type")
-        place = (client, event.get("id"))
+        place = (client, frozen(event.get("id")))
         if how == INVOKE:
             # A client that was restarted may use an id again. The outcome of the earlier operation stays unknown.
             open_at[place] = position

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+import simharness as sim
 from simharness.assertions.histories.consistency import linearizable, sequentially_consistent
 from simharness.assertions.histories.models import LOCK, QUEUE, REGISTER, Model
 from simharness.assertions.histories.operations import Operation, frozen
@@ -210,3 +211,16 @@ def test_long_histories(keys, length, lost_ppm):
     assert judgement.outcome == "Fail"
     assert len(judgement.operations) <= 10
     assert process_time() - started < 10  # twice what one judgement may take
+
+
+def test_evidence_begins_with_the_last_answer_and_its_call():
+    """A terminal shows only three lines of it. An id may be any JSON value."""
+    events = [
+        {"type": "invoke", "id": [1], "call": "put", "argument": 1},
+        {"type": "ok", "id": [1]},
+        {"type": "invoke", "id": [2], "call": "get"},
+        {"type": "invoke", "id": [3], "call": "put", "argument": 2},
+        {"type": "ok", "id": [2], "result": None},
+    ]
+    lines = [sim.Line(at, at, "x", "Operation", {"kind": "Operation"} | event) for at, event in enumerate(events)]
+    assert [line.number for line in sim.linearizable(sim.RunTrace(None, lines)).broken][:2] == [4, 2]
