@@ -7,21 +7,24 @@ import tomllib
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from simharness.assertions.typo_hint import bounded_kind, recordable, remark
-from simharness.bundle.diff import Divergence
 from simharness.bundle.reader import Bundle
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import HostKind
+from simharness.contracts.scenario import Scenario
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, InputError
 from simharness.core.units import NS_PER_S
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
+
+if TYPE_CHECKING:
+    from simharness.bundle.diff import Divergence
 
 _COLOURS: Final = {"Fail": "31;1", "Abort": "31;1", "Inconclusive": "33;1", "Pass": "32"}
 _EVIDENCE_SHOWN: Final = 3
@@ -29,7 +32,7 @@ _LONGEST_QUOTE: Final = 160
 _EVENT_LINE: Final = "events.ndjson:"
 _ABSENT: Final = "absent:"
 _INDENT: Final = " " * 13
-_EVENT_KIND: Final = re.compile(rb'"event":\{"kind":("(?:[^"\\]|\\.)*")')
+_EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
 
 
 def plain_abort(abort: EngineAbort) -> dict[str, object]:
@@ -47,6 +50,12 @@ def seconds(at_ns: int) -> str:
 def count(number: int, one: str, many: str = "") -> str:
     """Return a number with its noun: `one` for 1, else `many`, which defaults to `one` with an s."""
     return f"{number} {one if number == 1 else many or f'{one}s'}"
+
+
+def size(scenario: Scenario) -> str:
+    """Return the numbers of peers and mutations of a scenario, and its duration."""
+    counts = count(len(scenario.peers), "peer"), count(len(scenario.mutations + scenario.triggered), "mutation")
+    return ", ".join((*counts, seconds(scenario.duration_ns)))
 
 
 def coloured(outcome: str) -> str:
@@ -141,7 +150,7 @@ def _kind(kinds: Kinds, name: str) -> HostKind | None:
 
 
 def _occurred(bundle: Bundle) -> frozenset[str]:
-    found = {match[1] for match in map(_EVENT_KIND.search, bundle.lines()) if match is not None}
+    found = {match[1] for match in map(re.compile(_EVENT_KIND).search, bundle.lines()) if match is not None}
     return frozenset(canonical_json.parse(text) for text in found)
 
 
@@ -153,7 +162,7 @@ def _quoted(record: dict[str, Any]) -> str:
     return printable(text if len(text) <= _LONGEST_QUOTE else text[:_LONGEST_QUOTE] + "...")
 
 
-def print_divergence(found: Divergence, left: str, right: str) -> None:
+def print_divergence(found: "Divergence", left: str, right: str) -> None:
     """Print the first difference between two bundles: the shared lines before it, then the next lines of each side."""
     print(f"first difference at {found.place}")
     for line in found.before:

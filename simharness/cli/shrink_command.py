@@ -99,6 +99,4 @@ def _sizes(scenario: Scenario) -> dict[str, int]:
 
 
 def _describe(now: Progress) -> str:
-    best = now.best
-    size = f"{len(best.peers)} peers, {len(faults_of(best))} mutations, {formatting.seconds(best.duration_ns)}"
-    return f"{now.runs} runs, {size}"
+    return f"{now.runs} runs, {formatting.size(now.best)}"

@@ -97,7 +97,7 @@ def _what_failed(row: Row) -> str:
     """Return the first verdict that is Fail, or else the outcome of the run."""
     failed = row.get("failed", ())
     if not failed:
-        return printable(row.get("error", {}).get("rule", "two runs of it differ"))
+        return printable(row.get("failed_assert") or row.get("error", {}).get("rule", "two runs of it differ"))
     about = "" if failed[0]["peer"] is None else f" about {failed[0]['peer']}"
     return printable(f"{failed[0]['name']} {failed[0]['kind']}{about}")
 
@@ -142,10 +142,13 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
         with progress.bar("shrinking", hidden=args.json) as show:
             shrinker = Shrinker(scenario, KINDS, progress=lambda now: show(now.runs, f"{now.runs} runs"))
             try:
-                place = write(f"{stem}-shrunk", shrinker.run().scenario)
+                small = shrinker.run().scenario
             except KeyboardInterrupt:
                 print(f"so far       {write(f'{stem}-shrunk', shrinker.so_far().scenario)}", file=sys.stderr)
                 raise
+        place = write(f"{stem}-shrunk", small)
+        if not args.json:
+            print(f"shrunk       from {formatting.size(scenario)} to {formatting.size(small)}")
     if shown_by_file:
         return shlex.join(["simharness", "run", str(place)]), str(place)
     words = ["simharness", "sweep", task.target]
@@ -159,14 +162,17 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
 
 
 def _shown_by_file(row: Row) -> bool:
-    """Tell whether a run of the scenario file shows the failure. A difference between two runs needs two runs."""
-    return row["outcome"] in ("Abort", "Fail")
+    """Tell whether a run of the file shows the failure. It shows no difference between two runs, and no `assert` of a rule."""
+    return row["outcome"] == "Abort" or (row["outcome"] == "Fail" and bool(row.get("failed")))
 
 
 def _replay_lines(row: Row, replay: str, file: str) -> Iterator[str]:
     """Yield the commands that show the failure again. If one run of the file does not show it, add commands that compare runs."""
     yield f"replay       {replay}"
     if _shown_by_file(row):
+        return
+    if row["outcome"] == "Fail":
+        yield f"look at      {shlex.join(['simharness', 'view', file])}  (the run until the assert)"
         return
     bundle = str(Path(file).with_suffix(""))
     run, again = ["simharness", "run", file, "--out", bundle], ["simharness", "replay", bundle]

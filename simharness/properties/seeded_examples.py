@@ -1,5 +1,6 @@
 """Examples of a property by seed, for a sweep: each seed gives one example, with its faults."""
 
+import sys
 from collections.abc import Callable
 from functools import cached_property, partial
 from hashlib import shake_256
@@ -42,6 +43,8 @@ class Example(NamedTuple):
     """The virtual time of each draw; empty if all were made before the run."""
     run: tuple[Played, Effects] | None = None
     """Its run, if it had to run to be drawn."""
+    failed_assert: str = ""
+    """The error of an `assert` in a rule or invariant of the property."""
 
 
 class SpaceExamples:
@@ -69,7 +72,7 @@ class SeededExamples:
         """Run an example and return it, with the faults that the rules of the property have injected.
 
         Raises:
-            InputError: If the strategies of the property reject everything, or its own code raises an exception.
+            InputError: If the strategies of the property reject everything, or its code raises an error that is no `assert`.
         """
         found = self._recorder.found
         found.clear()
@@ -82,8 +85,9 @@ class SeededExamples:
             except SimharnessError:
                 raise
             except Exception as error:
-                rule = f"a strategy or rule of the property raised {describe_exception(error)}; a sweep judges only `assertions`"
-                raise InputError(file=self.name, field=f"seed {seed}", rule=rule) from error
+                if not (found and found[-1].failed_assert):
+                    rule = f"a strategy or rule of the property raised {describe_exception(error)}"
+                    raise InputError(file=self.name, field=f"seed {seed}", rule=rule) from error
             if found:
                 return found.pop()  # type: ignore[no-any-return]
             log.restart()
@@ -138,6 +142,13 @@ class _Recorder(SimulationMachine):
     def assertions_hold(self) -> None:
         """Judge nothing. The next step begins after this call."""
         self.draw_log.begin_step()
+
+    def _end_example(self) -> None:
+        error = sys.exc_info()[1]
+        if isinstance(error, AssertionError) and error is not self._outer_error and hasattr(self, "run"):
+            scenario = self.run.scenario(self.name)
+            self.found.append(Example(scenario, tuple(self._draws_ns), failed_assert=describe_exception(error)))
+        super()._end_example()
 
     def _judge(self, *, in_time: bool) -> None:
         del in_time

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from simharness.core.errors import InputError, RefusedError
 from simharness.core.signals import signals_blocked
+from simharness.sweep.process_pool import name_of
 
 if TYPE_CHECKING:
     from distributed import Client
@@ -44,22 +45,22 @@ def ordered(function: Callable[[Item], Found], items: Iterator[Item], address: s
         InputError: If the cluster cannot be reached, or keeps losing the workers of an item.
     """
     client = _connect(address, jobs)
-    running: deque[Any] = deque()
+    running: deque[tuple[Item, Any]] = deque()
     try:
         while True:
             free = _AHEAD * max(1, sum(client.nthreads().values())) - len(running)
             running.extend(
-                client.submit(_call, function, item, str(Path.cwd()), pure=False)
+                (item, client.submit(_call, function, item, str(Path.cwd()), pure=False))
                 for item in islice(items, max(free, 0))
             )
             if not running:
                 return
-            found = _result(running.popleft())
+            found = _result(*running.popleft())
             if isinstance(found, RefusedError):
                 raise found
             yield found
     finally:
-        client.cancel([*running])
+        client.cancel([future for _, future in running])
         client.close()
 
 
@@ -82,13 +83,14 @@ def _connect(address: str, jobs: int) -> "Client":
         raise InputError(file="(command line)", field="--dask", rule=rule) from None
 
 
-def _result(future: Any) -> Any:
+def _result(item: object, future: Any) -> Any:
     from distributed import KilledWorker  # noqa: PLC0415
 
     try:
         return future.result()
-    except KilledWorker as error:
-        raise InputError(file="(system)", field="(processes)", rule=f"an item ended its workers: {error}") from None
+    except KilledWorker:
+        rule = f"several worker processes ended, each with {name_of(item)} among its tasks"
+        raise InputError(file="(system)", field="(processes)", rule=rule) from None
 
 
 def _call(function: Callable[[Item], Found], item: Item, folder: str) -> Found | RefusedError:

@@ -35,6 +35,11 @@ class _Worker:
         self._process.start()
         theirs.close()
 
+    def begin(self, item: object) -> None:
+        """Send the next item."""
+        self._item = item
+        self.pipe.send(item)
+
     def answer(self) -> Any:
         """Return the result of the current item.
 
@@ -49,7 +54,7 @@ class _Worker:
             self._process.join()
             if self._process.exitcode in [-number for number in _ENDING]:
                 raise KeyboardInterrupt from None
-            rule = f"a worker process ended by itself, exit code {self._process.exitcode}"
+            rule = f"a worker process ended by itself, exit code {self._process.exitcode}, in {name_of(self._item)}"
             raise InputError(file="(system)", field="(processes)", rule=rule) from None
         if isinstance(found, Exception):
             raise found
@@ -88,7 +93,7 @@ def ordered(
                         workers.append(_Worker(function, start))
                     idle.append(workers[-1])
                 worker = idle.pop()
-                worker.pipe.send(item)
+                worker.begin(item)
                 busy[worker.pipe] = place, worker
             if due in done:
                 yield done.pop(due)
@@ -103,6 +108,11 @@ def ordered(
     finally:
         for worker in workers:
             worker.end()
+
+
+def name_of(item: object) -> str:
+    """Return the words for an item in an error: its seed, if it has one."""
+    return f"the run of seed {item.seed}" if hasattr(item, "seed") else "one of its runs"
 
 
 def _serve(pipe: Connection, function: Callable[[Any], object], start: Callable[[], object]) -> None:

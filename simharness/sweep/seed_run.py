@@ -52,6 +52,7 @@ class RowForm(GuidedRow, msgspec.Struct):
     faults: dict[str, int] = {}
     failed: list[FailedCheck] = []
     error: Abort | None = None
+    failed_assert: str = ""
 
 
 class Source(Protocol):
@@ -82,7 +83,7 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True):
 def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] | None = None) -> Row:
     """Run one seed and return its row. A guided sweep says which draws are `kept`, and gets all draws and the event patterns."""
     example, log = ExampleId(seed, kept), DrawLog(kept)
-    scenario, draws_ns, run = source.example(seed, log)
+    scenario, draws_ns, run, failed_assert = source.example(seed, log)
     head: Row = {
         "space": source.name,
         **example.fields(),
@@ -97,6 +98,8 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
     except EngineAbort as abort:
         result = {"outcome": "Abort", "error": {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}}
         records = ()
+    if failed_assert:
+        result |= {"outcome": "Fail", "failed_assert": failed_assert}
     if kept is not None:
         first_ns = event_patterns(records, {peer.id for peer in scenario.peers})
         draws_ns = draws_ns or (0,) * len(log.values)

@@ -11,7 +11,11 @@ from pathlib import Path
 import pytest
 
 from simharness.cli.main import main
+from simharness.core.errors import InputError
+from simharness.sweep import dask_cluster
+from simharness.sweep.guided_search import ExampleId
 from tests.cli.support import HOLDS, Terminal, environment
+from tests.sweep.test_process_pool import kills_its_worker
 
 dask = pytest.importorskip("dask")
 distributed = pytest.importorskip("distributed")
@@ -60,6 +64,22 @@ def test_a_lost_worker_changes_no_row(simharness: Terminal, cluster: tuple[str, 
     os.kill(workers[0].pid, signal.SIGKILL)
     assert sweep.wait() == 0
     assert rows.read_bytes() == simharness.directory.joinpath("local.ndjson").read_bytes()
+
+
+def test_a_run_that_kills_its_workers_is_named() -> None:
+    with (
+        pytest.raises(InputError, match="the run of seed 9"),
+        dask.config.set({"distributed.scheduler.allowed-failures": 0}),
+    ):
+        list(dask_cluster.ordered(kills_its_worker, iter([ExampleId(9)]), "", 1))
+
+
+def test_a_local_cluster_leaves_the_usual_port_free() -> None:
+    """Else a second sweep prints a warning."""
+    results = dask_cluster.ordered(abs, iter([-1, -2]), "", 1)
+    assert next(results) == 1
+    assert distributed.default_client().cluster.scheduler.http_server.port != 8787
+    assert list(results) == [2]
 
 
 def test_no_scheduler_is_an_error_of_the_command_line(simharness: Terminal) -> None:

@@ -14,6 +14,7 @@ from uuid import uuid4
 import pytest
 
 from simharness.core.errors import InputError, RefusedError
+from simharness.sweep.guided_search import ExampleId
 from simharness.sweep.process_pool import ordered
 from simharness.systems.supervisor.commands.pool import tallies
 from simharness.systems.supervisor.world.batch import Task, run_block
@@ -39,6 +40,10 @@ def refuses(item: int) -> int:
 
 def breaks(item: int) -> int:
     return 1 // item
+
+
+def kills_its_worker(_: ExampleId) -> None:
+    os._exit(7)
 
 
 def kills_itself(item: int) -> int:
@@ -79,6 +84,8 @@ def test_what_stops_a_worker_is_told() -> None:
         list(ordered(breaks, iter([0]), 2))
     with pytest.raises(InputError, match="a worker process ended by itself, exit code -9"):
         list(ordered(kills_itself, iter([int(signal.SIGKILL)]), 2))
+    with pytest.raises(InputError, match="in the run of seed 9"):
+        list(ordered(kills_its_worker, iter([ExampleId(9)]), 2))
     with pytest.raises(KeyboardInterrupt):
         list(ordered(kills_itself, iter([int(signal.SIGTERM)]), 2))
 

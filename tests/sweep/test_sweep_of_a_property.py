@@ -1,5 +1,6 @@
 """A sweep of a property that a test module defines."""
 
+import re
 from pathlib import Path
 from typing import ClassVar
 
@@ -55,6 +56,28 @@ def test_a_failing_example_is_written_and_shrunk(simharness: Terminal) -> None:
     said = simharness("sweep", target, "--seeds", "0..5", "--jobs", "1", "--shrink", "--json")
     assert said.code == 1
     assert simharness("run", said.json["first_failing"]["replay"].split()[-1]).code == 1
+
+
+def test_shrinking_says_what_it_has_removed(simharness: Terminal) -> None:
+    said = simharness("sweep", write(simharness, "test_told", most=3), "--seed", "0", "--shrink")
+    assert re.search(
+        r"^shrunk +from 2 peers, \d+ mutations?, [\d.]+ s to 2 peers, 0 mutations, ", said.out, re.MULTILINE
+    )
+
+
+def test_an_assert_in_an_invariant_fails_its_seed(simharness: Terminal) -> None:
+    """The sweep goes on. No file holds the invariant, so the command for the replay is a sweep of that seed."""
+    write(simharness, "test_asserting")
+    file = simharness.directory / "test_asserting.py"
+    invariant = "    @invariant()\n    def calm(self):\n        assert not self.now_ns, 'late'\n\nTestBusy"
+    file.write_text("from hypothesis.stateful import invariant" + file.read_text().replace("TestBusy", invariant))
+    said = simharness("sweep", "test_asserting.py::TestBusy", "--seeds", "0..4", "--jobs", "1", "--json")
+    first = said.json["first_failing"]
+    assert (said.code, said.json["seeds"], first["outcome"]) == (1, 4, "Fail")
+    assert first["failed_assert"].startswith("AssertionError: late (test_asserting.py, line ")
+    again = simharness(*first["replay"].split()[1:])
+    assert (again.code, first["failed_assert"] in again.out) == (1, True)
+    assert simharness(*again.out.splitlines()[-1].split()[3:5]).code == 0
 
 
 def test_an_example_that_is_aborted_is_a_row(simharness: Terminal) -> None:
