@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 _HIDDEN: Final = re.compile(r"\.(?P<name>.+)\.[0-9]+\.partial")
-_OURS: Final = re.compile(
+_OURS: Final = (
     r"manifest\.json|scenario\.toml|events\.ndjson|messages\.ndjson|snapshots|verdicts\.json|\.scratch"  # a bundle
     r"|bundle|report\.md|tree|archive\.tar\.gz|old"  # a report, an archive, the replaced folder
     r"|summary\.md|reachability\.tsv|timeline-.*\.tsv"  # a rendering
@@ -114,7 +114,7 @@ def _is_ours(path: Path) -> bool:
     if not path.is_dir():
         return True
     names = sorted(entry.name for entry in path.iterdir())
-    return all(_OURS.fullmatch(name) or _HIDDEN.fullmatch(name) for name in names)
+    return all(re.fullmatch(_OURS, name) or _HIDDEN.fullmatch(name) for name in names)
 
 
 def _claimed(final: Path, make: Callable[[Path], object]) -> tuple[Path, int]:

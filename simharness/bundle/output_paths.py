@@ -20,7 +20,7 @@ SNAPSHOTS: Final = "snapshots"
 VERDICTS: Final = "verdicts.json"
 SCRATCH: Final = ".scratch"
 
-_INTERNAL: Final = re.compile(r"\.[0-9]+\.partial(/|$)")
+_INTERNAL: Final = r"\.[0-9]+\.partial(/|$)"
 _ENTRIES: Final = (MANIFEST, SCENARIO, EVENTS, MESSAGES, SNAPSHOTS, VERDICTS)
 
 
@@ -41,7 +41,7 @@ def _refusal(error: OSError, path: Path) -> str:
     """Describe the error, with the file name unless it is a temporary file."""
     reason = (error.strerror or str(error)).partition("\n")[0]
     about = str(error.filename or path)
-    return reason if _INTERNAL.search(about) or about == str(path) else f"{reason}: {about}"
+    return reason if re.search(_INTERNAL, about) or about == str(path) else f"{reason}: {about}"
 
 
 def is_bundle(directory: Path) -> bool:

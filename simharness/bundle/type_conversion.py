@@ -9,8 +9,8 @@ from simharness.core.errors import InputError
 
 _T = TypeVar("_T")
 
-_PLACE: Final = re.compile(r"(?P<rule>.*?)(?: - at `(?:key in )?\$(?P<field>.*)`)?", re.DOTALL)
-_MISSING: Final = re.compile(r"Object missing required field `(.+)`")
+_PLACE: Final = r"(?s)(?P<rule>.*?)(?: - at `(?:key in )?\$(?P<field>.*)`)?"
+_MISSING: Final = r"Object missing required field `(.+)`"
 
 
 def convert(value: Any, form: type[_T], file: str) -> _T:
@@ -28,10 +28,10 @@ def convert(value: Any, form: type[_T], file: str) -> _T:
 
 def fault_of(error: msgspec.ValidationError) -> tuple[str, str]:
     """Return the field that an error names, `(root)` for the whole value, and the rule that it breaks."""
-    place = _PLACE.fullmatch(str(error))
+    place = re.fullmatch(_PLACE, str(error))
     assert place is not None
     field, rule = place["field"] or "", place["rule"]
-    missing = _MISSING.fullmatch(rule)
+    missing = re.fullmatch(_MISSING, rule)
     if missing is not None:
         field, rule = f"{field}.{missing[1]}", "missing"
     return field.removeprefix(".") or "(root)", rule

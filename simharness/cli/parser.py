@@ -11,8 +11,8 @@ from simharness.core.errors import InputError, RefusedError
 from simharness.core.safe_repr import describe_exception, responsible_frame
 
 _WIDTH: Final = 100
-_OF_ONE: Final = re.compile(r"argument (?P<name>[^:]+): (?P<rule>.*)", re.DOTALL)
-_OF_VALUE: Final = re.compile(r"invalid (?P<kind>.*) value: (?P<value>.*)", re.DOTALL)
+_OF_ONE: Final = r"(?s)argument (?P<name>[^:]+): (?P<rule>.*)"
+_OF_VALUE: Final = r"(?s)invalid (?P<kind>.*) value: (?P<value>.*)"
 
 
 class Command(NamedTuple):
@@ -78,10 +78,10 @@ class CommandParser(argparse.ArgumentParser):
         self.load_options()
         self._mixing = True
         try:
+            found, rest = super().parse_known_args(args, namespace)
             has_list = any(action.nargs in ("*", "+") for action in self._get_positional_actions())
-            mixed = has_list and "--" not in args  # the mixed form loses `--`, after which nothing is an option
-            parse = super().parse_known_intermixed_args if mixed else super().parse_known_args
-            found, rest = parse(args, namespace)
+            if rest and has_list and "--" not in args:  # the mixed form is slow, and it loses `--`
+                found, rest = super().parse_known_intermixed_args(args)
         finally:
             self._mixing = False
         if rest:
@@ -91,9 +91,9 @@ class CommandParser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """Refuse the command line."""
         field, rule = "(arguments)", message.replace("\n", " ")
-        if one := _OF_ONE.fullmatch(rule):
+        if one := re.fullmatch(_OF_ONE, rule):
             field, rule = one["name"], one["rule"]
-        if value := _OF_VALUE.fullmatch(rule):
+        if value := re.fullmatch(_OF_VALUE, rule):
             article = "an" if value["kind"].startswith(tuple("aeiou")) else "a"
             rule = f"must be {article} {value['kind']}, not {value['value']}"
         refused = InputError(file="(command line)", field=field, rule=rule)

@@ -24,7 +24,6 @@ from simharness.core.errors import EngineAbort, InputError, Problem, ScenarioErr
 from simharness.core.limits import MOST_MESSAGES, RUNAWAY, Limits
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.engine.engine import Engine
-from simharness.programs.new_scenario import scenario_text
 from simharness.registry import Kinds
 from simharness.runner import Result, defects_of, run_to_bundle
 from simharness.scenario.error_text import printable
@@ -131,6 +130,8 @@ def _program_file(args: argparse.Namespace) -> dict[Path, str]:
         if not args.files:
             args.refuse("the following arguments are required: FILE, or --program MODULE:FUNCTION")
         return {}
+    from simharness.programs.new_scenario import scenario_text  # noqa: PLC0415  # few runs have programs
+
     name = place_name((f"{args.program.replace(':', '-')}.toml",))
     path = _PROGRAMS / f"{name}.toml"
     text = scenario_text(args.program, args.files, peers=args.peers or 3, seconds=args.seconds or 60)

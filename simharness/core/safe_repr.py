@@ -19,11 +19,11 @@ _SYSTEMS: Final = f"{_HARNESS}systems/"
 _STANDARD: Final = (os.__file__.removesuffix("os.py"), "<frozen ")
 """Files of the standard library have names that start with one of these."""
 _INSTALLED: Final = ("site-packages", "dist-packages")
-_CONTROL: Final = re.compile(
+_CONTROL: Final = (
     r"\x1b\[(?:31;1|33;1|32)m(?:Fail|Abort|Inconclusive|Pass) *\x1b\[0m"  # the outcomes of runs have colours
     r"|[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
 )
-_ADDRESS: Final = re.compile(r"\bat 0x[0-9A-Fa-f]+")
+_ADDRESS: Final = r"\bat 0x[0-9A-Fa-f]+"
 _BRACKETS: Final[dict[Any, tuple[str, str]]] = {
     list: ("[", "]"),
     tuple: ("(", ")"),
@@ -69,7 +69,7 @@ def text_of(error: BaseException) -> str:
         text = str(error)
     except Exception:  # noqa: BLE001  # report the exception even if its `__str__` raises
         text = ""
-    text = _ADDRESS.sub("at 0x...", text)
+    text = re.sub(_ADDRESS, "at 0x...", text)
     return _cut(printable(text))
 
 
@@ -84,7 +84,9 @@ def without_controls(text: str) -> str:
     Names and events of a run may hold such characters, and a terminal would obey them.
     File names that are no UTF-8 have surrogates.
     """
-    return _CONTROL.sub(lambda found: found[0] if len(found[0]) > 1 else f"\\u{ord(found[0]):04x}", text)
+    if text.replace("\n", "").isprintable():  # saves a millisecond at the start, for compiling the pattern
+        return text
+    return re.sub(_CONTROL, lambda found: found[0] if len(found[0]) > 1 else f"\\u{ord(found[0]):04x}", text)
 
 
 def responsible_frame(error: BaseException) -> "FrameSummary | None":

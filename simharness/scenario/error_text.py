@@ -12,8 +12,8 @@ _LONGEST: Final = 60
 _CLOSE: Final = 0.75
 """The least similarity of a name with a typing error, from 0 to 1."""
 _BARE_KEY: Final = re.compile(r"[A-Za-z0-9_-]{1,60}")
-_HUMP: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
-_UNIT: Final = re.compile(r"_(?:ms|us|s|secs?|seconds|millis|micros)$")
+_HUMP: Final = r"(?<=[a-z0-9])(?=[A-Z])"
+_UNIT: Final = r"_(?:ms|us|s|secs?|seconds|millis|micros)$"
 _TYPE_WORDS: Final = {
     "bool": "a boolean",
     "int": "an integer",
@@ -48,8 +48,8 @@ def suggestion(name: str, known: Sequence[str]) -> str | None:
     """Return the known name that was probably meant: it differs in unit, case, number or suffix, or by a typing error."""
     if len(name) > _LONGEST:
         return None
-    snake = _HUMP.sub("_", name).replace("-", "_").lower()
-    bare = _UNIT.sub("", snake)
+    snake = re.sub(_HUMP, "_", name).replace("-", "_").lower()
+    bare = re.sub(_UNIT, "", snake)
     for guess in (snake, f"{bare}_ns", f"{snake}s", snake.removesuffix("s")):
         if guess in known:
             return guess

@@ -16,7 +16,7 @@ from simharness.scenario.merged_tables import merge
 from simharness.scenario.peer_groups import tables_in
 from simharness.scenario.toml_file import SourceFile, parse, refuse
 
-_MISSING: Final = re.compile(r"(?:No module named|there is no module) '(?P<package>\w+)")
+_MISSING: Final = r"(?:No module named|there is no module) '(?P<package>\w+)"
 
 
 class Source(NamedTuple):
@@ -110,7 +110,7 @@ def _validated(
 
 def _with_module_folder(problem: Problem, file: str) -> Problem:
     """Return a problem with a missing module with the folder above the scenario file that has it; others unchanged."""
-    missing = _MISSING.search(problem.rule)
+    missing = re.search(_MISSING, problem.rule)
     if missing is None:
         return problem
     from pathlib import Path  # noqa: PLC0415  # slow to import

@@ -15,7 +15,7 @@ from simharness.scenario.toml_file import SourceFile
 
 _LEAVES: Final = (str, int, bool)
 _OWN: Final = "kind_config."
-_JOINT: Final = re.compile(r"[.\[]")
+_JOINT: Final = r"[.\[]"
 
 
 def table_of(kind: HostKind) -> str | None:
@@ -150,7 +150,7 @@ def _ask_group(
 def _says(own: Mapping[str, Any], path: str) -> bool:
     """Tell whether a `kind_config` itself contains a path such as `data.rows[2]`, or the list of that path."""
     here: Any = own
-    for part in _JOINT.split(path):
+    for part in re.split(_JOINT, path):
         if not isinstance(here, dict):
             return True
         if part not in here:

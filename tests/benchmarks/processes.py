@@ -6,11 +6,11 @@ from pathlib import Path
 
 from tests.benchmarks.measuring import Row, Scale, Spent, Spread, child, ratio
 from tests.benchmarks.meshes import echo_text, loaded, run_dropping, swim_text
+from tests.benchmarks.two_trees import LIBRARIES
 from tests.documents import ROOT
 
 _NOTHING = ("-c", "pass")
 _PARSERS = ("-c", "import tomllib, orjson")
-_LIBRARIES = ("-c", "import argparse, hashlib, pathlib, shutil, tomllib, msgspec, orjson, siphash24, tomli_w")
 _FLAP = ROOT.joinpath("scenarios", "reproduction", "gossip_flap.toml")
 _MINUTE = "60_000_000_000"
 _N3 = "430_000_000_000"
@@ -49,7 +49,7 @@ def start(scale: Scale) -> list[Row]:
     """`simharness run` on a small file against an interpreter that only loads the libraries that a run needs."""
     with tempfile.TemporaryDirectory() as directory:
         small = ROOT.joinpath("scenarios", "parity", "reference.toml")
-        commands = {"run": ("-m", "simharness", "run", str(small)), "libraries": _LIBRARIES}
+        commands = {"run": ("-m", "simharness", "run", str(small)), "libraries": ("-c", LIBRARIES)}
         spent = _alternate(commands, scale.of(15, 1), Path(directory))
     times = {name: _seconds(items) for name, items in spent.items()}
     return [

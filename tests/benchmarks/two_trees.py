@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from statistics import median
 from typing import Final
 
+LIBRARIES: Final = "import argparse, hashlib, pathlib, shutil, tomllib, msgspec, orjson, siphash24, tomli_w"
+"""What every run loads besides this package."""
 _COMMAND: Final = """
 import subprocess, tempfile
 def command(*words):
@@ -37,6 +39,7 @@ def work(): [row_of(case, Space(), KINDS) for seed in (1, 2, 3, 4) for case in S
     "supervisor": _COMMAND + "def work(): command('supervisor', 'batch', '--seeds', '0..200', '--jobs', '1')",
 }
 """Source code that defines `work`. It is text, because each tree runs it with its own modules."""
+_LIBRARIES_ALONE: Final = _COMMAND + f"def work(): subprocess.run([sys.executable, '-c', {LIBRARIES!r}], check=True)"
 
 _REPEAT: Final = """
 import resource, sys, time
@@ -52,16 +55,23 @@ while True:
 """
 
 
-def seconds_of(work: str, trees: Sequence[str], for_s: int = 20) -> list[float]:
-    """Repeat one kind of work in all trees at once. Return the median processor seconds of each."""
-    command = [sys.executable, "-c", _REPEAT.format(work=WORK[work], seconds=for_s)]
-    processes = [subprocess.Popen(command, cwd=tree, stdout=subprocess.PIPE, text=True) for tree in trees]
+def seconds_of(*works: tuple[str, str], for_s: int = 20) -> list[float]:
+    """Repeat all works at once, each in its tree. Return the median processor seconds of each."""
+    commands = [([sys.executable, "-c", _REPEAT.format(work=work, seconds=for_s)], tree) for work, tree in works]
+    processes = [subprocess.Popen(words, cwd=tree, stdout=subprocess.PIPE, text=True) for words, tree in commands]
     return [median(map(float, process.communicate()[0].split())) for process in processes]
+
+
+def _write(name: str, old: float, new: float) -> None:
+    sys.stdout.write(f"{name:<16} old {old:7.3f} s  new {new:7.3f} s  {old / new:.2f} times as fast\n")
+    sys.stdout.flush()
 
 
 if __name__ == "__main__":
     os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
     for name in sys.argv[3:] or WORK:
-        old, new = seconds_of(name, sys.argv[1:3])
-        sys.stdout.write(f"{name:<16} old {old:6.2f} s  new {new:6.2f} s  {old / new:.2f} times as fast\n")
-        sys.stdout.flush()
+        works = [(WORK[name], tree) for tree in sys.argv[1:3]]
+        old, new, *libraries = seconds_of(*works, *([(_LIBRARIES_ALONE, sys.argv[2])] if name == "start" else []))
+        _write(name, old, new)
+        for floor in libraries:
+            _write("  less libraries", old - floor, new - floor)
