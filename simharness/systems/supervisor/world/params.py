@@ -68,11 +68,8 @@ def draw(
         raise ValueError("\n".join([f"{field}: {rule}" for field, rule in mistakes]))
     noted = log or DrawLog()
 
-    def below(bound: int, name: str) -> int:
-        return noted.named(f"{name} of {bound}", bound, draws.below(bound, f"param/{name}"))
-
-    def size(bound: int, name: str) -> int:
-        return noted.size(f"{name} of {bound}", bound, draws.below(bound, f"param/{name}"))
+    def below(bound: int, name: str, note: Callable[[str, int, int], int] = noted.named) -> int:
+        return note(f"{name} of {bound}", bound, draws.below(bound, f"param/{name}"))
 
     def happens(ppm: int, name: str, note: Callable[[str, int, int], int] = noted.named) -> bool:
         return bool(note(name, 2, int(draws.ppm(ppm, f"param/{name}"))))
@@ -81,16 +78,17 @@ def draw(
     kind = CLASSES[name]
     storm = name == "launch_storm"
     store = fixed.get("store") or ("memory", "file")[below(2, "store")]
-    steps = _FEWEST_STEPS + size(_MOST_STEPS - _FEWEST_STEPS + 1, "steps")
+    steps = _FEWEST_STEPS + below(_MOST_STEPS - _FEWEST_STEPS + 1, "steps", noted.size)
     everyone = happens(700_000 if storm else PPM // _THIRD, "lock", noted.size)  # more supervisors act at once
-    density = _DENSITIES[size(len(_DENSITIES), "density")]
+    density = _DENSITIES[below(len(_DENSITIES), "density", noted.size)]
     tampered = store == "file" and happens(_TAMPER_PPM, "tamper")
     lingers = _STORM_LINGERS if name == "requeue_storm" else _LINGERS
+    fewest = 2 if storm else 1
     drawn: dict[str, Any] = {
         "shape": SHAPES[below(len(SHAPES), "shape")],
         "store": store,
         "class": name,
-        "supervisors": 2 + size(2, "supervisors") if storm else 1 + size(_THIRD, "supervisors"),
+        "supervisors": fewest + below(_THIRD + 1 - fewest, "supervisors", noted.size),
         "lock": "everyone" if everyone else "exclusive",
         "kinds": tuple([one for one in KINDS if one in kind.forced or happens(density, f"kind/{one}")]),
         "rate_ppm": _RATES[below(len(_RATES), "rate")],
