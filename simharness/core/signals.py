@@ -1,10 +1,12 @@
 """The signals that end a command: Ctrl-C, SIGTERM and SIGHUP."""
 
 import signal
+import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, NoReturn
+from functools import partial
+from typing import Any, Final, NoReturn
 
 _ENDING: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -22,9 +24,12 @@ def ended_by_signals() -> Iterator[None]:
     heard = [number for number in _ENDING if before[number] != signal.SIG_IGN]
     for number in heard:
         signal.signal(number, _interrupt)
+    hook = sys.unraisablehook
+    sys.unraisablehook = partial(_keep_interrupt, hook)
     try:
         yield
     finally:
+        sys.unraisablehook = hook
         for number in heard:
             signal.signal(number, before[number])
 
@@ -34,6 +39,19 @@ def _interrupt(_number: int, _frame: object) -> NoReturn:
     for number in _ENDING:
         signal.signal(number, signal.SIG_IGN)
     raise KeyboardInterrupt
+
+
+def _keep_interrupt(hook: Callable[[Any], object], unraisable: Any) -> None:
+    """Python drops an exception in a destructor, such as that of a Dask future. Raise a dropped interrupt at the next call."""
+
+    def again(_frame: object, event: str, _argument: object) -> None:
+        if event == "call":
+            raise KeyboardInterrupt  # this also removes the profile function
+
+    if unraisable.exc_type is KeyboardInterrupt:
+        sys.setprofile(again)
+    else:
+        hook(unraisable)
 
 
 @contextmanager
