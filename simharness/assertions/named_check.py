@@ -52,6 +52,8 @@ class NamedCheckChecker(Checker):
             rule = (
                 f"returned {shown(found)}; a check returns Finding(judged, broken), where `broken` are lines of the run"
             )
+            if isinstance(getattr(found, "broken", None), Finding):
+                rule = "returned a Finding inside a Finding; `agree` returns a whole one: `return sim.agree(...)`"
             raise InputError(file=reference, field="(check)", rule=rule)
         return Finding(*found)
 

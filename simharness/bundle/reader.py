@@ -72,7 +72,9 @@ class Bundle:
     def __init__(self, root: Path) -> None:
         self.root = root
         if not root.is_dir():
-            raise InputError(file=str(root), field="(root)", rule="a bundle is a directory")
+            raise InputError(
+                file=str(root), field="(root)", rule="a bundle is a directory; `simharness run` takes a scenario file"
+            )
 
     @cached_property
     def manifest(self) -> Manifest:

@@ -21,7 +21,7 @@ from simharness.contracts.scenario import Scenario
 from simharness.contracts.termination import Termination
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, InputError, Problem, ScenarioError
-from simharness.core.limits import MOST_MESSAGES, RUNAWAY, Limits
+from simharness.core.limits import BUDGET_RULES, MOST_MESSAGES, RUNAWAY, Limits
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.engine.engine import Engine
 from simharness.registry import Kinds
@@ -37,8 +37,6 @@ _PROGRAMS: Final = Path(".simharness", "programs")
 _MOST_DISPATCHES: Final = 10_000
 """The longest run whose page `run` writes by itself. A page takes three times as long as its run: here about half a second."""
 _MOST_NOTES: Final = 3
-_LIMITS: Final = ("dispatch-budget", "pending-budget")
-"""The rules that break off a run only because the command line says so."""
 _WORST_FIRST: Final = (ABORTED, FAILED, INCONCLUSIVE, PASSED)
 
 
@@ -144,6 +142,8 @@ def _program_file(args: argparse.Namespace) -> dict[Path, str]:
 def _set_breakpoint(args: argparse.Namespace, loaded: list[Loaded]) -> "Breakpoint | None":
     """Set a breakpoint, so that a debugger opens in the program of one peer."""
     if args.debug is None:
+        if args.at is not None:
+            args.refuse("--at goes with --debug")
         return None
     from simharness.programs.host import Breakpoint  # noqa: PLC0415  # slow to import, and few runs have programs
     from simharness.programs.kind import KIND  # noqa: PLC0415
@@ -254,7 +254,7 @@ def _run_one(
         kept = printable(str(place)) if args.keep_partial else None
         if kept is not None and not args.json:
             print(f"bundle       {kept} (partial)")
-        if abort.rule not in _LIMITS:
+        if abort.rule not in BUDGET_RULES:
             _show_page(args, place, ("run", file), drive.dispatches, scenario, kinds)
         return ABORTED, report | {"bundle": kept, "error": formatting.plain_abort(abort)}
     _remove_old_page(Path(f"{result.bundle}.html"))

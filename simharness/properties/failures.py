@@ -50,7 +50,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         """Return the scenario file: the comment header and the complete scenario."""
         seen = () if self.shown_by_file else ("The property finds this; a run of the file alone does not show it.",)
         header = (
-            f"Minimal failing example of the property {self.property_name}.",
+            f"A failing example of the property {self.property_name}. `simharness shrink` may make it smaller still.",
             *seen,
             "",
             f"reproduces: {self.headline}",

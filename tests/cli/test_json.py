@@ -134,9 +134,10 @@ def test_diff_and_replay_of_a_difference(simharness: Terminal) -> None:
 
 def test_explain(simharness: Terminal) -> None:
     """The faults, the certainty over time, and the page."""
-    simharness.directory.joinpath("x.toml").write_text(TWO_CUTS)
+    pause = 'mutations = [{ at_ns = 1, kind = "peer_pause", peer = "b", duration_ns = 1 },'
+    simharness.directory.joinpath("x.toml").write_text(TWO_CUTS.replace("mutations = [", pause))
     said = simharness("explain", "x.toml", "--json")
-    assert said.code == 0
+    assert (said.code, said.json["others"]) == (0, ["b: paused, at 0.000 s"])
     assert shape(said.json) == documented("explain")
 
 

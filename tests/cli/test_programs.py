@@ -1,14 +1,16 @@
 """`simharness run --program`: what is refused leaves nothing behind, and a program that fails is a Fail."""
 
+import tomllib
 from pathlib import Path
 
 import pytest
 
+from simharness.programs.new_scenario import scenario_text
 from simharness.pytest_plugin.summary import PropertySummary, failed_programs
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from tests.cli.support import Terminal, run_process
+from tests.cli.support import HOLDS, Terminal, run_process
 from tests.programs.running import scenario_of
 
 
@@ -93,3 +95,12 @@ def test_a_failed_program_is_mentioned_without_an_assertion(simharness: Terminal
         PropertySummary(name=name, counters={f"event:{name}": 2}) for name in ("ProgramFailed", "ProgramEnded")
     ]
     assert [line.partition(":")[0] for line in failed_programs(summaries)] == ["ProgramFailed"]
+
+
+def test_an_argument_that_toml_must_escape() -> None:
+    assert tomllib.loads(scenario_text("a:b", ["\x7f"], peers=1, seconds=1))["program"]["args"] == ["\x7f"]
+
+
+def test_a_time_for_the_debugger_needs_a_peer(simharness: Terminal) -> None:
+    said = simharness("run", simharness.write("x.toml", HOLDS), "--at", "3")
+    assert (said.code, "--at goes with --debug" in said.err) == (2, True)
