@@ -5,7 +5,7 @@ import os
 import shlex
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +16,8 @@ from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.seed_options import add_guided_option, add_seed_options, chosen_seeds
 from simharness.contracts.scenario import Scenario
 from simharness.core.draw_log import DrawLog
+from simharness.core.limits import BUDGET_RULES, RUNAWAY
+from simharness.core.safe_repr import describe_exception
 from simharness.properties.registry import PROPERTIES
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
@@ -35,6 +37,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     add_seed_options(parser)
     add_guided_option(parser)
+    parser.add_argument("--stop-at-first", action="store_true", help="end with the first seed that fails")
     parser.add_argument("--shrink", action="store_true", help="shrink the first failing scenario")
     argument_types.add_swim_options(parser)
 
@@ -47,10 +50,16 @@ def run(args: argparse.Namespace) -> int:
     totals = Totals()
     check_writable(SWEEPS.joinpath("x.toml"))
     out = nullcontext() if args.out is None else RowFile(Path(args.out), form=RowForm)
-    with out as file, progress.bar("sweeping", last - first, hidden=args.json) as show:
-        for row in rows(task, first, last, args.jobs or os.cpu_count() or 1, file, args.dask):
+    with (
+        out as file,
+        progress.bar("sweeping", last - first, hidden=args.json) as show,
+        closing(rows(task, first, last, args.jobs or os.cpu_count() or 1, file, args.dask)) as found,
+    ):
+        for row in found:
             totals.add(row)
             failing = totals.first_failing
+            if failing is not None and args.stop_at_first:
+                break
             if failing == row and not (args.json or sys.stderr.isatty()) and totals.seeds < last - first:
                 progress.step(f"seed {row['seed']} is {row['outcome']}; the sweep goes on")  # a log has no bar
             failure = "" if failing is None else f", seed {failing['seed']} is {failing['outcome']}"
@@ -82,6 +91,10 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
     print(f"{verdict:<12} {task.name}, {formatting.count(totals.seeds, 'seed')}{_switched_on(task)}")
     print(f"outcomes     {_counts(totals.outcomes)}")
     print(f"verdicts     {_counts(totals.verdicts)}")
+    if task.is_guided:
+        print(
+            f"variants     {totals.variants} of {formatting.count(totals.seeds, 'run')} aimed at a rare event pattern"
+        )
     if totals.faults:
         print(f"effects      {_counts(totals.faults)}")
     for kind in totals.silent:
@@ -97,7 +110,8 @@ def _what_failed(row: Row) -> str:
     """Return the first verdict that is Fail, or else the outcome of the run."""
     failed = row.get("failed", ())
     if not failed:
-        return printable(row.get("failed_assert") or row.get("error", {}).get("rule", "two runs of it differ"))
+        rule = row.get("error", {}).get("rule", "two runs of it differ")
+        return printable(f"the assert in {row['failed_assert']}" if "failed_assert" in row else rule)
     about = "" if failed[0]["peer"] is None else f" about {failed[0]['peer']}"
     return printable(f"{failed[0]['name']} {failed[0]['kind']}{about}")
 
@@ -123,7 +137,10 @@ def _counts(counts: Any) -> str:
 
 def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str, str]:
     """Write the scenario of the first failing seed, shrunk on request; return the command that replays it, and the file."""
-    scenario = task.source().example(row["seed"], DrawLog(row.get("kept"))).scenario
+    example = task.source().example(row["seed"], DrawLog(row.get("kept")))
+    scenario, limits = example.scenario, example.limits
+    if example.failed_assert is not None and not args.json:
+        print(f"error        {printable(describe_exception(example.failed_assert))}")
     stem = f"{task.name if task.name in PROPERTIES else default_name(task.target)}-{row['seed']}"
     stem += "-guided" if task.is_guided else ""  # a blind sweep has another example for this seed
     shown_by_file = _shown_by_file(row)
@@ -140,7 +157,7 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
     place = write(stem, scenario)
     if args.shrink and shown_by_file:
         with progress.bar("shrinking", hidden=args.json) as show:
-            shrinker = Shrinker(scenario, KINDS, progress=lambda now: show(now.runs, f"{now.runs} runs"))
+            shrinker = Shrinker(scenario, KINDS, limits=limits, progress=lambda now: show(now.runs, f"{now.runs} runs"))
             try:
                 small = shrinker.run().scenario
             except KeyboardInterrupt:
@@ -150,7 +167,9 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
         if not args.json:
             print(f"shrunk       from {formatting.size(scenario)} to {formatting.size(small)}")
     if shown_by_file:
-        return shlex.join(["simharness", "run", str(place)]), str(place)
+        options = ["--max-dispatches", str(limits.dispatches), "--max-pending", str(limits.pending)]
+        is_limited = limits != RUNAWAY and row.get("error", {}).get("rule") in BUDGET_RULES
+        return shlex.join(["simharness", "run", *(options if is_limited else ()), str(place)]), str(place)
     words = ["simharness", "sweep", task.target]
     if task.is_guided:  # the example depends on all runs before it
         words += ["--guided", "--seeds", f"{chosen_seeds(args)[0]}..{row['seed'] + 1}"]

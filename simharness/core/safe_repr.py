@@ -126,15 +126,20 @@ def _is_under_test(file: str) -> bool:
 
 def describe_exception(error: BaseException) -> str:
     """Return the type and text of an exception, and the responsible line. Paths are left out: they differ between machines."""
-    frame = responsible_frame(error)
     where, text = "", text_of(error)
     if isinstance(error, SyntaxError):  # its message names file and line
         whole = _in_package(error.filename or "")
         own = whole.rpartition("/")[2]
         text = text.replace(f"({own}, line ", f"({whole}, line ")
-    elif frame is not None:
-        where = f" ({_in_package(frame.filename)}, line {frame.lineno})"
+    elif place := place_of(error):
+        where = f" ({place})"
     return f"{type(error).__name__}{': ' if text else ''}{text}{where}"
+
+
+def place_of(error: BaseException) -> str:
+    """Return the file and the number of the line that is responsible for an exception; empty if there is none."""
+    frame = responsible_frame(error)
+    return "" if frame is None else f"{_in_package(frame.filename)}, line {frame.lineno}"
 
 
 def _in_package(file: str) -> str:

@@ -1,20 +1,23 @@
 """Examples of a property by seed, for a sweep: each seed gives one example, with its faults."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, redirect_stdout, suppress
 from functools import cached_property, partial
 from hashlib import shake_256
 from types import FunctionType
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.control import current_build_context
-from hypothesis.stateful import get_state_machine_test, invariant
+from hypothesis.stateful import INVARIANT_MARKER, get_state_machine_test, invariant
 
 from simharness.contracts.scenario import Scenario
 from simharness.core.code_reference import load_reference, reference_of
 from simharness.core.draw_log import DrawLog
-from simharness.core.errors import InputError, SimharnessError
+from simharness.core.errors import EngineAbort, InputError, SimharnessError
+from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.safe_repr import describe_exception
 from simharness.properties.effects import Effects
 from simharness.properties.judge_run import Conclusion
@@ -43,8 +46,24 @@ class Example(NamedTuple):
     """The virtual time of each draw; empty if all were made before the run."""
     run: tuple[Played, Effects] | None = None
     """Its run, if it had to run to be drawn."""
-    failed_assert: str = ""
+    failed_assert: BaseException | None = None
     """The error of an `assert` in a rule or invariant of the property."""
+    abort: EngineAbort | None = None
+    """The error that aborted its run while it was drawn."""
+    limits: Limits = RUNAWAY
+
+
+@contextmanager
+def _code_of_user(name: str, seed: int) -> Iterator[None]:
+    """Turn any exception into a structured error. Send printed text to standard error."""
+    try:
+        with redirect_stdout(sys.stderr):
+            yield
+    except (SimharnessError, KeyboardInterrupt):
+        raise
+    except BaseException as error:  # `SystemExit` included: a rule must not end the command
+        rule = f"a strategy or rule of the property raised {describe_exception(error)}"
+        raise InputError(file=name, field=f"seed {seed}", rule=rule) from error
 
 
 class SpaceExamples:
@@ -55,7 +74,8 @@ class SpaceExamples:
 
     def example(self, seed: int, log: DrawLog) -> Example:
         """Return an example. All its numbers are drawn before the run."""
-        return Example(self._space.scenario(seed, log))
+        with _code_of_user(self.name, seed):
+            return Example(self._space.scenario(seed, log))
 
 
 class _ExampleEndedError(Exception):
@@ -74,22 +94,19 @@ class SeededExamples:
         Raises:
             InputError: If the strategies of the property reject everything, or its code raises an error that is no `assert`.
         """
-        found = self._recorder.found
-        found.clear()
-        self._recorder.draw_log = log
+        recorder = self._recorder
+        recorder.draw_log = log
         for attempt in range(_ATTEMPTS):
-            try:
-                self._run(shake_256(f"{seed} {attempt}".encode()).digest(_BYTES))
-            except _ExampleEndedError:
-                pass
-            except SimharnessError:
-                raise
-            except Exception as error:
-                if not (found and found[-1].failed_assert):
-                    rule = f"a strategy or rule of the property raised {describe_exception(error)}"
-                    raise InputError(file=self.name, field=f"seed {seed}", rule=rule) from error
-            if found:
-                return found.pop()  # type: ignore[no-any-return]
+            recorder.begun = recorder.found = None
+            with _code_of_user(self.name, seed), suppress(_ExampleEndedError):
+                try:
+                    self._run(shake_256(f"{seed} {attempt}".encode()).digest(_BYTES))
+                except (AssertionError, pytest.fail.Exception) as error:
+                    if not hasattr(recorder.begun, "run"):
+                        raise
+                    return (recorder.found or recorder.begun.so_far())._replace(failed_assert=error)  # type: ignore[no-any-return]
+            if recorder.found is not None:
+                return recorder.found  # type: ignore[no-any-return]
             log.restart()
         raise InputError(file=self.name, field="scenarios", rule=f"gave no example in {_ATTEMPTS} attempts")
 
@@ -105,17 +122,19 @@ class SeededExamples:
     @cached_property
     def _recorder(self) -> Any:
         """A variant of the property that keeps the scenarios and judges nothing."""
-        return type(self._machine.__name__, (_Recorder, self._machine), {"found": [], "name": self._machine.name})
+        return type(self._machine.__name__, (self._machine, _Recorder), {"name": self._machine.name})
 
 
 class _Recorder(SimulationMachine):
     """Keeps the scenario of each example."""
 
-    found: ClassVar[list[Example]]
+    begun: ClassVar["_Recorder | None"]
+    found: ClassVar[Example | None]
     draw_log: ClassVar[DrawLog]
 
     def __init__(self) -> None:
         super().__init__()
+        type(self).begun = self
         self._draws_ns: list[int] = []
         provider: Any = current_build_context().data.provider
         provider.draw_integer = partial(self._logged_integer, provider.draw_integer)
@@ -143,24 +162,22 @@ class _Recorder(SimulationMachine):
         """Judge nothing. The next step begins after this call."""
         self.draw_log.begin_step()
 
-    def _end_example(self) -> None:
-        error = sys.exc_info()[1]
-        if isinstance(error, AssertionError) and error is not self._outer_error and hasattr(self, "run"):
-            scenario = self.run.scenario(self.name)
-            self.found.append(Example(scenario, tuple(self._draws_ns), failed_assert=describe_exception(error)))
-        super()._end_example()
+    def so_far(self) -> Example:
+        """Return the example until now."""
+        return Example(self.run.scenario(self.name), tuple(self._draws_ns), limits=self._limits)
 
     def _judge(self, *, in_time: bool) -> None:
         del in_time
         played = self.run.finish(self.name)
         self._concluded = True
-        self.found.append(Example(played.scenario, tuple(self._draws_ns), (played, self._delays)))
+        type(self).found = Example(played.scenario, tuple(self._draws_ns), (played, self._delays))
 
     def _report(self, conclusion: Conclusion) -> NoReturn:
         """End an example whose run was aborted."""
-        self._concluded = True
-        assert conclusion.failure is not None, "only aborts are reported before the end"
-        self.found.append(Example(conclusion.failure.scenario, tuple(self._draws_ns)))
+        del conclusion
+        self._concluded, abort = True, sys.exc_info()[1]
+        assert isinstance(abort, EngineAbort), "only aborts are reported before the end"
+        type(self).found = self.so_far()._replace(abort=abort)
         raise _ExampleEndedError
 
 
@@ -186,5 +203,9 @@ def examples_of(target: str) -> SeededExamples | SpaceExamples:
 
 
 def examples_of_machine(name: str, machine: type[SimulationMachine]) -> SeededExamples | SpaceExamples:
-    """Return the examples of a property."""
-    return SpaceExamples(machine.space) if issubclass(machine, SpaceMachine) else SeededExamples(name, machine)
+    """Return the examples of a property. A space needs no machine, unless the user added invariants."""
+    members = [getattr(machine, member, None) for member in dir(machine)]
+    invariants = [member for member in members if hasattr(member, INVARIANT_MARKER)]
+    if issubclass(machine, SpaceMachine) and invariants == [SimulationMachine.assertions_hold]:
+        return SpaceExamples(machine.space)
+    return SeededExamples(name, machine)

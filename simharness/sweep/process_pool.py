@@ -7,6 +7,7 @@ this and ends.
 import os
 import signal
 from collections.abc import Callable, Iterator
+from functools import cache
 from multiprocessing import get_context, parent_process, resource_tracker
 from multiprocessing.connection import Connection, wait
 from threading import Thread
@@ -41,24 +42,20 @@ class _Worker:
         self.pipe.send(item)
 
     def answer(self) -> Any:
-        """Return the result of the current item.
+        """Return the result of the current item, or the exception that it has raised.
 
         Raises:
-            Exception: If the item has raised it.
             InputError: If the process has ended.
             KeyboardInterrupt: If a signal to the whole process group has ended it.
         """
         try:
-            found = self.pipe.recv()
+            return self.pipe.recv()
         except (EOFError, ConnectionError):
             self._process.join()
             if self._process.exitcode in [-number for number in _ENDING]:
                 raise KeyboardInterrupt from None
             rule = f"a worker process ended by itself, exit code {self._process.exitcode}, in {name_of(self._item)}"
             raise InputError(file="(system)", field="(processes)", rule=rule) from None
-        if isinstance(found, Exception):
-            raise found
-        return found
 
     def end(self) -> None:
         """Kill the process at once."""
@@ -96,7 +93,10 @@ def ordered(
                 worker.begin(item)
                 busy[worker.pipe] = place, worker
             if due in done:
-                yield done.pop(due)
+                found = done.pop(due)
+                if isinstance(found, Exception):  # only now, so that the error does not depend on the number of workers
+                    raise found
+                yield found
                 due += 1
             elif busy:
                 for pipe in wait([*busy]):
@@ -120,14 +120,16 @@ def _serve(pipe: Connection, function: Callable[[Any], object], start: Callable[
     Thread(target=_end_with_parent, daemon=True).start()
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _ENDING)
     collect_rarely()
-    try:
-        start()
-        while True:
-            pipe.send(function(pipe.recv()))
-    except EOFError:
-        return
-    except Exception as error:  # noqa: BLE001  # the parent raises it
-        pipe.send(error)
+    started = cache(start)  # if it raises, it is called again for the next item
+    while True:
+        try:
+            item = pipe.recv()
+            started()
+            pipe.send(function(item))
+        except EOFError:
+            return
+        except Exception as error:  # noqa: BLE001  # the parent raises it
+            pipe.send(error)
 
 
 def _end_with_parent() -> None:

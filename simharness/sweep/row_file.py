@@ -89,6 +89,8 @@ class RowFile:
         if data and not self._begins.startswith(head):
             raise self.foreign(0, f"it is no row of a {self._of}")
         self._whole = data.rfind(b"\n") + 1
+        if not self._whole and _CHECK not in data and _is_json(data):  # so it is no row that was cut off
+            raise self.foreign(0, f"it is no row of a {self._of}")
         for place, line in enumerate(data[: self._whole].split(b"\n")[:-1]):
             row = self._opened(place, line)
             if self._header is not None and place == 0:
@@ -136,6 +138,14 @@ class RowFile:
         """Return the error of a line that this command did not write."""
         rule = f"line {place + 1} is not this {self._of}'s: {why}; name another file, or remove this one"
         return InputError(file=str(self._path), field="--out", rule=rule)
+
+
+def _is_json(data: bytes) -> bool:
+    try:
+        canonical_json.parse(data)
+    except ValueError:
+        return False
+    return True
 
 
 def read_rows(path: Path) -> Iterator[tuple[str, Row]]:

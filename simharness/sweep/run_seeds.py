@@ -1,6 +1,6 @@
 """Runs the seeds of a sweep on several processes and returns their rows in the order of seeds."""
 
-from collections.abc import Iterator
+from collections.abc import Generator
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import NamedTuple
@@ -71,7 +71,7 @@ def _source(task: Task) -> Source:
 
 def rows(
     task: Task, first: int, last: int, jobs: int, file: RowFile | None = None, dask: str | None = None
-) -> Iterator[Row]:
+) -> Generator[Row]:
     """Yield the rows of the seeds `first` to `last` (excluded), in that order, on `jobs` processes or on a Dask cluster."""
     shared = {"space": task.source().name}
     return resumable.rows_of_seeds(

@@ -12,8 +12,9 @@ from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import kind_of
 from simharness.contracts.scenario import Scenario
-from simharness.core.draw_log import DrawLog
+from simharness.core.draw_log import LARGEST, DrawLog
 from simharness.core.errors import EngineAbort
+from simharness.core.safe_repr import place_of
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.properties.run_in_memory import Played, play
@@ -83,13 +84,15 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True):
 def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] | None = None) -> Row:
     """Run one seed and return its row. A guided sweep says which draws are `kept`, and gets all draws and the event patterns."""
     example, log = ExampleId(seed, kept), DrawLog(kept)
-    scenario, draws_ns, run, failed_assert = source.example(seed, log)
+    scenario, draws_ns, run, failed_assert, aborted, _ = source.example(seed, log)
     head: Row = {
         "space": source.name,
         **example.fields(),
         "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
     }
     try:
+        if aborted is not None:
+            raise aborted
         played, effects = run or _run(scenario, kinds)
         result = _judged(played, effects)
         if seed % TWICE_EVERY == 0 and play(scenario, kinds).digest() != result["events_sha256"]:
@@ -98,8 +101,8 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
     except EngineAbort as abort:
         result = {"outcome": "Abort", "error": {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}}
         records = ()
-    if failed_assert:
-        result |= {"outcome": "Fail", "failed_assert": failed_assert}
+    if failed_assert is not None:  # without its text, which may hold a set or an address
+        result |= {"outcome": "Fail", "failed_assert": place_of(failed_assert)}
     if kept is not None:
         first_ns = event_patterns(records, {peer.id for peer in scenario.peers})
         draws_ns = draws_ns or (0,) * len(log.values)
@@ -149,6 +152,8 @@ class Totals:
 
     def __init__(self) -> None:
         self.seeds = 0
+        self.variants = 0
+        """The runs of a guided sweep that keep draws of an earlier one."""
         self.outcomes: Counter[str] = Counter()
         self.verdicts: Counter[str] = Counter()
         self.faults: dict[str, int] = {}
@@ -161,6 +166,7 @@ class Totals:
     def add(self, row: Mapping[str, Any]) -> None:
         """Count one row."""
         self.seeds += 1
+        self.variants += any(value != LARGEST for value in row.get("kept", {}).values())
         outcome = row["outcome"]
         self.outcomes[outcome] += 1
         self.verdicts.update(row.get("verdicts", {}))

@@ -7,7 +7,6 @@ Both work at the same time on one core, so a machine whose speed varies slows bo
 import os
 import subprocess
 import sys
-from collections.abc import Sequence
 from statistics import median
 from typing import Final
 

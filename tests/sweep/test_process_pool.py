@@ -42,6 +42,11 @@ def breaks(item: int) -> int:
     return 1 // item
 
 
+def refuses_the_first_late(number: int) -> None:
+    time.sleep(0 if number else 1)
+    raise ValueError(number)
+
+
 def kills_its_worker(_: ExampleId) -> None:
     os._exit(7)
 
@@ -80,6 +85,8 @@ def test_what_stops_a_worker_is_told() -> None:
     """A refusal with its rule, our own mistake as it is, a death from outside, and the wish to end of a whole group."""
     with pytest.raises(RefusedError, match="rule: 5 is none"):
         list(ordered(refuses, iter([5]), 2))
+    with pytest.raises(ValueError, match="0"):
+        list(ordered(refuses_the_first_late, iter([0, 1]), 2))
     with pytest.raises(ZeroDivisionError):
         list(ordered(breaks, iter([0]), 2))
     with pytest.raises(InputError, match="a worker process ended by itself, exit code -9"):

@@ -6,13 +6,16 @@ from typing import ClassVar
 
 import pytest
 
+from simharness.contracts.checks import Finding, RunTrace, agree, check
 from simharness.core.draw_log import DrawLog
 from simharness.core.errors import InputError
 from simharness.properties import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
 from simharness.properties.seeded_examples import SeededExamples
+from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
 from simharness.sweep.resumable import rows as resumed
 from simharness.sweep.row_file import Row, RowFile
+from simharness.sweep.seed_run import row_of
 from tests.cli.support import Terminal
 
 _PROPERTY = """
@@ -26,6 +29,24 @@ class Busy(SimulationMachine):
     max_dispatches = {dispatches}
 
 TestBusy = Busy.TestCase
+"""
+_MORE = """
+import pytest
+from hypothesis.stateful import invariant
+from simharness import Space, SpaceMachine
+from simharness.registry import Kinds
+from simharness.scenario.loader import load
+from tests.documents import ROOT
+
+MESH = load(ROOT / "scenarios/smoke/mesh3.toml", Kinds()).scenario
+
+class Fixed(SpaceMachine):
+    space = Space(name="fixed", numbers={{"n": (0, 1)}}, build=lambda _: MESH)
+
+class More({base}):
+    {method}
+
+TestMore = More.TestCase
 """
 
 
@@ -65,25 +86,73 @@ def test_shrinking_says_what_it_has_removed(simharness: Terminal) -> None:
     )
 
 
-def test_an_assert_in_an_invariant_fails_its_seed(simharness: Terminal) -> None:
-    """The sweep goes on. No file holds the invariant, so the command for the replay is a sweep of that seed."""
-    write(simharness, "test_asserting")
-    file = simharness.directory / "test_asserting.py"
-    invariant = "    @invariant()\n    def calm(self):\n        assert not self.now_ns, 'late'\n\nTestBusy"
-    file.write_text("from hypothesis.stateful import invariant" + file.read_text().replace("TestBusy", invariant))
-    said = simharness("sweep", "test_asserting.py::TestBusy", "--seeds", "0..4", "--jobs", "1", "--json")
+def write_with(simharness: Terminal, name: str, method: str, base: str = "Busy") -> str:
+    """Write a test module whose property has one more method."""
+    write(simharness, name)
+    with simharness.directory.joinpath(f"{name}.py").open("a", encoding="utf-8") as file:
+        file.write(_MORE.format(base=base, method=method))
+    return f"{name}.py::TestMore"
+
+
+@pytest.mark.parametrize(
+    ("name", "method", "base"),
+    [
+        ("invariant", "@invariant()\n    def calm(self): print('noise'); assert not self.now_ns, 'late'", "Busy"),
+        ("fail", "@invariant()\n    def calm(self): self.now_ns and pytest.fail('late')", "Busy"),
+        ("teardown", "def teardown(self): super().teardown(); assert False, 'late'", "Busy"),
+        (
+            "override",
+            "@invariant()\n    def assertions_hold(self): super().assertions_hold(); assert 0, 'late'",
+            "Busy",
+        ),
+        ("space", "@invariant()\n    def calm(self): assert False, 'late'", "Fixed"),
+    ],
+)
+def test_an_assert_of_a_property_fails_its_seed(simharness: Terminal, name: str, method: str, base: str) -> None:
+    """The sweep goes on. No file holds that code, so the command for the replay is a sweep of that seed."""
+    said = simharness("sweep", write_with(simharness, f"test_{name}", method, base), "--seeds", "0..2", "--json")
     first = said.json["first_failing"]
-    assert (said.code, said.json["seeds"], first["outcome"]) == (1, 4, "Fail")
-    assert first["failed_assert"].startswith("AssertionError: late (test_asserting.py, line ")
+    assert (said.code, said.json["outcomes"]) == (1, {"Fail": 2})
+    assert first["failed_assert"].startswith(f"test_{name}.py, line ")
     again = simharness(*first["replay"].split()[1:])
-    assert (again.code, first["failed_assert"] in again.out) == (1, True)
+    assert (again.code, f"late ({first['failed_assert']})" in again.out) == (1, True)
     assert simharness(*again.out.splitlines()[-1].split()[3:5]).code == 0
 
 
-def test_an_example_that_is_aborted_is_a_row(simharness: Terminal) -> None:
-    """A limit of the property ends the example; its scenario is judged by the limits of every run."""
+@pytest.mark.parametrize(
+    ("name", "method", "base"),
+    [
+        ("exit", "@invariant()\n    def leave(self): raise SystemExit(0)", "Busy"),
+        ("skip", "@invariant()\n    def leave(self): pytest.skip()", "Busy"),
+        ("build", "space = Space(name='x', numbers={'n': (0,)}, build=lambda numbers: 1 // 0)", "Fixed"),
+    ],
+)
+def test_other_exceptions_are_refused(simharness: Terminal, name: str, method: str, base: str) -> None:
+    said = simharness("sweep", write_with(simharness, f"test_{name}", method, base), "--seeds", "0..2")
+    assert (said.code, "field: seed 0" in said.err) == (2, True)
+
+
+def test_an_example_over_the_limit_of_its_property_is_aborted(simharness: Terminal) -> None:
+    """The command for the replay has the limit. The sweep can stop there."""
     target = write(simharness, "test_flood", dispatches=20)
-    assert simharness("sweep", target, "--seeds", "0..5", "--jobs", "1").code in (0, 3)
+    said = simharness("sweep", target, "--seeds", "0..5", "--jobs", "1", "--stop-at-first", "--shrink", "--json")
+    first = said.json["first_failing"]
+    assert (said.code, said.json["seeds"], first["error"]["rule"]) == (4, first["seed"] + 1, "dispatch-budget")
+    assert simharness(*first["replay"].split()[1:]).code == 4
+
+
+def test_a_file_of_one_foreign_line_is_kept(simharness: Terminal) -> None:
+    """It begins like a row and has no line end, as a row has that was cut off."""
+    notes = simharness.directory / "notes.json"
+    notes.write_text('{"space":"mine"}')
+    assert simharness("sweep", write(simharness, "test_kept"), "--seed", "0", "--out", "notes.json").code == 2
+    assert notes.read_text() == '{"space":"mine"}'
+
+
+def test_a_guided_sweep_counts_its_variants(simharness: Terminal) -> None:
+    """The first runs are new examples."""
+    said = simharness("sweep", write(simharness, "test_counted"), "--seeds", "0..3", "--guided")
+    assert "variants     0 of 3 runs" in said.out
 
 
 @pytest.mark.parametrize(
@@ -153,3 +222,15 @@ def test_failing_rows_of_fixed_code_are_refused(tmp_path: Path) -> None:
     assert sweep("Fail", "Pass") == sweep("Fail", "Pass")
     with pytest.raises(InputError, match="have changed"):
         sweep("Pass", "Pass")
+
+
+@check
+def wraps_agree(run: RunTrace) -> Finding:
+    """A mistake of new users."""
+    return Finding(1, agree(run.lines, key=id, value=id))
+
+
+def test_a_finding_inside_a_finding_is_explained() -> None:
+    wrong = type("Wrong", (Idle,), {"__doc__": "Has a wrong check.", "assertions": (wraps_agree,)})
+    with pytest.raises(InputError, match="`agree` returns a whole one"):
+        row_of(SeededExamples("wrong", wrong), 1, KINDS)
