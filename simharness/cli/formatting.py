@@ -16,7 +16,7 @@ from simharness.bundle.reader import Bundle
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import HostKind
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, InputError
 from simharness.core.units import NS_PER_S
@@ -52,9 +52,9 @@ def count(number: int, one: str, many: str = "") -> str:
     return f"{number} {one if number == 1 else many or f'{one}s'}"
 
 
-def size(scenario: Scenario) -> str:
+def describe_size(scenario: Scenario) -> str:
     """Return the numbers of peers and mutations of a scenario, and its duration."""
-    counts = count(len(scenario.peers), "peer"), count(len(scenario.mutations + scenario.triggered), "mutation")
+    counts = count(len(scenario.peers), "peer"), count(len(faults_of(scenario)), "mutation")
     return ", ".join((*counts, seconds(scenario.duration_ns)))
 
 

@@ -10,13 +10,12 @@ from simharness.cli import argument_types, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.errors import InputError
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
-from simharness.shrink.passes import faults_of
 from simharness.shrink.shrinker import Progress, Shrinker, Shrunk
 from simharness.view.run_story import record_run
 
@@ -99,4 +98,4 @@ def _sizes(scenario: Scenario) -> dict[str, int]:
 
 
 def _describe(now: Progress) -> str:
-    return f"{now.runs} runs, {formatting.size(now.best)}"
+    return f"{now.runs} runs, {formatting.describe_size(now.best)}"

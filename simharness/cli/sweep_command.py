@@ -165,7 +165,7 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
                 raise
         place = write(f"{stem}-shrunk", small)
         if not args.json:
-            print(f"shrunk       from {formatting.size(scenario)} to {formatting.size(small)}")
+            print(f"shrunk       from {formatting.describe_size(scenario)} to {formatting.describe_size(small)}")
     if shown_by_file:
         options = ["--max-dispatches", str(limits.dispatches), "--max-pending", str(limits.pending)]
         is_limited = limits != RUNAWAY and row.get("error", {}).get("rule") in BUDGET_RULES

@@ -75,3 +75,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
         """Return the tick period of one declared peer."""
         override = peer.tick_period_ns_override
         return self.default_tick_period_ns if override is None else override
+
+
+def faults_of(scenario: Scenario) -> tuple[Mutation | Triggered, ...]:
+    """Return all mutations, then all that follow an event."""
+    return (*scenario.mutations, *scenario.triggered)

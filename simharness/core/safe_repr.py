@@ -131,12 +131,12 @@ def describe_exception(error: BaseException) -> str:
         whole = _in_package(error.filename or "")
         own = whole.rpartition("/")[2]
         text = text.replace(f"({own}, line ", f"({whole}, line ")
-    elif place := place_of(error):
+    elif place := file_and_line(error):
         where = f" ({place})"
     return f"{type(error).__name__}{': ' if text else ''}{text}{where}"
 
 
-def place_of(error: BaseException) -> str:
+def file_and_line(error: BaseException) -> str:
     """Return the file and the number of the line that is responsible for an exception; empty if there is none."""
     frame = responsible_frame(error)
     return "" if frame is None else f"{_in_package(frame.filename)}, line {frame.lineno}"

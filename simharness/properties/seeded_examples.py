@@ -8,7 +8,6 @@ from hashlib import shake_256
 from types import FunctionType
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
-import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.control import current_build_context
 from hypothesis.stateful import INVARIANT_MARKER, get_state_machine_test, invariant
@@ -51,6 +50,12 @@ class Example(NamedTuple):
     abort: EngineAbort | None = None
     """The error that aborted its run while it was drawn."""
     limits: Limits = RUNAWAY
+
+
+def _assert_errors() -> tuple[type[BaseException], ...]:
+    import pytest  # noqa: PLC0415  # slow to import, and needed only after an exception
+
+    return AssertionError, pytest.fail.Exception
 
 
 @contextmanager
@@ -101,7 +106,7 @@ class SeededExamples:
             with _code_of_user(self.name, seed), suppress(_ExampleEndedError):
                 try:
                     self._run(shake_256(f"{seed} {attempt}".encode()).digest(_BYTES))
-                except (AssertionError, pytest.fail.Exception) as error:
+                except _assert_errors() as error:
                     if not hasattr(recorder.begun, "run"):
                         raise
                     return (recorder.found or recorder.begun.so_far())._replace(failed_assert=error)  # type: ignore[no-any-return]

@@ -11,13 +11,12 @@ from typing import Any, Final, TextIO
 import pytest
 from rich.progress import Progress
 
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.safe_repr import without_controls
 from simharness.core.units import NS_PER_S
 from simharness.properties.failures import Failure, folder
 from simharness.properties.session_options import Ledger, Observer, Session
 from simharness.pytest_plugin import artefacts
-from simharness.shrink.passes import faults_of
 
 _MOST_EVENTS: Final = 4
 _CLEAR: Final = "\r\x1b[K"

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from simharness.contracts.fault_ends import is_fault
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import Mutation
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, faults_of
 from simharness.contracts.termination import Termination
 from simharness.contracts.triggers import Triggered, mutation_of
 from simharness.core.rng import RedrawnRoot
 from simharness.core.units import NS_PER_MS
 from simharness.engine.engine import Engine
-from simharness.shrink.passes import faults_of, faults_with_ends, sublists, with_mutations
+from simharness.shrink.passes import faults_with_ends, sublists, with_mutations
 from simharness.shrink.rules import keeps_cause
 from simharness.shrink.shrinker import Failure, Seen, Shrinker, find_failure
 

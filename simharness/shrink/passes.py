@@ -15,7 +15,7 @@ from simharness.contracts.assertions import Assertion
 from simharness.contracts.fault_ends import LASTING, ends
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import LatencySpike, MessageDelay, Mutation, RelayBuffer, kind_of
-from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
+from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, faults_of
 from simharness.contracts.triggers import Triggered, mutation_of
 from simharness.core.rng import Stream
 from simharness.core.units import NS_PER_MS, NS_PER_S
@@ -116,11 +116,6 @@ def _delay_of(one: Mutation | Triggered) -> _Delay:
 def _lasting(one: Mutation | Triggered, lasts_ns: int) -> Mutation | Triggered:
     longer = replace(_delay_of(one), duration_ns=lasts_ns)
     return replace(one, mutation=longer) if isinstance(one, Triggered) else longer
-
-
-def faults_of(scenario: Scenario) -> tuple[Mutation | Triggered, ...]:
-    """Return all mutations, then all that follow an event."""
-    return (*scenario.mutations, *scenario.triggered)
 
 
 def resampled(scenario: Scenario, end_ns: int) -> Iterator[Scenario]:

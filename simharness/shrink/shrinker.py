@@ -18,7 +18,7 @@ from simharness.contracts.assertions import Assertion, EventCount, Verdict
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import kind_of
 from simharness.contracts.records import Record
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, faults_of
 from simharness.contracts.termination import Termination
 from simharness.contracts.triggers import Triggered
 from simharness.core.errors import EngineAbort, InputError, ScenarioError
@@ -300,7 +300,7 @@ class Shrinker:
         for candidate in candidates:
             if self._is_spent:
                 return False
-            if self._by_mutations and not passes.faults_of(candidate):
+            if self._by_mutations and not faults_of(candidate):
                 continue
             if self._needs_end and candidate.duration_ns < self._start.duration_ns:
                 continue
@@ -333,7 +333,7 @@ class Shrinker:
             passes.joined_faults,
         )
         self._minimise(steps)
-        while len(passes.faults_of(self.best)) > _FEW:
+        while len(faults_of(self.best)) > _FEW:
             tries = self._runs_left // 2  # the other half is for the other passes
             if not self._accept_first(islice(passes.resampled(self.best, self._later_end_ns), tries)):
                 break

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from simharness.core.errors import InputError, RefusedError
 from simharness.core.signals import signals_blocked
-from simharness.sweep.process_pool import name_of
+from simharness.sweep.process_pool import describe_item
 
 if TYPE_CHECKING:
     from distributed import Client
@@ -89,7 +89,7 @@ def _result(item: object, future: Any) -> Any:
     try:
         return future.result()
     except KilledWorker:
-        rule = f"several worker processes ended, each with {name_of(item)} among its tasks"
+        rule = f"several worker processes ended, each with {describe_item(item)} among its tasks"
         raise InputError(file="(system)", field="(processes)", rule=rule) from None
 
 

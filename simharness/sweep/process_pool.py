@@ -54,7 +54,9 @@ class _Worker:
             self._process.join()
             if self._process.exitcode in [-number for number in _ENDING]:
                 raise KeyboardInterrupt from None
-            rule = f"a worker process ended by itself, exit code {self._process.exitcode}, in {name_of(self._item)}"
+            rule = (
+                f"a worker process ended by itself, exit code {self._process.exitcode}, in {describe_item(self._item)}"
+            )
             raise InputError(file="(system)", field="(processes)", rule=rule) from None
 
     def end(self) -> None:
@@ -110,7 +112,7 @@ def ordered(
             worker.end()
 
 
-def name_of(item: object) -> str:
+def describe_item(item: object) -> str:
     """Return the words for an item in an error: its seed, if it has one."""
     return f"the run of seed {item.seed}" if hasattr(item, "seed") else "one of its runs"
 

@@ -86,10 +86,9 @@ class RowFile:
             self._file.seek(0)
             data = self._file.read()
         head = data[: len(self._begins)]
-        if data and not self._begins.startswith(head):
-            raise self.foreign(0, f"it is no row of a {self._of}")
         self._whole = data.rfind(b"\n") + 1
-        if not self._whole and _CHECK not in data and _is_json(data):  # so it is no row that was cut off
+        is_other_json = not self._whole and _CHECK not in data and _is_json(data)  # so it is no row that was cut off
+        if is_other_json or not self._begins.startswith(head):
             raise self.foreign(0, f"it is no row of a {self._of}")
         for place, line in enumerate(data[: self._whole].split(b"\n")[:-1]):
             row = self._opened(place, line)

@@ -14,7 +14,7 @@ from simharness.contracts.mutations import kind_of
 from simharness.contracts.scenario import Scenario
 from simharness.core.draw_log import LARGEST, DrawLog
 from simharness.core.errors import EngineAbort
-from simharness.core.safe_repr import place_of
+from simharness.core.safe_repr import file_and_line
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.properties.run_in_memory import Played, play
@@ -102,7 +102,7 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
         result = {"outcome": "Abort", "error": {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}}
         records = ()
     if failed_assert is not None:  # without its text, which may hold a set or an address
-        result |= {"outcome": "Fail", "failed_assert": place_of(failed_assert)}
+        result |= {"outcome": "Fail", "failed_assert": file_and_line(failed_assert)}
     if kept is not None:
         first_ns = event_patterns(records, {peer.id for peer in scenario.peers})
         draws_ns = draws_ns or (0,) * len(log.values)

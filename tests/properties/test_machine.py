@@ -8,6 +8,7 @@ import pytest
 from simharness.contracts.assertions import EventCount
 from simharness.contracts.host import Halt, RecordEvent, ScheduleTimer, Send
 from simharness.contracts.mutations import LossBurst
+from simharness.contracts.scenario import faults_of
 from simharness.contracts.triggers import Triggered
 from simharness.core.units import NS_PER_MS
 from simharness.properties import (
@@ -32,7 +33,6 @@ from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS, Options, Session
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.shrink.passes import faults_of
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import explore
 from tests.properties.toy import StreamHost, StreamKind
