@@ -1,9 +1,8 @@
 """The engine: takes entries from the queue, dispatches them, and processes actions (§4). Only a new entry advances the clock."""
 
-import sys
 from collections import Counter, deque
 from collections.abc import Mapping
-from contextlib import chdir, redirect_stdout, suppress
+from contextlib import suppress
 from heapq import heappop, heappush
 from itertools import count
 from typing import Final, assert_never, cast
@@ -44,6 +43,7 @@ from simharness.core.garbage_collection import rare_collections
 from simharness.core.rng import Root
 from simharness.engine.disk_faults import DiskFaults
 from simharness.engine.host_runtime import HostCalls, host_raised
+from simharness.engine.host_side_effects import side_effects_limited
 from simharness.engine.peer_state import NEVER, PeerState, Tick
 from simharness.engine.queue import (
     DELIVER,
@@ -271,8 +271,7 @@ class Engine(HostCalls):
 
     def _recorded_loop(self, before_ns: int | None) -> None:
         try:
-            # Host output must not mix with command output (ruling C9), and a host may change the working directory.
-            with redirect_stdout(sys.stderr), chdir("."), rare_collections():
+            with side_effects_limited(), rare_collections():
                 while not self._loop_until_crash(before_ns):
                     pass
             if self._termination is not None:

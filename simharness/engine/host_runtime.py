@@ -1,8 +1,7 @@
 """Calls hosts: delivers messages and envelopes, carries out the returned actions, and records everything (§4.4 to §4.7)."""
 
-import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, redirect_stdout
+from contextlib import ExitStack
 from heapq import heappush
 from typing import Any, Final, NoReturn
 
@@ -32,6 +31,7 @@ from simharness.core.errors import EngineAbort, SimharnessError
 from simharness.core.rng import Root
 from simharness.core.safe_repr import describe_exception, frames_of, shown, text_of
 from simharness.engine.event_counts import EventCounts
+from simharness.engine.host_side_effects import side_effects_limited
 from simharness.engine.peer_state import PeerState
 from simharness.engine.queue import (
     CONSEQUENCES,
@@ -108,7 +108,7 @@ class HostCalls:
             if peer.kind not in kinds:
                 raise EngineAbort(rule="unknown-kind", detail=f"no host kind {peer.kind!r}", host_id=peer.id)
             try:
-                with redirect_stdout(sys.stderr):
+                with side_effects_limited():
                     kind, disk = kinds[peer.kind], disks[peer.id]
                     self._slots[peer.id] = PeerState(
                         peer, scenario, kind, root, disk, lambda: self._now_ns, observer, wanted_events
@@ -150,7 +150,7 @@ class HostCalls:
 
     def _close_host(self, slot: PeerState) -> None:
         try:
-            with redirect_stdout(sys.stderr):
+            with side_effects_limited():
                 slot.close()
         except KeyboardInterrupt:
             raise
