@@ -22,6 +22,7 @@ VIEW: Final = "view.html"
 """The name of the page in the folder of a failure."""
 _MOST_LINES: Final = 6
 """The most evidence lines in the text of a failure."""
+_CAN_SHRINK_MORE: Final = "note:     shrinking stopped at its limit; `simharness shrink` on this file continues it"
 _NOT_IN_A_RUN: Final = ("nondeterminism", "disagreement")
 """Failure kinds that a single run of the scenario file cannot show."""
 
@@ -40,6 +41,8 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     test_id: str = ""
     digest: str = ""
     """The digest of the events; empty if the run did not finish."""
+    can_shrink_more: bool = False
+    """Whether shrinking stopped at its limit."""
 
     @property
     def shown_by_file(self) -> bool:
@@ -96,6 +99,7 @@ def describe(failure: Failure, session: Session) -> str:
         *([f"  claim: {failure.claim}"] if failure.claim else []),
         *(f"  {line}" for line in failure.evidence),
         f"scenario: {folder(failure, session)}/scenario.toml  ({size}, seed {scenario.seed})",
+        *([_CAN_SHRINK_MORE] if failure.can_shrink_more else []),
         *(f"replay:   {line}" for line in replay_lines(failure, session)),
         *(f"look at:  {line}" for line in look_lines(failure, session)),
         "",

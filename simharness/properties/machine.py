@@ -335,6 +335,8 @@ class SimulationMachine(RuleBasedStateMachine):
         """Add the run to the ledger; raise its failure."""
         __tracebackhide__ = True
         self._concluded = True
+        if conclusion.failure is not None and emit(conclusion.failure.scenario) in self._ledger.shrunk:
+            raise raised(self._shrunk(conclusion.failure), self._session)  # Hypothesis repeats it; it counts once
         self._ledger.examples += 1
         self._ledger.virtual_ns += self.now_ns
         add_to_ledger(self._ledger, self.run.base.seed, conclusion)

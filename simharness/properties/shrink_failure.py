@@ -59,7 +59,8 @@ def shrink_failure(failure: Failure, session: Session, limits: Limits) -> Failur
     except KeyboardInterrupt:
         session.observer.interrupted(best)
         raise
-    return _judged(shrunk.scenario, best, kinds, limits)
+    small = _judged(shrunk.scenario, best, kinds, limits)
+    return replace(small, can_shrink_more=small.shown_by_file and not shrunk.complete)
 
 
 def _judged(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Limits) -> Failure:

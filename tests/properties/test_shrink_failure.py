@@ -4,9 +4,10 @@ import pytest
 from hypothesis import seed as with_seed
 
 from simharness.contracts.assertions import EventCount
-from simharness.properties import LOSS_BURST, SimulationMachine, meshes, session_options, swarm
+from simharness.properties import LOSS_BURST, SimulationMachine, meshes, session_options, shrink_failure, swarm
 from simharness.properties.failures import Failure, PropertyFailedError, folder_name
 from simharness.properties.session_options import Observer, Options
+from tests.properties.running import explore
 from tests.properties.toy import StreamKind
 
 
@@ -63,6 +64,21 @@ def test_a_failure_is_reported_before_it_shrinks() -> None:
     assert len(last.mutations) + len(last.triggered) == 1
     assert len(last.peers) == 2 < len(first.peers)
     assert last.duration_ns < first.duration_ns
+
+
+@pytest.mark.parametrize(("most_runs", "is_stopped"), [(5, True), (1_000, False)])
+def test_shrinking_says_when_it_stops_at_its_limit(
+    monkeypatch: pytest.MonkeyPatch, most_runs: int, is_stopped: bool
+) -> None:
+    monkeypatch.setattr(shrink_failure, "MOST_RUNS", most_runs)
+    assert ("shrinking stopped at its limit" in str(explore(Lossy)[1])) == is_stopped
+
+
+def test_a_failing_example_counts_once() -> None:
+    """Hypothesis runs it again to report it."""
+    ledger, _ = explore(Lossy)
+    assert ledger.outcomes["Fail"] == len(ledger.shrunk) == 1
+    assert ledger.examples == ledger.outcomes.total()
 
 
 def test_ctrl_c_keeps_the_smallest_scenario() -> None:
