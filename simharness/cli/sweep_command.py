@@ -142,7 +142,7 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
     if example.failed_assert is not None and not args.json:
         print(f"error        {printable(describe_exception(example.failed_assert))}")
     stem = f"{task.name if task.name in PROPERTIES else default_name(task.target)}-{row['seed']}"
-    stem += "-guided" if task.is_guided else ""  # a blind sweep has another example for this seed
+    stem += f"-guided-from-{chosen_seeds(args)[0]}" if task.is_guided else ""  # the first seed changes the example
     shown_by_file = _shown_by_file(row)
     origin = f"a guided sweep of {task.name} from seed {chosen_seeds(args)[0]}" if task.is_guided else task.name
     about = f"# Seed {row['seed']} of {origin}.\n#\n# reproduces: {_what_failed(row)}\n"
@@ -159,13 +159,14 @@ def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str,
         with progress.bar("shrinking", hidden=args.json) as show:
             shrinker = Shrinker(scenario, KINDS, limits=limits, progress=lambda now: show(now.runs, f"{now.runs} runs"))
             try:
-                small = shrinker.run().scenario
+                shrunk = shrinker.run()
             except KeyboardInterrupt:
                 print(f"so far       {write(f'{stem}-shrunk', shrinker.so_far().scenario)}", file=sys.stderr)
                 raise
-        place = write(f"{stem}-shrunk", small)
+        place = write(f"{stem}-shrunk", shrunk.scenario)
         if not args.json:
-            print(f"shrunk       from {formatting.describe_size(scenario)} to {formatting.describe_size(small)}")
+            sizes = f"from {formatting.describe_size(scenario)} to {formatting.describe_size(shrunk.scenario)}"
+            print(f"shrunk       {sizes}{'' if shrunk.complete else '; stopped at its limit'}")
     if shown_by_file:
         options = ["--max-dispatches", str(limits.dispatches), "--max-pending", str(limits.pending)]
         is_limited = limits != RUNAWAY and row.get("error", {}).get("rule") in BUDGET_RULES

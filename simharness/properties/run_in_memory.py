@@ -52,7 +52,9 @@ class Played:
         return self._sink.events_digest()
 
 
-def play(scenario: Scenario, kinds: KindRegistry, *, observer: DeliveryObserver | None = None) -> Played:
+def play(
+    scenario: Scenario, kinds: KindRegistry, *, observer: DeliveryObserver | None = None, limits: Limits = RUNAWAY
+) -> Played:
     """Run a scenario from beginning to end.
 
     Raises:
@@ -60,7 +62,7 @@ def play(scenario: Scenario, kinds: KindRegistry, *, observer: DeliveryObserver 
         InputError: If a kind is not known.
     """
     sink = MemorySink()
-    termination = engine_for(scenario, kinds, sink, observer=observer).run()
+    termination = engine_for(scenario, kinds, sink, observer=observer, limits=limits).run()
     return Played(scenario, sink, termination)
 
 

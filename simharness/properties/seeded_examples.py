@@ -74,13 +74,13 @@ def _code_of_user(name: str, seed: int) -> Iterator[None]:
 class SpaceExamples:
     """The examples of a space."""
 
-    def __init__(self, space: Space) -> None:
-        self.name, self._space = space.name, space
+    def __init__(self, space: Space, limits: Limits) -> None:
+        self.name, self._space, self._limits = space.name, space, limits
 
     def example(self, seed: int, log: DrawLog) -> Example:
         """Return an example. All its numbers are drawn before the run."""
         with _code_of_user(self.name, seed):
-            return Example(self._space.scenario(seed, log))
+            return Example(self._space.scenario(seed, log), limits=self._limits)
 
 
 class _ExampleEndedError(Exception):
@@ -175,7 +175,7 @@ class _Recorder(SimulationMachine):
         del in_time
         played = self.run.finish(self.name)
         self._concluded = True
-        type(self).found = Example(played.scenario, tuple(self._draws_ns), (played, self._delays))
+        type(self).found = Example(played.scenario, tuple(self._draws_ns), (played, self._delays), limits=self._limits)
 
     def _report(self, conclusion: Conclusion) -> NoReturn:
         """End an example whose run was aborted."""
@@ -212,5 +212,5 @@ def examples_of_machine(name: str, machine: type[SimulationMachine]) -> SeededEx
     members = [getattr(machine, member, None) for member in dir(machine)]
     invariants = [member for member in members if hasattr(member, INVARIANT_MARKER)]
     if issubclass(machine, SpaceMachine) and invariants == [SimulationMachine.assertions_hold]:
-        return SpaceExamples(machine.space)
+        return SpaceExamples(machine.space, Limits(machine.max_dispatches, machine.max_pending))
     return SeededExamples(name, machine)

@@ -53,7 +53,7 @@ class SwimOptions(NamedTuple):
         Raises:
             RefusedError: If options were given and no scenario has a SWIM peer.
         """
-        peers = [peer for scenario in scenarios for peer in scenario.peers]
+        peers = (peer for scenario in scenarios for peer in scenario.peers)
         if self != SwimOptions() and not any(peer.kind == "swim" or peer.kind_config.get("node") for peer in peers):
             option = _OPTIONS["profile" if self.profile is not None else "defects"]
-            raise RefusedError([Problem("(command line)", option, "no scenario file here has a swim peer")])
+            raise RefusedError([Problem("(command line)", option, "no scenario here has a swim peer")])

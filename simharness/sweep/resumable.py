@@ -83,11 +83,11 @@ def _held(
         if item is None:
             break
         wanted = fields(item)
+        if ("guided" in row) != ("guided" in wanted):
+            raise file.foreign(place, f"a sweep {'with' if 'guided' in row else 'without'} --guided wrote it")
         if {name: row.get(name) for name in wanted} != wanted:
             words = [f"{name} {value}" for name, value in wanted.items()]
             raise file.foreign(place, f"it does not hold {', '.join(words)}")
-        if "guided" in row and "guided" not in wanted:
-            raise file.foreign(place, "a sweep with --guided wrote it")
         last = place, item, row
         if not has_failed and row.get("outcome") in ("Fail", "Abort"):  # a fix often changes only the failing runs
             has_failed = True

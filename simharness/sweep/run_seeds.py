@@ -3,8 +3,9 @@
 from collections.abc import Generator
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
+from simharness.core.draw_log import DrawLog
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import printable
 from simharness.properties import session_options
@@ -17,6 +18,9 @@ from simharness.sweep import resumable
 from simharness.sweep.guided_search import ExampleId
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.seed_run import FileSource, Row, Source, row_of
+
+_SAMPLE: Final = 20
+"""The SWIM options are refused if none of so many examples has a SWIM peer."""
 
 
 class Task(NamedTuple):
@@ -40,7 +44,9 @@ class Task(NamedTuple):
         """
         self.options.check(KINDS)
         _source.cache_clear()  # the file may have changed since an earlier sweep in this process
-        if isinstance(self.source(), FileSource) and self.is_guided:
+        source = self.source()
+        self.options.refuse_if_unused(source.example(seed, DrawLog()).scenario for seed in range(_SAMPLE))
+        if isinstance(source, FileSource) and self.is_guided:
             rule = "a scenario file has fixed faults; name a property, such as tests/test_x.py::TestX, or a space"
             raise InputError(file="(command line)", field="--guided", rule=rule)
 
@@ -65,7 +71,6 @@ def _source(task: Task) -> Source:
         rule = f"{task.target!r} is neither a scenario file, a space nor a property; the library has {', '.join(PROPERTIES)}"
         raise InputError(file="(command line)", field="SPACE", rule=rule)
     loaded = load(task.target, KINDS, reconfigure=task.options.reconfigure)
-    task.options.refuse_if_unused([loaded.scenario])
     return FileSource(name=task.name, base=loaded.scenario)
 
 

@@ -14,6 +14,7 @@ from simharness.contracts.mutations import kind_of
 from simharness.contracts.scenario import Scenario
 from simharness.core.draw_log import LARGEST, DrawLog
 from simharness.core.errors import EngineAbort
+from simharness.core.limits import Limits
 from simharness.core.safe_repr import file_and_line
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
@@ -84,7 +85,7 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True):
 def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] | None = None) -> Row:
     """Run one seed and return its row. A guided sweep says which draws are `kept`, and gets all draws and the event patterns."""
     example, log = ExampleId(seed, kept), DrawLog(kept)
-    scenario, draws_ns, run, failed_assert, aborted, _ = source.example(seed, log)
+    scenario, draws_ns, run, failed_assert, aborted, limits = source.example(seed, log)
     head: Row = {
         "space": source.name,
         **example.fields(),
@@ -93,7 +94,7 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
     try:
         if aborted is not None:
             raise aborted
-        played, effects = run or _run(scenario, kinds)
+        played, effects = run or _run(scenario, kinds, limits)
         result = _judged(played, effects)
         if seed % TWICE_EVERY == 0 and play(scenario, kinds).digest() != result["events_sha256"]:
             result["outcome"] = "Diverged"
@@ -112,9 +113,10 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
     return head | result
 
 
-def _run(scenario: Scenario, kinds: KindRegistry) -> tuple[Played, Effects]:
+def _run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> tuple[Played, Effects]:
     effects = Effects()
-    return play(scenario, kinds, observer=effects if scenario.mutations or scenario.triggered else None), effects
+    observer = effects if scenario.mutations or scenario.triggered else None
+    return play(scenario, kinds, observer=observer, limits=limits), effects
 
 
 def _judged(played: Played, effects: Effects) -> Row:

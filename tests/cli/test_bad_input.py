@@ -163,7 +163,7 @@ def test_an_option_that_nothing_takes_is_refused(simharness: Terminal) -> None:
     """A SWIM option on files without a swim peer would be ignored without a word (ruling C4)."""
     said = simharness("run", simharness.write("x.toml"), "--swim-profile", "deployed", "--out", "x")
     assert said.code == 2
-    assert "field: --swim-profile\nrule: no scenario file here has a swim peer" in said.err
+    assert "field: --swim-profile\nrule: no scenario here has a swim peer" in said.err
     assert simharness.tree().keys() == {"x.toml"}
 
 

@@ -21,6 +21,32 @@ dask = pytest.importorskip("dask")
 distributed = pytest.importorskip("distributed")
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore")]
 
+_PROGRAM = """
+import socket, time
+
+def main():
+    with socket.socket(type=socket.SOCK_DGRAM) as udp:
+        udp.bind(("", 9))
+        while socket.gethostname() == "a":
+            udp.sendto(*udp.recvfrom(9))
+        udp.settimeout(1)
+        while True:
+            time.sleep(0.2)
+            udp.sendto(b"ping", ("a", 9))
+            udp.recv(9)
+"""
+_PROPERTY = """
+import simharness as sim
+
+class Asking(sim.SimulationMachine):
+    scenarios = sim.meshes("program", peers=2, config={"entry": "asking:main"})
+    faults = sim.swarm(sim.PEER_PAUSE)
+    assertions = (sim.EventCount(event_kind="ProgramFailed", max=0),)
+    max_duration_ms = 4_000
+
+TestAsking = Asking.TestCase
+"""
+
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[tuple[str, list[subprocess.Popen[bytes]]]]:
@@ -64,6 +90,19 @@ def test_a_lost_worker_changes_no_row(simharness: Terminal, cluster: tuple[str, 
     os.kill(workers[0].pid, signal.SIGKILL)
     assert sweep.wait() == 0
     assert rows.read_bytes() == simharness.directory.joinpath("local.ndjson").read_bytes()
+
+
+def test_unmodified_programs_give_the_same_rows(
+    simharness: Terminal, cluster: tuple[str, list[subprocess.Popen[bytes]]]
+) -> None:
+    """The program and its property lie in the directory of the command. A pause lets a request time out."""
+    simharness.directory.joinpath("asking.py").write_text(_PROGRAM, "utf-8")
+    simharness.directory.joinpath("test_asking.py").write_text(_PROPERTY, "utf-8")
+    for name, workers in {"local": ("--jobs", "1"), "cluster": ("--dask", cluster[0])}.items():
+        said = simharness("sweep", "test_asking.py::TestAsking", "--seeds", "0..12", "--out", name, "--json", *workers)
+        assert (said.code, sorted(said.json["outcomes"])) == (1, ["Fail", "Pass"])
+    assert simharness.directory.joinpath("cluster").read_bytes() == simharness.directory.joinpath("local").read_bytes()
+    assert simharness(*said.json["first_failing"]["replay"].split()[1:]).code == 1
 
 
 def test_a_run_that_kills_its_workers_is_named() -> None:

@@ -26,7 +26,7 @@ class Busy(SimulationMachine):
     faults = swarm(PEER_KILL)
     assertions = (EventCount(event_kind="EchoReceived", max={most}),)
     max_duration_ms = 2_000
-    max_dispatches = {dispatches}
+    max_dispatches = 10_000
 
 TestBusy = Busy.TestCase
 """
@@ -50,9 +50,9 @@ TestMore = More.TestCase
 """
 
 
-def write(simharness: Terminal, name: str, *, most: int = 9_999, dispatches: int = 10_000) -> str:
+def write(simharness: Terminal, name: str, *, most: int = 9_999) -> str:
     """Write a test module of that name, and return the id of its test."""
-    text = _PROPERTY.format(most=most, dispatches=dispatches)
+    text = _PROPERTY.format(most=most)
     simharness.directory.joinpath(f"{name}.py").write_text(text, "utf-8")
     return f"{name}.py::TestBusy"
 
@@ -132,9 +132,10 @@ def test_other_exceptions_are_refused(simharness: Terminal, name: str, method: s
     assert (said.code, "field: seed 0" in said.err) == (2, True)
 
 
-def test_an_example_over_the_limit_of_its_property_is_aborted(simharness: Terminal) -> None:
+@pytest.mark.parametrize("base", ["Busy", "Fixed"])
+def test_an_example_over_the_limit_of_its_property_is_aborted(simharness: Terminal, base: str) -> None:
     """The command for the replay has the limit. The sweep can stop there."""
-    target = write(simharness, "test_flood", dispatches=20)
+    target = write_with(simharness, f"test_flood_{base}", "max_dispatches = 20", base)
     said = simharness("sweep", target, "--seeds", "0..5", "--jobs", "1", "--stop-at-first", "--shrink", "--json")
     first = said.json["first_failing"]
     assert (said.code, said.json["seeds"], first["error"]["rule"]) == (4, first["seed"] + 1, "dispatch-budget")
@@ -151,8 +152,31 @@ def test_a_file_of_one_foreign_line_is_kept(simharness: Terminal) -> None:
 
 def test_a_guided_sweep_counts_its_variants(simharness: Terminal) -> None:
     """The first runs are new examples."""
-    said = simharness("sweep", write(simharness, "test_counted"), "--seeds", "0..3", "--guided")
-    assert "variants     0 of 3 runs" in said.out
+    sweep = ("sweep", write(simharness, "test_counted"), "--guided", "--jobs", "1", "--out", "rows", "--seeds")
+    assert "variants     0 of 16 runs" in simharness(*sweep, "0..16").out
+    said = simharness(*sweep, "0..24")
+    variants = 24 - simharness.directory.joinpath("rows").read_text().count('"kept":{}')
+    assert variants > 0
+    assert f"variants     {variants} of 24 runs" in said.out
+
+
+def test_the_file_of_a_guided_sweep_names_its_first_seed(simharness: Terminal) -> None:
+    """The example of a seed depends on the first seed of the sweep, so the name of its file has both."""
+    said = simharness("sweep", write(simharness, "test_named", most=0), "--guided", "--seeds", "7..9", "--json")
+    assert said.json["first_failing"]["replay"].endswith("-7-guided-from-7.toml")
+
+
+def test_a_guided_sweep_refuses_blind_rows(simharness: Terminal) -> None:
+    sweep = ("sweep", write(simharness, "test_blind"), "--seed", "0", "--out", "rows")
+    simharness(*sweep)
+    said = simharness(*sweep, "--guided")
+    assert (said.code, "a sweep without --guided wrote it" in said.err) == (2, True)
+
+
+def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
+    """Else the summary would name a defect that no run had."""
+    said = simharness("sweep", "raft_under_faults", "--seed", "0", "--swim-defect", "ONE_STEP_REFUTE")
+    assert (said.code, "no scenario here has a swim peer" in said.err) == (2, True)
 
 
 @pytest.mark.parametrize(
