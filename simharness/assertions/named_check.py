@@ -10,6 +10,7 @@ from simharness.contracts.assertions import NamedCheck
 from simharness.contracts.checks import Finding, Line, RunTrace
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import describe_exception, shown
+from simharness.core.side_effects import side_effects_limited
 from simharness.scenario.named_check import load_check
 
 _MOST_EVIDENCE = 32
@@ -43,7 +44,8 @@ class NamedCheckChecker(Checker):
         reference = self._named.kind
         function: Any = load_check(reference)
         try:
-            found: Any = function(RunTrace(self._scenario, list(self._lines)), **self._named.parameters)
+            with side_effects_limited():
+                found: Any = function(RunTrace(self._scenario, list(self._lines)), **self._named.parameters)
         except (InputError, KeyboardInterrupt):
             raise
         except BaseException as error:  # `SystemExit` included: a check must not end the command

@@ -11,6 +11,7 @@ from typing import Any
 
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import describe_exception
+from simharness.core.side_effects import side_effects_limited
 
 
 def load_reference(reference: str, *, field: str = "(code)") -> Any:
@@ -28,7 +29,8 @@ def load_reference(reference: str, *, field: str = "(code)") -> Any:
     if here not in sys.path:
         sys.path.insert(0, here)
     try:
-        found: Any = _load_file(module) if module.endswith(".py") else import_module(module)
+        with side_effects_limited():
+            found: Any = _load_file(module) if module.endswith(".py") else import_module(module)
         for part in name.split("."):
             found = getattr(found, part)
     except KeyboardInterrupt:

@@ -41,9 +41,9 @@ from simharness.contracts.triggers import Triggered
 from simharness.core.errors import EngineAbort, SimharnessError
 from simharness.core.garbage_collection import rare_collections
 from simharness.core.rng import Root
+from simharness.core.side_effects import side_effects_limited
 from simharness.engine.disk_faults import DiskFaults
 from simharness.engine.host_runtime import HostCalls, host_raised
-from simharness.engine.host_side_effects import side_effects_limited
 from simharness.engine.peer_state import NEVER, PeerState, Tick
 from simharness.engine.queue import (
     DELIVER,

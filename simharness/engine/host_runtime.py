@@ -30,8 +30,8 @@ from simharness.contracts.triggers import Triggered, aimed
 from simharness.core.errors import EngineAbort, SimharnessError
 from simharness.core.rng import Root
 from simharness.core.safe_repr import describe_exception, frames_of, shown, text_of
+from simharness.core.side_effects import side_effects_limited
 from simharness.engine.event_counts import EventCounts
-from simharness.engine.host_side_effects import side_effects_limited
 from simharness.engine.peer_state import PeerState
 from simharness.engine.queue import (
     CONSEQUENCES,

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, redirect_stdout, suppress
+from contextlib import contextmanager, suppress
 from functools import cached_property, partial
 from hashlib import shake_256
 from types import FunctionType
@@ -18,6 +18,7 @@ from simharness.core.draw_log import DrawLog
 from simharness.core.errors import EngineAbort, InputError, SimharnessError
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.safe_repr import describe_exception
+from simharness.core.side_effects import side_effects_limited
 from simharness.properties.effects import Effects
 from simharness.properties.judge_run import Conclusion
 from simharness.properties.machine import SimulationMachine, machine_settings
@@ -60,9 +61,9 @@ def _assert_errors() -> tuple[type[BaseException], ...]:
 
 @contextmanager
 def _code_of_user(name: str, seed: int) -> Iterator[None]:
-    """Turn any exception into a structured error. Send printed text to standard error."""
+    """Turn any exception into a structured error."""
     try:
-        with redirect_stdout(sys.stderr):
+        with side_effects_limited():
             yield
     except (SimharnessError, KeyboardInterrupt):
         raise

@@ -2,14 +2,13 @@
 
 import os
 import re
-import sys
 from collections.abc import Sequence
-from contextlib import redirect_stdout
 from typing import Final, NamedTuple
 
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.scenario import Scenario
 from simharness.core.errors import Problem, ScenarioError
+from simharness.core.side_effects import side_effects_limited
 from simharness.scenario.build import Reconfigure, build
 from simharness.scenario.extends import FIELD, extends_of, read_chain, relative_to_tree, tree_of
 from simharness.scenario.merged_tables import merge
@@ -99,7 +98,7 @@ def _validated(
     chain: Sequence[SourceFile], kinds: KindRegistry, seed: int | None, reconfigure: Reconfigure | None
 ) -> Scenario:
     try:
-        with redirect_stdout(sys.stderr):  # host kinds are third-party code and may print (ruling C9)
+        with side_effects_limited():  # host kinds are code of users
             document = merge(chain, tables_in(chain, kinds))
             if seed is not None:
                 document.override("seed", seed, "(option)")

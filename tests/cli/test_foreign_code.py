@@ -64,6 +64,7 @@ _ABORTED = {
     "new": ({"new": "raise ValueError('no host')"}, "host-raised", "ValueError: no host (foreign_x.py, line "),
     "exit": ({"tick": "raise SystemExit(0)"}, "host-raised", "SystemExit: 0 (foreign_x.py, line 9)"),
     "os-exit": ({"head": "import os", "tick": "os._exit(0)"}, "host-raised", "SystemExit: 0 (foreign_x.py, line 9)"),
+    "imported-exit": ({"head": "from os import _exit", "tick": "_exit(0)"}, "host-raised", "SystemExit: 0"),
     "new-os-exit": ({"head": "import os", "new": "os._exit(1)"}, "host-raised", "SystemExit: 1 (foreign_x.py, line "),
     "new-none": ({"new": "return None"}, "kind-contract", "kind foreign: `new` returned None, which has no tick, recv"),
     "new-class": ({"new": "return Host"}, "kind-contract", "Host'>, which is a class; it has to return an instance"),

@@ -6,12 +6,12 @@ import sys
 
 import pytest
 
-from simharness.engine.host_side_effects import side_effects_limited
+from simharness.core.side_effects import side_effects_limited
 from tests.cli.support import environment
 
 _SCRIPT = """
 import os, sys, threading
-from simharness.engine.host_side_effects import side_effects_limited
+from simharness.core.side_effects import side_effects_limited
 with side_effects_limited():
     {code}
 """

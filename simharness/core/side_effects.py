@@ -1,4 +1,4 @@
-"""Limits what the code of hosts can do to the process of the simulator (rulings C2, C9)."""
+"""Limits what the code of users can do to the process of the simulator (rulings C2, C9)."""
 
 import os
 import sys
@@ -12,7 +12,7 @@ from typing import NoReturn
 def side_effects_limited() -> Iterator[None]:
     """Send printed text to standard error, restore the working directory, and let `os._exit` raise `SystemExit`.
 
-    Else a host could end a command or pytest without any output, and with exit code 0.
+    Else a host or a check could end a command or pytest without any output, and with exit code 0.
     """
     real_exit, caller = os._exit, _process_and_thread()
 
