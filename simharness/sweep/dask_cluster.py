@@ -1,19 +1,24 @@
-"""Runs the items of a sweep on a Dask cluster, and returns the results in the order of the items (extra `dask`)."""
+"""Runs the items of a sweep on a Dask cluster, and returns the results in the order of the items (extra `dask`).
+
+Each thread of a Dask worker passes its items to a process that is new for each sweep. The worker itself would keep the modules of
+an earlier sweep, although their files have changed. It could also not stop a run that never ends.
+"""
 
 import logging
-import os
+import pickle
 import sys
+import threading
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
 from itertools import islice
-from multiprocessing import resource_tracker
-from pathlib import Path
-from threading import Lock
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from simharness.core.errors import InputError, RefusedError
+from simharness.core.errors import InputError
+from simharness.core.safe_repr import text_of
 from simharness.core.signals import signals_blocked
-from simharness.sweep.process_pool import describe_item
+from simharness.sweep.worker_process import Work, WorkerEndedError, WorkerProcess, lost, result_of
 
 if TYPE_CHECKING:
     from distributed import Client
@@ -23,12 +28,31 @@ Found = TypeVar("Found")
 
 _AHEAD: Final = 4
 """The most items for each thread of the cluster that are submitted before the oldest one is finished."""
+_RETRIES: Final = 2
+"""How often an item is repeated after its process has ended."""
+_PATIENCE_S: Final = 5
+"""After so long without a result, the command looks whether the cluster has workers."""
+_KEPT_PROCESSES: Final = 2
+"""A thread keeps the processes of its latest sweeps, so that two sweeps can share a cluster."""
+_LOCAL: Final = {
+    "processes": False,  # the threads only wait for their processes
+    "threads_per_worker": 1,
+    "memory_limit": 0,
+    "silence_logs": logging.CRITICAL,
+    "scheduler_kwargs": {
+        "dashboard": False,
+        "dashboard_address": "127.0.0.1:0",
+    },  # else a second sweep prints a warning
+}
 
-_NO_DASHBOARD: Final = {"dashboard": False, "dashboard_address": "127.0.0.1:0"}
-"""A scheduler always serves HTTP. On its usual port, a second sweep would print a warning."""
 
-_ONE_RUN: Final = Lock()
-"""A process runs one item at a time, whatever the number of its threads: a run redirects the output of the whole process."""
+class _OfThread(threading.local):
+    def __init__(self) -> None:
+        self.processes: dict[str, WorkerProcess] = {}
+        """By sweep, the latest one last."""
+
+
+_THREAD: Final = _OfThread()
 
 
 def ordered(function: Callable[[Item], Found], items: Iterator[Item], address: str, jobs: int) -> Iterator[Found]:
@@ -37,31 +61,36 @@ def ordered(function: Callable[[Item], Found], items: Iterator[Item], address: s
     Args:
         function: A function of a module that the workers can import.
         items: Its arguments.
-        address: The address of the scheduler; empty for a cluster of `jobs` processes on this machine.
-        jobs: The number of processes of that cluster.
+        address: The address of the scheduler; empty for a cluster of `jobs` workers on this machine.
+        jobs: The number of workers of that cluster.
 
     Raises:
-        RefusedError: If an item is refused.
-        InputError: If the cluster cannot be reached, or keeps losing the workers of an item.
+        Exception: If an item has raised it.
+        InputError: If the cluster cannot be reached or fails, or keeps losing the process of an item.
     """
-    client = _connect(address, jobs)
-    running: deque[tuple[Item, Any]] = deque()
+    with closing(_connect(address, jobs)) as client:  # closing cancels its tasks
+        yield from map(result_of, _answers(client, Work.of(function), items))
+
+
+def _answers(client: "Client", work: Work, items: Iterator[object]) -> Iterator[bytes]:
+    call = partial(_call, client.id, work)
+    running: deque[tuple[object, Any]] = deque()
     try:
         while True:
             free = _AHEAD * max(1, sum(client.nthreads().values())) - len(running)
-            running.extend(
-                (item, client.submit(_call, function, item, str(Path.cwd()), pure=False))
-                for item in islice(items, max(free, 0))
-            )
+            for item in islice(items, max(free, 0)):
+                running.append((item, client.submit(call, pickle.dumps(item), pure=False, retries=_RETRIES)))
             if not running:
                 return
-            found = _result(*running.popleft())
-            if isinstance(found, RefusedError):
-                raise found
-            yield found
-    finally:
-        client.cancel([future for _, future in running])
-        client.close()
+            yield _answer(client, *running.popleft())
+    except InputError:
+        raise
+    except Exception as error:  # noqa: BLE001  # those of Dask have no common base
+        rule = (
+            "the cluster failed. Its scheduler and workers need this package, and the workers need this directory. "
+            f"Dask says {type(error).__name__}: {text_of(error)}"
+        )
+        raise InputError(file="(command line)", field="--dask", rule=rule) from None
 
 
 def _connect(address: str, jobs: int) -> "Client":
@@ -70,36 +99,50 @@ def _connect(address: str, jobs: int) -> "Client":
     except ImportError:
         rule = "needs the extra `dask`: pip install 'simharness[dask]' (in a clone: pip install -e '.[dask]')"
         raise InputError(file="(command line)", field="--dask", rule=rule) from None
+    logging.getLogger("distributed.client").setLevel(
+        logging.CRITICAL
+    )  # it would print the errors that the command reports
     try:
-        if address:
-            return Client(address)
-        resource_tracker.ensure_running()  # else it starts below, and unblocks the signals
-        with signals_blocked():
-            return Client(
-                n_workers=jobs, threads_per_worker=1, scheduler_kwargs=_NO_DASHBOARD, silence_logs=logging.CRITICAL
-            )
-    except (OSError, ValueError) as error:
+        return Client(address) if address else Client(n_workers=jobs, **_LOCAL)
+    except (OSError, TypeError, ValueError) as error:
         rule = f"no scheduler answers at {address!r}: {error}"
         raise InputError(file="(command line)", field="--dask", rule=rule) from None
 
 
-def _result(item: object, future: Any) -> Any:
+def _answer(client: "Client", item: object, future: Any) -> bytes:
+    """Wait for an item. Say so if the cluster has no workers: it may still get some."""
     from distributed import KilledWorker  # noqa: PLC0415
 
-    try:
-        return future.result()
-    except KilledWorker:
-        rule = f"several worker processes ended, each with {describe_item(item)} among its tasks"
-        raise InputError(file="(system)", field="(processes)", rule=rule) from None
-
-
-def _call(function: Callable[[Item], Found], item: Item, folder: str) -> Found | RefusedError:
-    """Run an item in a worker, in the directory of the command, so that relative paths and modules mean the same."""
-    with _ONE_RUN:
-        os.chdir(folder)
-        if "" not in sys.path:
-            sys.path.append("")
+    is_told = False
+    while True:
         try:
-            return function(item)
-        except RefusedError as error:  # an exception would be written to the log of the worker
-            return error
+            return future.result(_PATIENCE_S)  # type: ignore[no-any-return]
+        except TimeoutError:
+            if not is_told and not client.nthreads():
+                sys.stderr.write("waiting: the cluster has no workers\n")
+                is_told = True
+        except WorkerEndedError as ended:
+            raise lost(item, f"exit code {ended}") from None
+        except KilledWorker:
+            raise lost(item, "several times") from None
+
+
+def _call(sweep: str, work: Work, item: bytes) -> bytes:
+    """Run an item in this thread's process for a sweep. If Dask cancels the task, kill the process."""
+    from distributed import get_worker  # noqa: PLC0415
+
+    processes = _THREAD.processes
+    with signals_blocked():
+        process = processes.pop(sweep, None) or WorkerProcess(work)
+    process.send(item)
+    worker = get_worker()
+    task = worker.state.tasks[worker.get_current_task()]
+    while not process.pipe.poll(1):
+        if task.state == "cancelled":
+            process.end()
+            raise WorkerEndedError(None)  # nobody reads the result of a cancelled task
+    answer = process.answer()
+    processes[sweep] = process
+    for old in [*processes][:-_KEPT_PROCESSES]:
+        processes.pop(old).end()
+    return answer

@@ -14,12 +14,15 @@ from simharness.cli.main import main
 from simharness.core.errors import InputError
 from simharness.sweep import dask_cluster
 from simharness.sweep.guided_search import ExampleId
-from tests.cli.support import HOLDS, Terminal, environment
+from tests.cli.support import HOLDS, Terminal, command, environment
 from tests.sweep.test_process_pool import kills_its_worker
+from tests.sweep.test_sweep_of_a_property import write
 
 dask = pytest.importorskip("dask")
 distributed = pytest.importorskip("distributed")
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore")]
+
+Cluster = tuple[str, list[subprocess.Popen[bytes]]]
 
 _PROGRAM = """
 import socket, time
@@ -49,8 +52,8 @@ TestAsking = Asking.TestCase
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[tuple[str, list[subprocess.Popen[bytes]]]]:
-    """Start a scheduler and two workers, each a process of its own."""
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """Start a scheduler and two workers, each a process of its own. The scheduler is the first."""
     file = tmp_path / "scheduler.json"
     python = [sys.executable, "-m"]
     options = ["--scheduler-file", str(file), "--no-dashboard"]
@@ -65,16 +68,16 @@ def cluster(tmp_path: Path) -> Iterator[tuple[str, list[subprocess.Popen[bytes]]
         with distributed.Client(scheduler_file=str(file)) as client:
             client.wait_for_workers(2)
             address = client.scheduler.address
-        yield address, processes[1:]
+        yield address, processes
     finally:
         for process in processes:
             process.kill()
             process.wait()
 
 
-def test_a_lost_worker_changes_no_row(simharness: Terminal, cluster: tuple[str, list[subprocess.Popen[bytes]]]) -> None:
+def test_a_lost_worker_changes_no_row(simharness: Terminal, cluster: Cluster) -> None:
     """One of two workers is killed in the middle; the row files of cluster and local pool are equal."""
-    address, workers = cluster
+    address, (_, *workers) = cluster
     file = simharness.write("x.toml", HOLDS)
     argv = ("sweep", file, "--seeds", "0..400")
     assert main([*argv, "--jobs", "1", "--out", "local.ndjson"]) == 0
@@ -92,9 +95,7 @@ def test_a_lost_worker_changes_no_row(simharness: Terminal, cluster: tuple[str, 
     assert rows.read_bytes() == simharness.directory.joinpath("local.ndjson").read_bytes()
 
 
-def test_unmodified_programs_give_the_same_rows(
-    simharness: Terminal, cluster: tuple[str, list[subprocess.Popen[bytes]]]
-) -> None:
+def test_unmodified_programs_give_the_same_rows(simharness: Terminal, cluster: Cluster) -> None:
     """The program and its property lie in the directory of the command. A pause lets a request time out."""
     simharness.directory.joinpath("asking.py").write_text(_PROGRAM, "utf-8")
     simharness.directory.joinpath("test_asking.py").write_text(_PROPERTY, "utf-8")
@@ -105,11 +106,54 @@ def test_unmodified_programs_give_the_same_rows(
     assert simharness(*said.json["first_failing"]["replay"].split()[1:]).code == 1
 
 
+def test_a_cluster_runs_the_files_as_they_are_now(simharness: Terminal, cluster: Cluster) -> None:
+    """A sweep after a change once had the result of the sweep before it."""
+    sweep = ("sweep", "test_edited.py::TestBusy", "--seeds", "0..8", "--dask", cluster[0])
+    for most, code in ((9_999, 0), (0, 1)):
+        write(simharness, "test_edited", most=most)
+        assert simharness(*sweep).code == code
+
+
+def test_a_run_that_never_ends_is_killed_with_its_sweep(cluster: Cluster) -> None:
+    """Both workers are busy with such runs when the first sweep is closed."""
+    stuck = dask_cluster.ordered(time.sleep, iter([0, *[999] * 6]), cluster[0], 0)
+    assert next(stuck) is None
+    time.sleep(1)
+    stuck.close()
+    assert list(dask_cluster.ordered(abs, iter(range(-8, 0)), cluster[0], 0)) == list(range(8, 0, -1))
+
+
+def dies_once(mark: Path) -> str:
+    if not mark.exists():
+        mark.touch()
+        os.kill(os.getpid(), signal.SIGKILL)
+    return mark.name
+
+
+def test_a_lost_process_is_replaced(tmp_path: Path) -> None:
+    assert list(dask_cluster.ordered(dies_once, iter([tmp_path / "a", tmp_path / "b"]), "", 1)) == ["a", "b"]
+
+
+def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: Cluster) -> None:
+    """The sweep says that it waits for workers. The loss of the scheduler is one structured error."""
+    address, (scheduler, *workers) = cluster
+    for worker in workers:
+        worker.kill()
+    sweep = subprocess.Popen(
+        command("sweep", simharness.write("x.toml", HOLDS), "--seeds", "0..9", "--dask", address),
+        cwd=simharness.directory,
+        env=environment(),
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+    assert sweep.stderr.readline() == "waiting: the cluster has no workers\n"
+    scheduler.kill()
+    said = sweep.communicate()[1].splitlines()
+    assert (sweep.returncode, said[:2], len(said)) == (2, ["file: (command line)", "field: --dask"], 3)
+
+
 def test_a_run_that_kills_its_workers_is_named() -> None:
-    with (
-        pytest.raises(InputError, match="the run of seed 9"),
-        dask.config.set({"distributed.scheduler.allowed-failures": 0}),
-    ):
+    with pytest.raises(InputError, match="exit code 7, in the run of seed 9"):
         list(dask_cluster.ordered(kills_its_worker, iter([ExampleId(9)]), "", 1))
 
 
@@ -121,10 +165,11 @@ def test_a_local_cluster_leaves_the_usual_port_free() -> None:
     assert list(results) == [2]
 
 
-def test_no_scheduler_is_an_error_of_the_command_line(simharness: Terminal) -> None:
+@pytest.mark.parametrize("address", ["tcp://127.0.0.1:9", "tls://127.0.0.1:9"])
+def test_no_scheduler_is_an_error_of_the_command_line(simharness: Terminal, address: str) -> None:
     """An address without a scheduler is refused."""
     with dask.config.set({"distributed.comm.timeouts.connect": "1s"}):
-        said = simharness("sweep", simharness.write("x.toml", HOLDS), "--seeds", "0..9", "--dask", "tcp://127.0.0.1:9")
+        said = simharness("sweep", simharness.write("x.toml", HOLDS), "--seeds", "0..9", "--dask", address)
     assert said.code == 2
     assert "field: --dask" in said.err
 

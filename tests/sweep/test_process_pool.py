@@ -6,7 +6,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from multiprocessing import resource_tracker, util
 from pathlib import Path
 from threading import Event, Thread
 from uuid import uuid4
@@ -101,16 +100,16 @@ def test_what_stops_a_worker_is_told() -> None:
 def test_a_signal_while_a_worker_starts(monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> None:
     """Another thread receives the signal between the start of the process and its first input: it is killed and says nothing."""
     started: list[int] = []
-    spawn = util.spawnv_passfds
+    spawn = subprocess.Popen
 
-    def interrupted(*arguments: object) -> int:
-        started.append(spawn(*arguments))
+    def interrupted(*arguments: object, **options: object) -> "subprocess.Popen[bytes]":
+        process = spawn(*arguments, **options)
+        started.append(process.pid)
         os.kill(os.getpid(), signal.SIGTERM)
         time.sleep(0.05)  # until the other thread has received it
-        return started[-1]
+        return process
 
-    resource_tracker.ensure_running()
-    monkeypatch.setattr(util, "spawnv_passfds", interrupted)
+    monkeypatch.setattr(subprocess, "Popen", interrupted)
     done = Event()
     Thread(target=done.wait).start()
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -137,7 +136,7 @@ def test_tallies_do_not_depend_on_the_processes(first: bool) -> None:
 
 
 def _started(directory: Path, mark: str, argv: tuple[str, ...]) -> "subprocess.Popen[bytes]":
-    """Start a command in a session of its own and return once its workers are there: parent, tracker, two workers."""
+    """Start a command in a session of its own and return once its workers are there: the parent and two workers."""
     Terminal.write(Terminal(directory, None), "x.toml", HOLDS)  # type: ignore[arg-type]  # nothing is captured
     directory.joinpath("pyproject.toml").write_text('[project]\nname = "simharness"\n', "utf-8")
     process = subprocess.Popen(
@@ -148,7 +147,7 @@ def _started(directory: Path, mark: str, argv: tuple[str, ...]) -> "subprocess.P
         stderr=subprocess.PIPE,
         start_new_session=True,
     )
-    assert wait_until(mark, 4, 4) == 4
+    assert wait_until(mark, 3, 3) == 3
     return process
 
 
