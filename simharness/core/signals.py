@@ -37,7 +37,7 @@ def ended_by_signals() -> Iterator[None]:
 def _interrupt(_number: int, _frame: object) -> NoReturn:
     """Raise KeyboardInterrupt, and ignore further signals, so that they cannot interrupt the clean-up."""
     for number in _ENDING:
-        signal.signal(number, signal.SIG_IGN)
+        signal.signal(number, lambda *_: None)  # with SIG_IGN, a signal that has arrived already prints a traceback
     raise KeyboardInterrupt
 
 
