@@ -28,10 +28,16 @@ _HEIGHT: Final = 120
 
 def name_faults(causes: Iterable[Cause]) -> list[str]:
     """Return a description of each fault, with its time. Those that differ only in their time have one description."""
-    alike: dict[str, list[str]] = {}
+    alike: dict[str, list[Cause]] = {}
     for cause in causes:
-        alike.setdefault(_what(cause), []).append(_when(cause))
-    return [what + _span(times) for what, times in alike.items()]
+        alike.setdefault(_what(cause), []).append(cause)
+    return [what + _span([*map(_when, sorted(same, key=_in_time))]) for what, same in alike.items()]
+
+
+def _in_time(cause: Cause) -> tuple[int, int]:
+    if isinstance(cause, Triggered):
+        return cause.after.nth, cause.after.delay_ns
+    return 0, 0 if isinstance(cause, str) else cause.at_ns
 
 
 def _span(times: Sequence[str]) -> str:

@@ -71,7 +71,7 @@ def test_faults_that_replace_each_other() -> None:
 @pytest.mark.parametrize(("last_s", "times"), [(1, "at 1.000 s"), (2, "at 1.000 s to 2.000 s")])
 def test_faults_that_are_alike_share_a_line(last_s: int, times: str) -> None:
     pauses = [PeerPause(at_ns=at_s * NS_PER_S, peer="a", duration_ns=1) for at_s in (1, last_s)]
-    assert name_faults(pauses) == [f"a: paused, 2 times, {times}"]
+    assert name_faults(pauses) == name_faults(pauses[::-1]) == [f"a: paused, 2 times, {times}"]
 
 
 def test_too_few_runs() -> None:
