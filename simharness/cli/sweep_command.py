@@ -64,11 +64,11 @@ def run(args: argparse.Namespace) -> int:
                 progress.step(f"seed {row['seed']} is {row['outcome']}; the sweep goes on")  # a log has no bar
             failure = "" if failing is None else f", seed {failing['seed']} is {failing['outcome']}"
             show(totals.seeds, f"{totals.seeds} of {last - first}{failure}")
-    _report(args, task, totals)
+    _report(args, task, totals, resumed=0 if file is None else min(file.rows_read, totals.seeds))
     return exit_code(totals.outcomes, inconclusive=totals.is_inconclusive)
 
 
-def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
+def _report(args: argparse.Namespace, task: Task, totals: Totals, *, resumed: int) -> None:
     """Print the result. The first line names the failure and the defects that were switched on."""
     first = totals.first_failing
     report: dict[str, Any] = {
@@ -76,6 +76,7 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
         "defects": task.defects,
         "profile": task.profile,
         "seeds": totals.seeds,
+        "resumed": resumed,
         "outcomes": dict(sorted(totals.outcomes.items())),
         "verdicts": dict(sorted(totals.verdicts.items())),
         "faults": dict(sorted(totals.faults.items())),
@@ -91,6 +92,10 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
     print(f"{verdict:<12} {task.name}, {formatting.count(totals.seeds, 'seed')}{_switched_on(task)}")
     print(f"outcomes     {_counts(totals.outcomes)}")
     print(f"verdicts     {_counts(totals.verdicts)}")
+    if resumed:
+        print(
+            f"resumed      {resumed} of these rows were in {printable(args.out)} already; remove it to run them again"
+        )
     if task.is_guided:
         print(
             f"variants     {totals.variants} of {formatting.count(totals.seeds, 'run')} aimed at a rare event pattern"
@@ -100,7 +105,10 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
     for kind in totals.silent:
         print(f"silent       {kind} was injected and never had an effect")
     if first is None and totals.undecided is not None:
-        print(f"undecided    seed {totals.undecided} is the first with an Inconclusive verdict, so the exit code is 3")
+        print(
+            f"undecided    seed {totals.undecided['seed']} is the first with an Inconclusive verdict, so the exit code is 3"
+        )
+        print(f"look at      {shlex.join(['simharness', 'run', _write_failing(args, task, totals.undecided)[1]])}")
     if first is not None:
         print(f"first        seed {first['seed']}: {_what_failed(first)}", flush=True)  # shrinking may take long
         print("\n".join(_replay_lines(first, *_write_failing(args, task, first))))
@@ -109,6 +117,8 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals) -> None:
 def _what_failed(row: Row) -> str:
     """Return the first verdict that is Fail, or else the outcome of the run."""
     failed = row.get("failed", ())
+    if row["outcome"] == "Inconclusive":
+        return "an Inconclusive verdict"
     if not failed:
         rule = row.get("error", {}).get("rule", "two runs of it differ")
         return printable(f"the assert in {row['failed_assert']}" if "failed_assert" in row else rule)
@@ -136,7 +146,7 @@ def _counts(counts: Any) -> str:
 
 
 def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str, str]:
-    """Write the scenario of the first failing seed, shrunk on request; return the command that replays it, and the file."""
+    """Write the scenario of a row that is no Pass, shrunk on request; return the command that replays it, and the file."""
     example = task.source().example(row["seed"], DrawLog(row.get("kept")))
     scenario, limits = example.scenario, example.limits
     if example.failed_assert is not None and not args.json:

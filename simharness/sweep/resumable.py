@@ -36,7 +36,7 @@ def rows(
 
     Raises:
         InputError: If the file belongs to another sweep, or other code wrote it. To check this, its last row and its first
-            failing one are computed again.
+            failing one are computed again, and its time is compared with that of the imported sources.
     """
     left = iter(items)
     if file is not None:
@@ -95,6 +95,7 @@ def _held(
         yield row
     if last is not None:
         _repeat(run, file, *last)
+        file.refuse_if_older_than_code()  # that run has imported the code under test
 
 
 def _repeat(run: Callable[[_Item], Row], file: RowFile, place: int, item: _Item, row: Row) -> None:

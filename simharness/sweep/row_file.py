@@ -4,7 +4,10 @@ Each line ends with a checksum over itself and the checksum before it, so change
 """
 
 import fcntl
+import os
+import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any, Final, Self
@@ -49,6 +52,7 @@ class RowFile:
     ) -> None:
         self._path, self._of, self._begins = path, of, f'{{"{begins}":'.encode()
         self._header, self._form, self._last, self._whole = header, form, b"", 0
+        self.rows_read = 0
         with structured_io(path):
             if path.exists() and not path.is_file():
                 raise InputError(file=str(path), field="--out", rule="is no regular file")
@@ -72,7 +76,7 @@ class RowFile:
 
     def close(self) -> None:
         """Release the lock on the file. Remove the file if it is new and has no rows."""
-        if self._new and self._path.stat().st_size == 0:
+        if self._new and os.fstat(self._file.fileno()).st_size == 0:
             self._path.unlink(missing_ok=True)
         self._file.close()
 
@@ -101,7 +105,25 @@ class RowFile:
                     msgspec.convert(row, self._form)
                 except msgspec.ValidationError as error:
                     raise self.foreign(place, text_of(error)) from None
+            self.rows_read += 1
             yield row
+
+    def refuse_if_older_than_code(self) -> None:
+        """Refuse the file if the source of an imported module has changed since its last row.
+
+        Raises:
+            InputError: If one has.
+        """
+        written_ns = os.fstat(self._file.fileno()).st_mtime_ns
+        for module in list(sys.modules.values()):
+            source = getattr(module, "__dict__", {}).get("__file__")  # an attribute would load a lazy module
+            with suppress(OSError, TypeError):
+                if Path(source).stat().st_mtime_ns > written_ns:  # type: ignore[arg-type]  # None is a TypeError
+                    rule = (
+                        f"{printable(str(source))} has changed since the last row; name another file, or remove this one. "
+                        "If the change does not matter, `touch` this file"
+                    )
+                    raise InputError(file=str(self._path), field="--out", rule=rule)
 
     def _opened(self, place: int, line: bytes) -> Row:
         try:

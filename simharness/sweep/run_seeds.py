@@ -67,8 +67,11 @@ def _source(task: Task) -> Source:
         return examples_of_machine(task.target, property_named(task.target))
     if SEPARATOR in task.target:
         return examples_of(task.target)
-    if not Path(task.target).exists() and not task.target.endswith(".toml"):
-        rule = f"{task.target!r} is neither a scenario file, a space nor a property; the library has {', '.join(PROPERTIES)}"
+    if task.target.endswith(".py") or not (Path(task.target).exists() or task.target.endswith(".toml")):
+        rule = (
+            f"{task.target!r} is neither a scenario file, a space nor a property. "
+            f"Name yours as in tests/test_x.py::TestX; the library has {', '.join(PROPERTIES)}"
+        )
         raise InputError(file="(command line)", field="SPACE", rule=rule)
     loaded = load(task.target, KINDS, reconfigure=task.options.reconfigure)
     return FileSource(name=task.name, base=loaded.scenario)

@@ -162,8 +162,8 @@ class Totals:
         """Fault kind to the number of faults that had a visible effect; 0 if all were injected without effect."""
         self.failing: dict[str, Row] = {}
         """Outcome worse than Inconclusive to the first row with it."""
-        self.undecided: int | None = None
-        """The first seed that is Inconclusive."""
+        self.undecided: Row | None = None
+        """The first row that is Inconclusive."""
 
     def add(self, row: Mapping[str, Any]) -> None:
         """Count one row."""
@@ -175,7 +175,7 @@ class Totals:
         for kind, seen in row.get("faults", {}).items():
             self.faults[kind] = self.faults.get(kind, 0) + seen
         if outcome == "Inconclusive" and self.undecided is None:
-            self.undecided = row["seed"]
+            self.undecided = dict(row)
         if outcome in ("Fail", "Diverged", "Abort"):
             self.failing.setdefault(outcome, dict(row))
 

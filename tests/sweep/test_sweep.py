@@ -174,6 +174,7 @@ def test_a_finished_sweep_computes_nothing_and_may_grow(tmp_path: Path, capsys: 
         sweep(SPACE, "--seeds", seeds, "--jobs", "1", "--out", str(file), "--json")
         reports.append(orjson.loads(capsys.readouterr().out))
     assert [report["seeds"] for report in reports] == [3, 3, 5, 2]
+    assert [report.pop("resumed") for report in reports] == [0, 3, 3, 2]
     assert reports[0] == reports[1]
     assert [row["seed"] for row in rows_in(file)] == [0, 1, 2, 3, 4]
 

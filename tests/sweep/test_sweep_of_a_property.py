@@ -1,5 +1,6 @@
 """A sweep of a property that a test module defines."""
 
+import os
 import re
 from pathlib import Path
 from typing import ClassVar
@@ -31,14 +32,21 @@ class Busy(SimulationMachine):
 TestBusy = Busy.TestCase
 """
 _MORE = """
+import os
 import pytest
 from hypothesis.stateful import invariant
-from simharness import Space, SpaceMachine
+from simharness import Finding, MessageSizeBounded, Space, SpaceMachine, check
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
 from tests.documents import ROOT
 
 MESH = load(ROOT / "scenarios/smoke/mesh3.toml", Kinds()).scenario
+
+@check
+def loud(run):
+    "It holds."
+    print("noise")
+    return Finding(1, [])
 
 class Fixed(SpaceMachine):
     space = Space(name="fixed", numbers={{"n": (0, 1)}}, build=lambda _: MESH)
@@ -123,6 +131,7 @@ def test_an_assert_of_a_property_fails_its_seed(simharness: Terminal, name: str,
     ("name", "method", "base"),
     [
         ("exit", "@invariant()\n    def leave(self): raise SystemExit(0)", "Busy"),
+        ("os_exit", "@invariant()\n    def leave(self): os._exit(0)", "Busy"),
         ("skip", "@invariant()\n    def leave(self): pytest.skip()", "Busy"),
         ("build", "space = Space(name='x', numbers={'n': (0,)}, build=lambda numbers: 1 // 0)", "Fixed"),
     ],
@@ -167,10 +176,56 @@ def test_the_file_of_a_guided_sweep_names_its_first_seed(simharness: Terminal) -
 
 
 def test_a_guided_sweep_refuses_blind_rows(simharness: Terminal) -> None:
-    sweep = ("sweep", write(simharness, "test_blind"), "--seed", "0", "--out", "rows")
+    sweep = ("sweep", write(simharness, "test_blind"), "--seeds", "0..1", "--out", "rows")
     simharness(*sweep)
     said = simharness(*sweep, "--guided")
     assert (said.code, "a sweep without --guided wrote it" in said.err) == (2, True)
+
+
+def test_rows_that_are_older_than_the_code_are_refused(simharness: Terminal) -> None:
+    """A change may break other seeds than those that run again. Rows that are kept are counted."""
+    sweep = ("sweep", write(simharness, "test_changed"), "--out", "rows", "--seeds")
+    assert "resumed" not in simharness(*sweep, "0..2").out
+    assert "resumed      2 of these rows were in rows already" in simharness(*sweep, "0..3").out
+    later_ns = simharness.directory.joinpath("rows").stat().st_mtime_ns + 1_000
+    os.utime(simharness.directory / "test_changed.py", ns=(later_ns, later_ns))
+    said = simharness(*sweep, "0..3")
+    assert (said.code, "test_changed.py has changed since the last row" in said.err) == (2, True)
+    os.utime(simharness.directory / "rows", ns=(later_ns, later_ns))
+    assert simharness(*sweep, "0..3", "--json").json["resumed"] == 3
+
+
+def test_a_row_file_may_be_deleted_during_the_sweep(tmp_path: Path) -> None:
+    with RowFile(tmp_path / "rows") as file:
+        file.append({"space": "x"})
+        tmp_path.joinpath("rows").unlink()
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_an_undecided_seed_has_a_file(simharness: Terminal) -> None:
+    """Its run names the assertion."""
+    method = "assertions = (MessageSizeBounded(message_kind='Never', max_bytes=1),)"
+    said = simharness("sweep", write_with(simharness, "test_undecided", method), "--seeds", "0..2")
+    again = simharness(*said.out.splitlines()[-1].split()[3:])
+    assert (said.code, again.code, "message_size_bounded" in again.out) == (3, 3, True)
+
+
+def test_a_rule_cannot_move_the_files_of_a_sweep(simharness: Terminal) -> None:
+    simharness.directory.joinpath("sub").mkdir()
+    method = "def teardown(self): super().teardown(); os.chdir('sub'); assert 0"
+    said = simharness("sweep", write_with(simharness, "test_moving", method), "--seeds", "0..2")
+    assert (said.code, list(simharness.directory.joinpath("sub").iterdir())) == (1, [])
+
+
+def test_what_a_check_prints_is_no_part_of_the_json(simharness: Terminal) -> None:
+    said = simharness("sweep", write_with(simharness, "test_loud", "assertions = (loud,)"), "--seed", "0", "--json")
+    assert (said.json["outcomes"], "noise" in said.err) == ({"Pass": 1}, True)
+
+
+def test_one_seed_cannot_be_guided(simharness: Terminal) -> None:
+    """It would be the blind example, and could pass where the guided one has failed."""
+    said = simharness("sweep", "raft_under_faults", "--seed", "40", "--guided")
+    assert (said.code, "field: --seed\n" in said.err) == (2, True)
 
 
 def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
@@ -180,7 +235,12 @@ def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
 
 
 @pytest.mark.parametrize(
-    ("target", "rule"), [("test_odd.py::Nothing", "has no attribute"), ("test_odd.py::swarm", "is no property")]
+    ("target", "rule"),
+    [
+        ("test_odd.py::Nothing", "has no attribute"),
+        ("test_odd.py::swarm", "is no property"),
+        ("test_odd.py", "test_x.py::TestX"),
+    ],
 )
 def test_what_is_no_property_is_refused(simharness: Terminal, target: str, rule: str) -> None:
     """One structured error."""

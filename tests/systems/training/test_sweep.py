@@ -123,6 +123,7 @@ def test_the_command_counts_and_goes_on(tmp_path: Path, capsys: pytest.CaptureFi
     assert "coverage     too few runs to ask for coverage: 2 seeds of the 200 from which on" in capsys.readouterr().out
     assert main([*common, "--seeds", "4..5", "--out", str(parts)]) == 0
     assert main([*common, "--seeds", "4..6", "--out", str(parts), "--json"]) == 0
+    assert main([*common, "--seeds", "4..6", "--out", str(parts), "--twice"]) == 2  # these rows ran once
     assert parts.read_bytes() == whole.read_bytes()
     lines = whole.read_bytes().splitlines()
     assert [parse(line)["seed"] for line in lines] == [4, 5]

@@ -49,7 +49,7 @@ def run(args: argparse.Namespace) -> int:
     out = nullcontext() if args.out is None else RowFile(Path(args.out), begins="seed", form=SweepRow)
     with out as file:
         jobs = args.jobs or os.cpu_count() or 1
-        found = rows(items, _row, jobs, file=file, fields=lambda item: item[0]._asdict(), dask=args.dask)
+        found = rows(items, _row, jobs, file=file, fields=_fields, dask=args.dask)
         for place, row in enumerate(found, 1):
             totals.add(row)
             pulse.tell(f"sweeping: {place} of {total}, {len(totals.failing)} failing")
@@ -157,8 +157,13 @@ def _write(place: Path, case: Case, scenario: Scenario) -> None:
 
 
 def _row(item: tuple[Case, Space]) -> Row:
+    return row_of(*item, KINDS) | _fields(item)
+
+
+def _fields(item: tuple[Case, Space]) -> Row:
+    """Return the fields that identify a row. A case that ran once must not pass for one that ran twice."""
     case, space = item
-    return row_of(case, space, KINDS)
+    return case._asdict() | ({"twice": True} if space.twice else {})
 
 
 def _report(args: argparse.Namespace, totals: Totals) -> None:
