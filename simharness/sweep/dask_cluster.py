@@ -99,9 +99,7 @@ def _connect(address: str, jobs: int) -> "Client":
     except ImportError:
         rule = "needs the extra `dask`: pip install 'simharness[dask]' (in a clone: pip install -e '.[dask]')"
         raise InputError(file="(command line)", field="--dask", rule=rule) from None
-    logging.getLogger("distributed.client").setLevel(
-        logging.CRITICAL
-    )  # it would print the errors that the command reports
+    logging.getLogger("distributed.client").setLevel(logging.CRITICAL)  # the command reports its errors
     try:
         return Client(address) if address else Client(n_workers=jobs, **_LOCAL)
     except (OSError, TypeError, ValueError) as error:
@@ -140,7 +138,7 @@ def _call(sweep: str, work: Work, item: bytes) -> bytes:
     while not process.pipe.poll(1):
         if task.state == "cancelled":
             process.end()
-            raise WorkerEndedError(None)  # nobody reads the result of a cancelled task
+            raise WorkerEndedError(None)  # Dask drops the result of a cancelled task
     answer = process.answer()
     processes[sweep] = process
     for old in [*processes][:-_KEPT_PROCESSES]:

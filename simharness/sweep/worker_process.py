@@ -24,7 +24,7 @@ _MAIN: Final = f"import sys; sys.path[:0] = sys.argv[3:]; from {__name__} import
 
 
 class Work(NamedTuple):
-    """What a worker needs for all its items. Only the worker unpickles the functions, so only it imports their modules."""
+    """The part that all items of a worker share. Only the worker unpickles the functions, so only it imports their modules."""
 
     functions: bytes
     folder: str
