@@ -3,6 +3,7 @@
 import hashlib
 import os
 from collections.abc import Iterable, Iterator
+from itertools import repeat
 from pathlib import Path
 
 from simharness.bundle.event_encoding import encode_line
@@ -21,7 +22,7 @@ def event_lines(records: Iterable[Record]) -> Iterator[bytes]:
     """Yield the event lines of `records` in bundle order, newline included. `records` may come in any order."""
     events = [record for record in records if not isinstance(record, SnapshotRecord)]
     events.sort(key=in_time)
-    return map(encode_line, events)
+    return map(encode_line, events, repeat({}))
 
 
 def events_digest(records: Iterable[Record]) -> str:

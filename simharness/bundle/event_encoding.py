@@ -21,8 +21,8 @@ _WITHOUT_FLOATS: Final = msgspec.json.Decoder(float_hook=_refuse_float)
 """Rejects floats while it parses, so that long snapshots need no second pass."""
 
 
-def encode_line(record: EventRecord | MutationRecord) -> bytes:
-    """Return the event line of `record`, newline included.
+def encode_line(record: EventRecord | MutationRecord, envelope: dict[str, Any] | None = None) -> bytes:
+    """Return the event line of `record`, newline included. Passing the same empty `envelope` for many lines saves time.
 
     Raises:
         EngineAbort: `unwritable-event`, if the payload is not JSON, or contains floats (ruling B10).
@@ -40,15 +40,14 @@ def encode_line(record: EventRecord | MutationRecord) -> bytes:
             and unwritable(value)
         ):
             _check_event(record, event)
+    if envelope is None:
+        envelope = {}
+    envelope["virtual_time_ns"] = record.virtual_time_ns
+    envelope["host_id"] = record.host_id
+    envelope["kind_tag"] = record.kind_tag
+    envelope["event"] = event
     try:
-        line: bytes = _DUMPS(
-            {
-                "virtual_time_ns": record.virtual_time_ns,
-                "host_id": record.host_id,
-                "kind_tag": record.kind_tag,
-                "event": event,
-            }
-        )
+        line: bytes = _DUMPS(envelope)
     except TypeError as error:  # an integer beyond 64 bits, a key that is no string, a lone surrogate
         raise _unwritable_event(record, str(error)) from None
     # The copy has the size of its text. The result of `dumps` lies in a larger block, which makes stored lines slow.

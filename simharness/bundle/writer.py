@@ -5,7 +5,7 @@ import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 from simharness.bundle.atomic_write import Aside
 from simharness.bundle.event_encoding import encode_line
@@ -73,6 +73,7 @@ class BundleWriter:
         self.messages: Callable[[], Iterable[bytes] | None] = lambda: None
         """Returns the lines of `messages.ndjson` when the run has ended, or None for a bundle without that file."""
         self._snapshots = SnapshotFiles(self._partial)
+        self._envelope: dict[str, Any] = {}
         self._open = True
 
     def write_record(self, record: Record) -> None:
@@ -86,7 +87,8 @@ class BundleWriter:
             if type(record) is SnapshotRecord:
                 self._snapshots.add(record)
             else:
-                self._events.add(record.virtual_time_ns, record.sequence, encode_line(record))  # type: ignore[arg-type]  # no snapshot
+                line = encode_line(record, self._envelope)  # type: ignore[arg-type]  # no snapshot
+                self._events.add(record.virtual_time_ns, record.sequence, line)
         except OSError:
             with structured_io(self._final):
                 raise

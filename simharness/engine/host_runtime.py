@@ -1,6 +1,6 @@
 """Calls hosts: delivers messages and envelopes, carries out the returned actions, and records everything (§4.4 to §4.7)."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from heapq import heappush
 from typing import Any, Final, NoReturn
@@ -83,6 +83,20 @@ def _wrong_frame(kind: str, tag: object, payload: object, overhead: object) -> s
     return f"kind {kind}: the payload of {shown(tag)} is {shown(payload)}, not bytes"
 
 
+class _SteadyClock:
+    """Tells hosts the time. Stopping it ends a reference cycle, so a closed run is freed without the garbage collector."""
+
+    def __init__(self, read: Callable[[], int]) -> None:
+        self._read: Callable[[], int] | None = read
+        self._stopped_ns = 0
+
+    def read(self) -> int:
+        return self._stopped_ns if self._read is None else self._read()
+
+    def stop(self) -> None:
+        self._stopped_ns, self._read = self.read(), None
+
+
 class HostCalls:
     """Holds the peers, the queue and the records of a run. `Engine` is the subclass that takes entries from the queue."""
 
@@ -104,21 +118,22 @@ class HostCalls:
         root = root or Root(scenario.seed)
         self._slots: dict[str, PeerState] = {}
         self._now_ns = 0
-        for peer in scenario.peers:
-            if peer.kind not in kinds:
-                raise EngineAbort(rule="unknown-kind", detail=f"no host kind {peer.kind!r}", host_id=peer.id)
-            try:
-                with side_effects_limited():
+        self._clock = _SteadyClock(lambda: self._now_ns)
+        with side_effects_limited():
+            for peer in scenario.peers:
+                if peer.kind not in kinds:
+                    raise EngineAbort(rule="unknown-kind", detail=f"no host kind {peer.kind!r}", host_id=peer.id)
+                try:
                     kind, disk = kinds[peer.kind], disks[peer.id]
                     self._slots[peer.id] = PeerState(
-                        peer, scenario, kind, root, disk, lambda: self._now_ns, observer, wanted_events
+                        peer, scenario, kind, root, disk, self._clock.read, observer, wanted_events
                     )
-            except (SimharnessError, KeyboardInterrupt):
-                self.close()
-                raise
-            except BaseException as error:  # a kind that raises, or cannot build its host
-                self.close()
-                raise host_raised(error, peer.id, 0) from error
+                except (SimharnessError, KeyboardInterrupt):
+                    self.close()
+                    raise
+                except BaseException as error:  # a kind that raises, or cannot build its host
+                    self.close()
+                    raise host_raised(error, peer.id, 0) from error
         self._heap: list[Entry] = []
         self._relay_dequeue_seq, self._wake_seq = band(RELAY_DEQUEUES), band(WAKES)
         self._sequence = next(band(RUNTIME))
@@ -144,14 +159,14 @@ class HostCalls:
         Raises:
             EngineAbort: If a host raises an exception.
         """
-        with ExitStack() as stack:
+        self._clock.stop()
+        with side_effects_limited(), ExitStack() as stack:
             for slot in reversed(self._slots.values()):
                 stack.callback(self._close_host, slot)
 
     def _close_host(self, slot: PeerState) -> None:
         try:
-            with side_effects_limited():
-                slot.close()
+            slot.close()
         except KeyboardInterrupt:
             raise
         except BaseException as error:

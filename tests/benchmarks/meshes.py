@@ -10,6 +10,7 @@ from simharness.bundle.manifest import RunFacts
 from simharness.bundle.writer import BundleWriter
 from simharness.contracts.records import Record
 from simharness.contracts.scenario import Scenario
+from simharness.core.garbage_collection import rare_collections
 from simharness.core.limits import UNLIMITED
 from simharness.registry import Kinds
 from simharness.runner import engine_for
@@ -103,6 +104,6 @@ class Bundles:
 
 @contextmanager
 def scratch() -> Iterator[Bundles]:
-    """Give a place for bundles; throwing them away is no part of what is measured."""
-    with tempfile.TemporaryDirectory() as directory:
+    """Give a place for bundles; throwing them away is no part of what is measured. Garbage is collected as in a command."""
+    with tempfile.TemporaryDirectory() as directory, rare_collections():
         yield Bundles(Path(directory))
