@@ -17,7 +17,7 @@ def side_effects_limited() -> Iterator[None]:
     real_exit, caller = os._exit, _process_and_thread()
 
     def exit_or_raise(status: int) -> NoReturn:
-        if _process_and_thread() != caller:  # a forked child, or a thread that must end a worker of a sweep
+        if _process_and_thread() != caller:  # a forked child must end; in another thread, no caller would catch it
             real_exit(status)
         raise SystemExit(status)
 

@@ -1,6 +1,6 @@
 """Runs the items of a sweep on a Dask cluster, and returns the results in the order of the items (extra `dask`).
 
-Each thread of a Dask worker passes its items to a process that is new for each sweep. The worker itself would keep the modules of
+A Dask worker passes its items to processes that are new for each sweep. The worker itself would keep the modules of
 an earlier sweep, although their files have changed. It could also not stop a run that never ends.
 """
 
@@ -32,8 +32,8 @@ _RETRIES: Final = 2
 """How often an item is repeated after its process has ended."""
 _PATIENCE_S: Final = 5
 """After so long without a result, the command looks whether the cluster has workers."""
-_KEPT_PROCESSES: Final = 2
-"""A thread keeps the processes of its latest sweeps, so that two sweeps can share a cluster."""
+_IDLE_S: Final = 5
+"""A process that gets no item for so long ends. A Dask worker does not learn when a sweep is over."""
 _LOCAL: Final = {
     "processes": False,  # the threads only wait for their processes
     "threads_per_worker": 1,
@@ -44,15 +44,9 @@ _LOCAL: Final = {
         "dashboard_address": "127.0.0.1:0",
     },  # else a second sweep prints a warning
 }
-
-
-class _OfThread(threading.local):
-    def __init__(self) -> None:
-        self.processes: dict[str, WorkerProcess] = {}
-        """By sweep, the latest one last."""
-
-
-_THREAD: Final = _OfThread()
+_IDLE: Final[list[tuple[str, WorkerProcess, threading.Timer]]] = []
+"""In a Dask worker: the processes that wait for the next item of their sweep, each with the timer that ends it."""
+_IDLE_LOCK: Final = threading.Lock()
 
 
 def ordered(function: Callable[[Item], Found], items: Iterator[Item], address: str, jobs: int) -> Iterator[Found]:
@@ -102,8 +96,8 @@ def _connect(address: str, jobs: int) -> "Client":
     logging.getLogger("distributed.client").setLevel(logging.CRITICAL)  # the command reports its errors
     try:
         return Client(address) if address else Client(n_workers=jobs, **_LOCAL)
-    except (OSError, TypeError, ValueError) as error:
-        rule = f"no scheduler answers at {address!r}: {error}"
+    except (OSError, RuntimeError, TypeError, ValueError) as error:
+        rule = f"no scheduler answers at {address!r}: {error}" if address else f"no cluster could start: {error}"
         raise InputError(file="(command line)", field="--dask", rule=rule) from None
 
 
@@ -126,12 +120,11 @@ def _answer(client: "Client", item: object, future: Any) -> bytes:
 
 
 def _call(sweep: str, work: Work, item: bytes) -> bytes:
-    """Run an item in this thread's process for a sweep. If Dask cancels the task, kill the process."""
+    """Run an item in a process of a sweep. If Dask cancels the task, kill the process."""
     from distributed import get_worker  # noqa: PLC0415
 
-    processes = _THREAD.processes
     with signals_blocked():
-        process = processes.pop(sweep, None) or WorkerProcess(work)
+        process = _idle_process(sweep) or WorkerProcess(work)
     process.send(item)
     worker = get_worker()
     task = worker.state.tasks[worker.get_current_task()]
@@ -140,7 +133,23 @@ def _call(sweep: str, work: Work, item: bytes) -> bytes:
             process.end()
             raise WorkerEndedError(None)  # Dask drops the result of a cancelled task
     answer = process.answer()
-    processes[sweep] = process
-    for old in [*processes][:-_KEPT_PROCESSES]:
-        processes.pop(old).end()
+    timer = threading.Timer(_IDLE_S, process.end)
+    timer.daemon = True
+    timer.start()
+    with _IDLE_LOCK:
+        _IDLE.append((sweep, process, timer))
     return answer
+
+
+def _idle_process(sweep: str) -> WorkerProcess | None:
+    """Take a waiting process of a sweep, if one is still alive."""
+    with _IDLE_LOCK:
+        _IDLE[:] = [entry for entry in _IDLE if entry[1].is_alive]
+        found = next((entry for entry in _IDLE if entry[0] == sweep), None)
+        if found is None:
+            return None
+        _IDLE.remove(found)
+    _, process, timer = found
+    timer.cancel()
+    timer.join()  # it may be ending the process now
+    return process if process.is_alive else None

@@ -6,6 +6,7 @@ Each line ends with a checksum over itself and the checksum before it, so change
 import fcntl
 import os
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import blake2b
@@ -24,6 +25,8 @@ Row = dict[str, Any]
 
 _CHECK: Final = b',"check":"'
 _DIGITS: Final = 16
+_STARTED_NS: Final = time.time_ns()
+"""A source with a later time was not edited: an import has generated it, or its clock was wrong."""
 _END: Final = b'"}'
 
 
@@ -118,7 +121,7 @@ class RowFile:
         for module in list(sys.modules.values()):
             source = getattr(module, "__dict__", {}).get("__file__")  # an attribute would load a lazy module
             with suppress(OSError, TypeError):
-                if Path(source).stat().st_mtime_ns > written_ns:  # type: ignore[arg-type]  # None is a TypeError
+                if written_ns < Path(source).stat().st_mtime_ns < _STARTED_NS:  # type: ignore[arg-type]  # None is a TypeError
                     rule = (
                         f"{printable(str(source))} has changed since the last row; name another file, or remove this one. "
                         "If the change does not matter, `touch` this file"

@@ -11,7 +11,6 @@ from contextlib import suppress
 from functools import cache
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
-from threading import Thread
 from typing import Any, Final, NamedTuple, Self
 
 from simharness.core.errors import InputError
@@ -20,7 +19,13 @@ from simharness.core.garbage_collection import collect_rarely
 ENDING: Final = (signal.SIGTERM, signal.SIGHUP)
 """The signals that end a worker. Ctrl-C does not: only the parent handles it."""
 
-_MAIN: Final = f"import sys; sys.path[:0] = sys.argv[3:]; from {__name__} import serve; serve(*map(int, sys.argv[1:3]))"
+_MAIN: Final = f"import sys; sys.path[:0] = sys.argv[1:]; from {__name__} import serve; serve()"
+_WATCHDOG: Final = ("/bin/sh", "-c", "read _; kill -s TERM 0")
+"""Ends its process group when its input is closed, also by the end of the parent. A thread could not: a run may hold the GIL.
+
+SIGTERM spares the template of programs, which first removes their files.
+"""
+_FIRST_PATH: Final = tuple(sys.path)
 
 
 class Work(NamedTuple):
@@ -28,12 +33,17 @@ class Work(NamedTuple):
 
     functions: bytes
     folder: str
-    search_path: Sequence[str]
+    arguments: Sequence[str]
+    """Those of the interpreter: its options, its code, and the search path for modules."""
 
     @classmethod
     def of(cls, function: Callable[[Any], object], start: Callable[[], object] = int) -> Self:
-        """Return the work of calling `start` and then `function` for each item, with this directory and these modules."""
-        return cls(pickle.dumps((function, start)), str(Path.cwd()), tuple(sys.path))
+        """Return the work of calling `start` and then `function` for each item, as this process would."""
+        folder = str(Path.cwd())
+        # Loading a user's module puts this directory first. Done earlier, a file such as random.py would hide a standard module.
+        path = [entry for entry in sys.path if entry != folder or entry in _FIRST_PATH]
+        options = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # noqa: SLF001  # as multiprocessing does
+        return cls(pickle.dumps((function, start, sys.argv)), folder, (*options, "-c", _MAIN, *path))
 
 
 class WorkerEndedError(Exception):
@@ -44,20 +54,28 @@ class WorkerProcess:
     """The parent's side of a worker. Start it while signals are blocked. Dropping this object ends the process too."""
 
     def __init__(self, work: Work) -> None:
+        output = subprocess.DEVNULL if sys.__stderr__ is None else 2  # standard output is the command's (ruling C9)
+        watchdog = subprocess.Popen(_WATCHDOG, stdin=subprocess.PIPE, stdout=output, process_group=0)  # noqa: S603
         self.pipe, theirs = Pipe()
-        parent_alive, held = Pipe(duplex=False)
-        with theirs, parent_alive:
-            numbers = theirs.fileno(), parent_alive.fileno()
-            options = ["-O"] * sys.flags.optimize
+        processes = [watchdog]
+        self.end = weakref.finalize(self, _end, processes, self.pipe)
+        """Kills the process at once, and ends those that it has started."""
+        with theirs:
             self._process = subprocess.Popen(  # noqa: S603  # this interpreter
-                [sys.executable, *options, "-c", _MAIN, *map(str, numbers), *work.search_path],
+                [sys.executable, *work.arguments],
                 cwd=work.folder,
-                stdin=subprocess.DEVNULL,
-                pass_fds=numbers,
+                stdin=theirs.fileno(),
+                stdout=output,
+                stderr=output,
+                process_group=watchdog.pid,
             )
-        self.end = weakref.finalize(self, _end, self._process, self.pipe, held)
-        """Kills the process at once."""
+        processes.append(self._process)
         self.send(work.functions)
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the process runs."""
+        return self._process.poll() is None
 
     def send(self, pickled: bytes) -> None:
         """Send the next item. If the process has ended, `answer` says so."""
@@ -79,7 +97,7 @@ class WorkerProcess:
 def result_of(answer: bytes) -> Any:
     """Return the result in an answer, or raise its exception."""
     found = pickle.loads(answer)  # noqa: S301  # a worker of this command wrote it
-    if isinstance(found, Exception):
+    if isinstance(found, BaseException):
         raise found
     return found
 
@@ -90,26 +108,26 @@ def lost(item: object, how: str) -> InputError:
     return InputError(file="(system)", field="(processes)", rule=f"a worker process ended by itself, {how}, in {run}")
 
 
-def _end(process: subprocess.Popen[bytes], *pipes: Connection) -> None:
-    process.kill()
-    process.wait()
-    for pipe in pipes:
-        pipe.close()
+def _end(processes: Sequence[subprocess.Popen[bytes]], pipe: Connection) -> None:
+    watchdog, *workers = processes
+    for worker in workers:
+        worker.kill()
+        worker.wait()
+    watchdog.communicate()
+    pipe.close()
 
 
-def serve(pipe_number: int, parent_alive: int) -> None:
-    """Run a worker: answer items until the pipe is closed."""
-    Thread(target=_end_with_parent, args=(parent_alive,), daemon=True).start()
+def serve() -> None:
+    """Run a worker: answer the items on standard input, which is a socket, until it is closed."""
+    pipe = Connection(os.dup(0))
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.register_at_fork(after_in_child=pipe.close)  # else the parent would not notice that this process has ended
     signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
-    with suppress(OSError):
-        os.dup2(2, 1)  # standard output belongs to the command (ruling C9)
-    os.set_inheritable(pipe_number, False)  # noqa: FBT003
     collect_rarely()
-    pipe = Connection(pipe_number)
 
     @cache  # if it raises, it is called again for the next item
     def started(functions: bytes) -> Any:
-        function, start = pickle.loads(functions)  # noqa: S301  # the parent wrote it
+        function, start, sys.argv = pickle.loads(functions)  # noqa: S301  # the parent wrote it
         start()
         return function
 
@@ -118,11 +136,5 @@ def serve(pipe_number: int, parent_alive: int) -> None:
         while item := pipe.recv_bytes():
             try:
                 pipe.send(started(functions)(pickle.loads(item)))  # noqa: S301
-            except Exception as error:  # noqa: BLE001  # the parent raises it
+            except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001  # the parent raises it
                 pipe.send(error)
-
-
-def _end_with_parent(parent_alive: int) -> None:
-    """Wait until the parent ends, which closes a pipe that only it holds open; then end at once."""
-    os.read(parent_alive, 1)
-    os._exit(1)

@@ -32,7 +32,6 @@ def test_the_real_function_is_restored() -> None:
 
 @pytest.mark.parametrize("code", [_THREAD, _FORK], ids=["thread", "fork"])
 def test_others_end_their_process(code: str) -> None:
-    """A worker of a sweep ends in this way when its parent is killed."""
     assert (
         subprocess.run([sys.executable, "-c", _SCRIPT.format(code=code)], env=environment(), check=False).returncode
         == 7

@@ -106,6 +106,18 @@ def test_unmodified_programs_give_the_same_rows(simharness: Terminal, cluster: C
     assert simharness(*said.json["first_failing"]["replay"].split()[1:]).code == 1
 
 
+@pytest.mark.parametrize("where", [(), ("--dask",)])
+def test_workers_leave_no_files_of_programs(tmp_path: Path, where: tuple[str, ...]) -> None:
+    """The pipes of the command close only when the last of its processes has ended."""
+    tmp_path.joinpath("asking.py").write_text(_PROGRAM, "utf-8")
+    tmp_path.joinpath("test_asking.py").write_text(_PROPERTY, "utf-8")
+    words = command("sweep", "test_asking.py::TestAsking", "--seeds", "0..6", "--jobs", "2", *where)
+    done = subprocess.run(
+        words, cwd=tmp_path, env=environment() | {"TMPDIR": str(tmp_path)}, capture_output=True, check=False
+    )
+    assert (b"6 seeds" in done.stdout, list(tmp_path.glob("simharness-*"))) == (True, [])
+
+
 def test_a_cluster_runs_the_files_as_they_are_now(simharness: Terminal, cluster: Cluster) -> None:
     """A sweep after a change once had the result of the sweep before it."""
     sweep = ("sweep", "test_edited.py::TestBusy", "--seeds", "0..8", "--dask", cluster[0])
@@ -132,6 +144,42 @@ def dies_once(mark: Path) -> str:
 
 def test_a_lost_process_is_replaced(tmp_path: Path) -> None:
     assert list(dask_cluster.ordered(dies_once, iter([tmp_path / "a", tmp_path / "b"]), "", 1)) == ["a", "b"]
+
+
+def own_pid(_: int) -> int:
+    return os.getpid()
+
+
+def test_idle_processes_are_replaced_if_dead_and_end_after_their_sweep(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A dead one costs no retry."""
+    monkeypatch.setattr(dask_cluster, "_RETRIES", 0)
+    monkeypatch.setattr(dask_cluster, "_IDLE_S", 1)
+    items = [0]
+    pids = dask_cluster.ordered(own_pid, _Refilled(items), "", 1)
+    first = next(pids)
+    os.kill(first, signal.SIGKILL)
+    time.sleep(0.2)
+    items.append(1)
+    (second,) = pids
+    assert second != first
+    time.sleep(3)
+    with pytest.raises(ProcessLookupError):
+        os.kill(second, 0)
+
+
+class _Refilled:
+    """An iterator that continues when its list gets new items, as a guide does."""
+
+    def __init__(self, items: list[int]) -> None:
+        self._items = items
+
+    def __iter__(self) -> "_Refilled":
+        return self
+
+    def __next__(self) -> int:
+        if not self._items:
+            raise StopIteration
+        return self._items.pop()
 
 
 def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: Cluster) -> None:

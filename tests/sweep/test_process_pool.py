@@ -116,12 +116,13 @@ def test_a_signal_while_a_worker_starts(monkeypatch: pytest.MonkeyPatch, capfd: 
     try:
         with pytest.raises(KeyboardInterrupt):
             list(ordered(abs, iter([1]), 2))
-        with pytest.raises(ChildProcessError):  # it has been waited for
-            os.waitpid(started[0], 0)
+        for pid in started:
+            with pytest.raises(ChildProcessError):  # it has been waited for
+                os.waitpid(pid, 0)
     finally:
         signal.signal(signal.SIGTERM, before)
         done.set()
-    assert len(started) == 1
+    assert len(started) == 2  # the worker and its watchdog
     assert capfd.readouterr().err == ""
 
 
@@ -135,8 +136,79 @@ def test_tallies_do_not_depend_on_the_processes(first: bool) -> None:
     assert list(tallies(task, 2, stop_at_first=first)) == plain
 
 
+_HOST = """
+import os, re, sys, time, warnings
+import simharness as sim
+
+class Host:
+    def __init__(self, context): pass
+    def recv(self, message, now_ns): return []
+    def start(self, now_ns):
+        {code}
+        return []
+
+KIND = sim.JsonKind("odd:KIND", Host)
+"""
+_SCENARIO = """
+name = "odd"
+seed = 0
+duration_ns = 1_000
+peers = [{ id = "a", kind = "odd:KIND" }]
+"""
+_FORKS = "os.fork() or time.sleep(99)"
+
+
+def _sweep_of(code: str, directory: Path, mark: str, *before: str) -> "subprocess.Popen[bytes]":
+    """Start a sweep on two workers of a host that runs this code. `before` is the command that runs the package."""
+    directory.joinpath("odd.py").write_text(_HOST.format(code=code), "utf-8")
+    directory.joinpath("odd.toml").write_text(_SCENARIO, "utf-8")
+    words = [*(before or (sys.executable,)), "-m", "simharness", "sweep", "odd.toml", "--seeds", "0..8", "--jobs", "2"]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    return subprocess.Popen(words, cwd=directory, env=environment() | {MARK: mark}, **pipes)
+
+
+@pytest.mark.slow
+@on_linux
+@pytest.mark.parametrize(
+    ("code", "before", "exit_code"),
+    [
+        (_FORKS, (), 0),
+        (f"{_FORKS}; os.kill(os.getpid(), 9)", (), 2),
+        ("warnings.warn('x', FutureWarning)", (sys.executable, "-W", "error::FutureWarning"), 4),
+        ("assert sys.argv[1] == 'sweep'", (), 0),
+        ("sys.stderr.write('x')", ("/bin/sh", "-c", 'exec "$@" 2>&-', "sh", sys.executable), 0),
+        ("raise KeyboardInterrupt", (), 130),
+    ],
+)
+def test_a_worker_behaves_like_its_command(tmp_path: Path, code: str, before: tuple[str, ...], exit_code: int) -> None:
+    """It has the same options and arguments. The children of a host neither outlive it nor hide its end."""
+    mark = uuid4().hex
+    process = _sweep_of(code, tmp_path, mark, *before)
+    assert b"Traceback" not in _ended(process, mark)
+    assert process.returncode == exit_code
+
+
+@pytest.mark.slow
+@on_linux
+def test_a_file_of_the_project_hides_no_module_of_a_worker(tmp_path: Path) -> None:
+    tmp_path.joinpath("signal.py").touch()
+    mark = uuid4().hex
+    process = _sweep_of("pass", tmp_path, mark, sys.executable, "-P")
+    assert (_ended(process, mark), process.returncode) == (b"", 0)
+
+
+@pytest.mark.slow
+@on_linux
+def test_a_worker_that_holds_the_interpreter_lock_ends_with_its_command(tmp_path: Path) -> None:
+    mark = uuid4().hex
+    process = _sweep_of("print('begun', flush=True); re.match('(a*)*b', 'a' * 99)", tmp_path, mark)
+    assert process.stderr.readline().startswith(b"begun")
+    process.kill()
+    _ended(process, mark)
+
+
 def _started(directory: Path, mark: str, argv: tuple[str, ...]) -> "subprocess.Popen[bytes]":
-    """Start a command in a session of its own and return once its workers are there: the parent and two workers."""
+    """Start a command in a session of its own and return once it has two workers, each with a watchdog."""
     Terminal.write(Terminal(directory, None), "x.toml", HOLDS)  # type: ignore[arg-type]  # nothing is captured
     directory.joinpath("pyproject.toml").write_text('[project]\nname = "simharness"\n', "utf-8")
     process = subprocess.Popen(
@@ -147,7 +219,7 @@ def _started(directory: Path, mark: str, argv: tuple[str, ...]) -> "subprocess.P
         stderr=subprocess.PIPE,
         start_new_session=True,
     )
-    assert wait_until(mark, 3, 3) == 3
+    assert wait_until(mark, 5, 5) == 5
     return process
 
 
