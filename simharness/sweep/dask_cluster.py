@@ -8,6 +8,7 @@ import logging
 import pickle
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -27,9 +28,11 @@ Item = TypeVar("Item")
 Found = TypeVar("Found")
 
 _AHEAD: Final = 4
-"""The most items for each thread of the cluster that are submitted before the oldest one is finished."""
+"""The most tasks for each thread of the cluster that are submitted before the oldest one is finished."""
+_TASK_NS: Final = 200_000_000
+"""A task has as many items as take about so long, because Dask itself needs several milliseconds for each task."""
 _RETRIES: Final = 2
-"""How often an item is repeated after its process has ended."""
+"""How often a task is repeated after its process has ended."""
 _PATIENCE_S: Final = 5
 """After so long without a result, the command looks whether the cluster has workers."""
 _IDLE_S: Final = 5
@@ -68,15 +71,19 @@ def ordered(function: Callable[[Item], Found], items: Iterator[Item], address: s
 
 def _answers(client: "Client", work: Work, items: Iterator[object]) -> Iterator[bytes]:
     call = partial(_call, client.id, work)
-    running: deque[tuple[object, Any]] = deque()
+    running: deque[tuple[list[object], Any]] = deque()
+    size = 1
     try:
         while True:
             free = _AHEAD * max(1, sum(client.nthreads().values())) - len(running)
-            for item in islice(items, max(free, 0)):
-                running.append((item, client.submit(call, pickle.dumps(item), pure=False, retries=_RETRIES)))
+            for batch in _batches(list(islice(items, max(free, 0) * size)), free):
+                pickled = [*map(pickle.dumps, batch)]
+                running.append((batch, client.submit(call, pickled, pure=False, retries=_RETRIES)))
             if not running:
                 return
-            yield _answer(client, *running.popleft())
+            answers, taken_ns = _result(client, *running.popleft())
+            size = max(1, min(2 * size, len(answers) * _TASK_NS // taken_ns))
+            yield from answers
     except InputError:
         raise
     except Exception as error:  # noqa: BLE001  # those of Dask have no common base
@@ -87,13 +94,20 @@ def _answers(client: "Client", work: Work, items: Iterator[object]) -> Iterator[
         raise InputError(file="(command line)", field="--dask", rule=rule) from None
 
 
+def _batches(items: list[object], most: int) -> list[list[object]]:
+    """Split items evenly into at most so many lists. A guide gives few at a time, and all threads should get some."""
+    size = max(1, -(-len(items) // max(most, 1)))
+    return [items[first : first + size] for first in range(0, len(items), size)]
+
+
 def _connect(address: str, jobs: int) -> "Client":
     try:
         from distributed import Client  # noqa: PLC0415  # slow to import, and an extra
     except ImportError:
         rule = "needs the extra `dask`: pip install 'simharness[dask]' (in a clone: pip install -e '.[dask]')"
         raise InputError(file="(command line)", field="--dask", rule=rule) from None
-    logging.getLogger("distributed.client").setLevel(logging.CRITICAL)  # the command reports its errors
+    for name in ("distributed", "distributed.client"):  # the command reports its errors itself
+        logging.getLogger(name).setLevel(logging.CRITICAL)
     try:
         return Client(address) if address else Client(n_workers=jobs, **_LOCAL)
     except (OSError, RuntimeError, TypeError, ValueError) as error:
@@ -101,8 +115,8 @@ def _connect(address: str, jobs: int) -> "Client":
         raise InputError(file="(command line)", field="--dask", rule=rule) from None
 
 
-def _answer(client: "Client", item: object, future: Any) -> bytes:
-    """Wait for an item. Say so if the cluster has no workers: it may still get some."""
+def _result(client: "Client", batch: list[object], future: Any) -> tuple[list[bytes], int]:
+    """Wait for a task. Say so if the cluster has no workers: it may still get some."""
     from distributed import KilledWorker  # noqa: PLC0415
 
     is_told = False
@@ -114,31 +128,38 @@ def _answer(client: "Client", item: object, future: Any) -> bytes:
                 sys.stderr.write("waiting: the cluster has no workers\n")
                 is_told = True
         except WorkerEndedError as ended:
-            raise lost(item, f"exit code {ended}") from None
+            code, place = ended.args
+            raise lost(batch[place], f"exit code {code}") from None
         except KilledWorker:
-            raise lost(item, "several times") from None
+            raise lost(batch[0], "several times") from None
 
 
-def _call(sweep: str, work: Work, item: bytes) -> bytes:
-    """Run an item in a process of a sweep. If Dask cancels the task, kill the process."""
+def _call(sweep: str, work: Work, items: list[bytes]) -> tuple[list[bytes], int]:
+    """Run items in a process of a sweep; return their answers and the time in ns. If Dask cancels the task, kill the process."""
     from distributed import get_worker  # noqa: PLC0415
 
     with signals_blocked():
         process = _idle_process(sweep) or WorkerProcess(work)
-    process.send(item)
     worker = get_worker()
     task = worker.state.tasks[worker.get_current_task()]
-    while not process.pipe.poll(1):
-        if task.state == "cancelled":
-            process.end()
-            raise WorkerEndedError(None)  # Dask drops the result of a cancelled task
-    answer = process.answer()
+    answers, began_ns = list[bytes](), time.monotonic_ns()
+    try:
+        for item in items:
+            process.send(item)
+            while task.state != "cancelled" and not process.pipe.poll(1):
+                pass
+            if task.state == "cancelled":
+                raise WorkerEndedError(None)  # noqa: TRY301  # Dask drops the result of a cancelled task
+            answers.append(process.answer())
+    except WorkerEndedError as ended:
+        process.end()
+        raise WorkerEndedError(ended.args[0], len(answers)) from None
     timer = threading.Timer(_IDLE_S, process.end)
     timer.daemon = True
     timer.start()
     with _IDLE_LOCK:
         _IDLE.append((sweep, process, timer))
-    return answer
+    return answers, 1 + time.monotonic_ns() - began_ns
 
 
 def _idle_process(sweep: str) -> WorkerProcess | None:

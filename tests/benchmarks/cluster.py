@@ -14,5 +14,5 @@ def _seconds(workers: int, seeds: int) -> float:
 
 def two_workers(scale: Scale) -> list[Row]:
     """Runs a second of real time, on a local cluster."""
-    pairs = [[_seconds(workers, scale.of(150, 3)) for workers in (1, 2)] for _ in range(scale.of(3, 1))]
+    pairs = [[_seconds(workers, scale.of(600, 3)) for workers in (1, 2)] for _ in range(scale.of(3, 1))]
     return [Row.at_least("Dask, 2 workers / 1 worker", ratio(*zip(*pairs, strict=True)), 1.8, 1.95)]

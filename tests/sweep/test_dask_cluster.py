@@ -6,9 +6,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from simharness.cli.main import main
 from simharness.core.errors import InputError
@@ -203,6 +206,25 @@ def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: C
 def test_a_run_that_kills_its_workers_is_named() -> None:
     with pytest.raises(InputError, match="exit code 7, in the run of seed 9"):
         list(dask_cluster.ordered(kills_its_worker, iter([ExampleId(9)]), "", 1))
+
+
+def kills_at_seed_77(example: ExampleId) -> int:
+    return os._exit(7) if example.seed == 77 else example.seed
+
+
+def test_short_runs_share_a_task_and_keep_their_seeds() -> None:
+    seeds = dask_cluster.ordered(kills_at_seed_77, map(ExampleId, range(200)), "", 2)
+    assert list(islice(seeds, 40)) == list(range(40))
+    with pytest.raises(InputError, match="in the run of seed 77"):
+        list(seeds)
+    assert list(dask_cluster.ordered(abs, iter(range(5_000)), "", 2)) == list(range(5_000))
+
+
+@given(st.lists(st.integers()), st.integers(1, 9))
+def test_batches_keep_the_order(items: list[int], most: int) -> None:
+    batches = dask_cluster._batches(items, most)
+    assert [item for batch in batches for item in batch] == items
+    assert len(batches) <= most
 
 
 def test_a_local_cluster_leaves_the_usual_port_free() -> None:
