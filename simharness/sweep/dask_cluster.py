@@ -42,10 +42,8 @@ _LOCAL: Final = {
     "threads_per_worker": 1,
     "memory_limit": 0,
     "silence_logs": logging.CRITICAL,
-    "scheduler_kwargs": {
-        "dashboard": False,
-        "dashboard_address": "127.0.0.1:0",
-    },  # else a second sweep prints a warning
+    # A scheduler always serves HTTP. On its usual port, a second sweep would print a warning.
+    "scheduler_kwargs": {"dashboard": False, "dashboard_address": "127.0.0.1:0"},
 }
 _IDLE: Final[list[tuple[str, WorkerProcess, threading.Timer]]] = []
 """In a Dask worker: the processes that wait for the next item of their sweep, each with the timer that ends it."""

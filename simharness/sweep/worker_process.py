@@ -47,7 +47,7 @@ class Work(NamedTuple):
 
 
 class WorkerEndedError(Exception):
-    """A worker has ended by itself. The argument is its exit code, or minus the number of the signal."""
+    """A worker has ended by itself. The first argument is its exit code, or minus the number of the signal."""
 
 
 class WorkerProcess:
