@@ -85,7 +85,7 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals, *, resumed: in
     }
     if args.json:
         if first is not None:
-            report["first_failing"] = first | {"replay": _write_failing(args, task, first)[0]}
+            report["first_failing"] = first | {"replay": _write_scenario(args, task, first)[0]}
         formatting.print_json(report)
         return
     verdict = what_is_wrong(totals.outcomes) or ("inconclusive" if totals.is_inconclusive else "clean")
@@ -108,10 +108,10 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals, *, resumed: in
         print(
             f"undecided    seed {totals.undecided['seed']} is the first with an Inconclusive verdict, so the exit code is 3"
         )
-        print(f"look at      {shlex.join(['simharness', 'run', _write_failing(args, task, totals.undecided)[1]])}")
+        print(f"look at      {shlex.join(['simharness', 'run', _write_scenario(args, task, totals.undecided)[1]])}")
     if first is not None:
         print(f"first        seed {first['seed']}: {_what_failed(first)}", flush=True)  # shrinking may take long
-        print("\n".join(_replay_lines(first, *_write_failing(args, task, first))))
+        print("\n".join(_replay_lines(first, *_write_scenario(args, task, first))))
 
 
 def _what_failed(row: Row) -> str:
@@ -145,7 +145,7 @@ def _counts(counts: Any) -> str:
     return ", ".join(f"{count} {name}" for name, count in sorted(counts.items())) or "none"
 
 
-def _write_failing(args: argparse.Namespace, task: Task, row: Row) -> tuple[str, str]:
+def _write_scenario(args: argparse.Namespace, task: Task, row: Row) -> tuple[str, str]:
     """Write the scenario of a row that is no Pass, shrunk on request; return the command that replays it, and the file."""
     example = task.source().example(row["seed"], DrawLog(row.get("kept")))
     scenario, limits = example.scenario, example.limits

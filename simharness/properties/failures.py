@@ -11,7 +11,7 @@ from simharness.assertions.claims import claim_of, milliseconds
 from simharness.bundle.event_encoding import encode_line
 from simharness.contracts.assertions import Evidence, Verdict
 from simharness.contracts.records import Record
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.safe_repr import printable, without_controls
 from simharness.properties.run_in_memory import in_bundle_order
 from simharness.properties.session_options import Session, short
@@ -91,7 +91,7 @@ def raised(failure: Failure, session: Session) -> PropertyFailedError:
 def describe(failure: Failure, session: Session) -> str:
     """Return the text of a failure: the claim, the evidence, the path of its file, how to replay it, the scenario."""
     scenario = failure.scenario
-    numbers = {"peer": len(scenario.peers), "mutation": len(scenario.mutations) + len(scenario.triggered)}
+    numbers = {"peer": len(scenario.peers), "mutation": len(faults_of(scenario))}
     counted = [f"{number} {noun}{'' if number == 1 else 's'}" for noun, number in numbers.items()]
     size = ", ".join([*counted, milliseconds(scenario.duration_ns)])
     lines = [

@@ -244,7 +244,7 @@ class SimulationMachine(RuleBasedStateMachine):
 
     @property
     def _limits(self) -> Limits:
-        return Limits(self.max_dispatches, self.max_pending)
+        return limits_of(self)
 
     @property
     def _last_ns(self) -> int:
@@ -373,6 +373,11 @@ class SimulationMachine(RuleBasedStateMachine):
 _AFTER_EVENT: Final = SimulationMachine.after_event
 _RULES: Final = {kind: _fault(kind) for kind in FAULTS}
 """A rule for each fault kind. A subclass may override them."""
+
+
+def limits_of(machine: SimulationMachine | type[SimulationMachine]) -> Limits:
+    """Return the limits of one example of a machine."""
+    return Limits(machine.max_dispatches, machine.max_pending)
 
 
 def machine_settings(machine: type[SimulationMachine]) -> settings:

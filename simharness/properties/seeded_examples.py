@@ -21,7 +21,7 @@ from simharness.core.safe_repr import describe_exception
 from simharness.core.side_effects import side_effects_limited
 from simharness.properties.effects import Effects
 from simharness.properties.judge_run import Conclusion
-from simharness.properties.machine import SimulationMachine, machine_settings
+from simharness.properties.machine import SimulationMachine, limits_of, machine_settings
 from simharness.properties.run_in_memory import Played
 from simharness.properties.space_property import SpaceMachine
 from simharness.properties.spaces import Space
@@ -213,5 +213,5 @@ def examples_of_machine(name: str, machine: type[SimulationMachine]) -> SeededEx
     members = [getattr(machine, member, None) for member in dir(machine)]
     invariants = [member for member in members if hasattr(member, INVARIANT_MARKER)]
     if issubclass(machine, SpaceMachine) and invariants == [SimulationMachine.assertions_hold]:
-        return SpaceExamples(machine.space, Limits(machine.max_dispatches, machine.max_pending))
+        return SpaceExamples(machine.space, limits_of(machine))
     return SeededExamples(name, machine)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import text_of
 from simharness.core.signals import signals_blocked
-from simharness.sweep.worker_process import Work, WorkerEndedError, WorkerProcess, lost, result_of
+from simharness.sweep.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, lost_worker_error, result_of
 
 if TYPE_CHECKING:
     from distributed import Client
@@ -64,11 +64,11 @@ def ordered(function: Callable[[Item], Found], items: Iterator[Item], address: s
         InputError: If the cluster cannot be reached or fails, or keeps losing the process of an item.
     """
     with closing(_connect(address, jobs)) as client:  # closing cancels its tasks
-        yield from map(result_of, _answers(client, Work.of(function), items))
+        yield from map(result_of, _answers(client, WorkerSetup.of(function), items))
 
 
-def _answers(client: "Client", work: Work, items: Iterator[object]) -> Iterator[bytes]:
-    call = partial(_call, client.id, work)
+def _answers(client: "Client", setup: WorkerSetup, items: Iterator[object]) -> Iterator[bytes]:
+    call = partial(_call, client.id, setup)
     running: deque[tuple[list[object], Any]] = deque()
     size = 1
     try:
@@ -115,29 +115,29 @@ def _connect(address: str, jobs: int) -> "Client":
 
 def _result(client: "Client", batch: list[object], future: Any) -> tuple[list[bytes], int]:
     """Wait for a task. Say so if the cluster has no workers: it may still get some."""
-    from distributed import KilledWorker  # noqa: PLC0415
+    from distributed import KilledWorker  # noqa: PLC0415  # an extra
 
     is_told = False
     while True:
         try:
-            return future.result(_PATIENCE_S)  # type: ignore[no-any-return]
+            return future.result(_PATIENCE_S)  # type: ignore[no-any-return]  # the result of `_call`
         except TimeoutError:
             if not is_told and not client.nthreads():
                 sys.stderr.write("waiting: the cluster has no workers\n")
                 is_told = True
         except WorkerEndedError as ended:
             code, place = ended.args
-            raise lost(batch[place], f"exit code {code}") from None
+            raise lost_worker_error(batch[place], f"exit code {code}") from None
         except KilledWorker:
-            raise lost(batch[0], "several times") from None
+            raise lost_worker_error(batch[0], "several times") from None
 
 
-def _call(sweep: str, work: Work, items: list[bytes]) -> tuple[list[bytes], int]:
+def _call(sweep: str, setup: WorkerSetup, items: list[bytes]) -> tuple[list[bytes], int]:
     """Run items in a process of a sweep; return their answers and the time in ns. If Dask cancels the task, kill the process."""
-    from distributed import get_worker  # noqa: PLC0415
+    from distributed import get_worker  # noqa: PLC0415  # an extra
 
     with signals_blocked():
-        process = _idle_process(sweep) or WorkerProcess(work)
+        process = _idle_process(sweep) or WorkerProcess(setup)
     worker = get_worker()
     task = worker.state.tasks[worker.get_current_task()]
     answers, began_ns = list[bytes](), time.monotonic_ns()

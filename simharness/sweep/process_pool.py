@@ -6,7 +6,14 @@ from multiprocessing.connection import Connection, wait
 from typing import Final, TypeVar, cast
 
 from simharness.core.signals import signals_blocked
-from simharness.sweep.worker_process import ENDING, Work, WorkerEndedError, WorkerProcess, lost, result_of
+from simharness.sweep.worker_process import (
+    ENDS_A_WORKER,
+    WorkerEndedError,
+    WorkerProcess,
+    WorkerSetup,
+    lost_worker_error,
+    result_of,
+)
 
 Item = TypeVar("Item")
 Found = TypeVar("Found")
@@ -25,7 +32,7 @@ def ordered(
         InputError: If a process is killed from outside.
         KeyboardInterrupt: If a signal to the whole process group has ended a process.
     """
-    work = Work.of(function, start)
+    setup = WorkerSetup.of(function, start)
     workers: list[WorkerProcess] = []
     idle: list[WorkerProcess] = []
     busy: dict[Connection, tuple[int, object, WorkerProcess]] = {}
@@ -39,15 +46,14 @@ def ordered(
                     break
                 if not idle:
                     with signals_blocked():  # until the worker is in the list of those that are killed at the end
-                        workers.append(WorkerProcess(work))
+                        workers.append(WorkerProcess(setup))
                     idle.append(workers[-1])
                 worker = idle.pop()
                 worker.send(pickle.dumps(item))
                 busy[worker.pipe] = place, item, worker
             if due in done:
-                yield result_of(
-                    done.pop(due)
-                )  # an error is raised only now, so it does not depend on the number of workers
+                # An error is raised only now, so that it does not depend on the number of workers.
+                yield result_of(done.pop(due))
                 due += 1
             elif busy:
                 for pipe in wait([*busy]):
@@ -65,6 +71,6 @@ def _answer(worker: WorkerProcess, item: object) -> bytes:
     try:
         return worker.answer()
     except WorkerEndedError as ended:
-        if -ended.args[0] in ENDING:
+        if -ended.args[0] in ENDS_A_WORKER:
             raise KeyboardInterrupt from None
-        raise lost(item, f"exit code {ended}") from None
+        raise lost_worker_error(item, f"exit code {ended}") from None

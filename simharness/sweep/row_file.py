@@ -25,9 +25,9 @@ Row = dict[str, Any]
 
 _CHECK: Final = b',"check":"'
 _DIGITS: Final = 16
+_END: Final = b'"}'
 _STARTED_NS: Final = time.time_ns()
 """A source with a later time was not edited: an import has generated it, or its clock was wrong."""
-_END: Final = b'"}'
 
 
 class RowFile:
@@ -120,10 +120,10 @@ class RowFile:
         written_ns = os.fstat(self._file.fileno()).st_mtime_ns
         for module in list(sys.modules.values()):
             source = getattr(module, "__dict__", {}).get("__file__")  # an attribute would load a lazy module
-            with suppress(OSError, TypeError):
-                if written_ns < Path(source).stat().st_mtime_ns < _STARTED_NS:  # type: ignore[arg-type]  # None is a TypeError
+            with suppress(OSError):
+                if isinstance(source, str) and written_ns < Path(source).stat().st_mtime_ns < _STARTED_NS:
                     rule = (
-                        f"{printable(str(source))} has changed since the last row; name another file, or remove this one. "
+                        f"{printable(source)} has changed since the last row; name another file, or remove this one. "
                         "If the change does not matter, `touch` this file"
                     )
                     raise InputError(file=str(self._path), field="--out", rule=rule)

@@ -19,7 +19,7 @@ from simharness.sweep.guided_search import ExampleId
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.seed_run import FileSource, Row, Source, row_of
 
-_SAMPLE: Final = 20
+_EXAMPLES_TO_SEARCH: Final = 20
 """The SWIM options are refused if none of so many examples has a SWIM peer."""
 
 
@@ -45,7 +45,7 @@ class Task(NamedTuple):
         self.options.check(KINDS)
         _source.cache_clear()  # the file may have changed since an earlier sweep in this process
         source = self.source()
-        self.options.refuse_if_unused(source.example(seed, DrawLog()).scenario for seed in range(_SAMPLE))
+        self.options.refuse_if_unused(source.example(seed, DrawLog()).scenario for seed in range(_EXAMPLES_TO_SEARCH))
         if isinstance(source, FileSource) and self.is_guided:
             rule = "a scenario file has fixed faults; name a property, such as tests/test_x.py::TestX, or a space"
             raise InputError(file="(command line)", field="--guided", rule=rule)

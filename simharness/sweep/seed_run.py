@@ -11,7 +11,7 @@ import msgspec
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import kind_of
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.draw_log import LARGEST, DrawLog
 from simharness.core.errors import EngineAbort
 from simharness.core.limits import Limits
@@ -115,7 +115,7 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
 
 def _run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> tuple[Played, Effects]:
     effects = Effects()
-    observer = effects if scenario.mutations or scenario.triggered else None
+    observer = effects if faults_of(scenario) else None
     return play(scenario, kinds, observer=observer, limits=limits), effects
 
 

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, Self
 from simharness.core.errors import InputError
 from simharness.core.garbage_collection import collect_rarely
 
-ENDING: Final = (signal.SIGTERM, signal.SIGHUP)
+ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
 """The signals that end a worker. Ctrl-C does not: only the parent handles it."""
 
 _MAIN: Final = f"import sys; sys.path[:0] = sys.argv[1:]; from {__name__} import serve; serve()"
@@ -28,7 +28,7 @@ SIGTERM spares the template of programs, which first removes their files.
 _FIRST_PATH: Final = tuple(sys.path)
 
 
-class Work(NamedTuple):
+class WorkerSetup(NamedTuple):
     """The part that all items of a worker share. Only the worker unpickles the functions, so only it imports their modules."""
 
     functions: bytes
@@ -38,7 +38,7 @@ class Work(NamedTuple):
 
     @classmethod
     def of(cls, function: Callable[[Any], object], start: Callable[[], object] = int) -> Self:
-        """Return the work of calling `start` and then `function` for each item, as this process would."""
+        """Return the setup for calling `start` and then `function` for each item, as this process would."""
         folder = str(Path.cwd())
         # Loading a user's module puts this directory first. Done earlier, a file such as random.py would hide a standard module.
         path = [entry for entry in sys.path if entry != folder or entry in _FIRST_PATH]
@@ -53,24 +53,24 @@ class WorkerEndedError(Exception):
 class WorkerProcess:
     """The parent's side of a worker. Start it while signals are blocked. Dropping this object ends the process too."""
 
-    def __init__(self, work: Work) -> None:
+    def __init__(self, setup: WorkerSetup) -> None:
         output = subprocess.DEVNULL if sys.__stderr__ is None else 2  # standard output is the command's (ruling C9)
-        watchdog = subprocess.Popen(_WATCHDOG, stdin=subprocess.PIPE, stdout=output, process_group=0)  # noqa: S603
+        watchdog = subprocess.Popen(_WATCHDOG, stdin=subprocess.PIPE, stdout=output, process_group=0)  # noqa: S603  # fixed words
         self.pipe, theirs = Pipe()
         processes = [watchdog]
         self.end = weakref.finalize(self, _end, processes, self.pipe)
         """Kills the process at once, and ends those that it has started."""
         with theirs:
             self._process = subprocess.Popen(  # noqa: S603  # this interpreter
-                [sys.executable, *work.arguments],
-                cwd=work.folder,
+                [sys.executable, *setup.arguments],
+                cwd=setup.folder,
                 stdin=theirs.fileno(),
                 stdout=output,
                 stderr=output,
                 process_group=watchdog.pid,
             )
         processes.append(self._process)
-        self.send(work.functions)
+        self.send(setup.functions)
 
     @property
     def is_alive(self) -> bool:
@@ -102,7 +102,7 @@ def result_of(answer: bytes) -> Any:
     return found
 
 
-def lost(item: object, how: str) -> InputError:
+def lost_worker_error(item: object, how: str) -> InputError:
     """Return the error for an item whose process has ended. It names the seed, if the item has one."""
     run = f"the run of seed {item.seed}" if hasattr(item, "seed") else "one of its runs"
     return InputError(file="(system)", field="(processes)", rule=f"a worker process ended by itself, {how}, in {run}")
@@ -122,7 +122,7 @@ def serve() -> None:
     pipe = Connection(os.dup(0))
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.register_at_fork(after_in_child=pipe.close)  # else the parent would not notice that this process has ended
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDS_A_WORKER)
     collect_rarely()
 
     @cache  # if it raises, it is called again for the next item
@@ -135,6 +135,6 @@ def serve() -> None:
         functions = pipe.recv_bytes()
         while item := pipe.recv_bytes():
             try:
-                pipe.send(started(functions)(pickle.loads(item)))  # noqa: S301
+                pipe.send(started(functions)(pickle.loads(item)))  # noqa: S301  # the parent wrote it
             except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001  # the parent raises it
                 pipe.send(error)
