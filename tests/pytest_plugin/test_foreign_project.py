@@ -1,9 +1,11 @@
 """simharness installed beside a project that does not use it: every test of that project runs as without simharness."""
 
 import os
+import pstats
 import re
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -12,8 +14,12 @@ from tests.properties.running import REPO, run_pytest
 from tests.pytest_plugin import foreign_project
 
 BESIDE = ("pytest-randomly", "pytest-cov", "pytest-asyncio", "pytest-timeout", "pytest-rerunfailures", "pytest-xdist")
-MOST_SECONDS = 0.1
-"""Processor time that the plugin may add to the start of pytest."""
+OUR_MODULES = {"simharness", *(f"simharness.pytest_plugin{name}" for name in ("", ".plugin", ".session_state"))}
+"""The plugin imports these at the start of pytest."""
+SMALL_STANDARD_MODULES = {"hmac", "secrets"}
+"""It imports these too, unless another plugin has done so."""
+MOST_ADDED_CALLS_PERCENT = 5
+"""What the plugin may add to the function calls of that start."""
 
 
 @pytest.mark.slow
@@ -38,23 +44,20 @@ def installed(tmp_path_factory):
     return python
 
 
-def run(python: Path, project: Path, *options: str) -> tuple[int, list[str], float]:
-    """Run pytest; return its exit code, the sorted lines of its output without times, and its processor time."""
-    before = os.times()
+def run(python: Sequence[str | Path], project: Path, *options: str) -> tuple[int, list[str]]:
+    """Run pytest with an interpreter and its options; return the exit code and the sorted lines of the output without times."""
     clean = {
         key: value for key, value in os.environ.items() if not key.startswith(("PYTEST", "PYTHON", "HYPOTHESIS", "CI"))
     }
     quiet = ("-o", "asyncio_default_fixture_loop_scope=function")  # pytest-asyncio warns without it
-    command = (python, "-m", "pytest", "-rA", "--randomly-seed=1", *quiet, *options)
+    command = (*python, "-m", "pytest", "-rA", "--randomly-seed=1", *quiet, *options)
     done = subprocess.run(command, cwd=project, env=clean, capture_output=True, text=True, check=False)
-    after = os.times()
     text = re.sub(
         r"\d+\.\d+s( \(\d+:\d+:\d+\))?|==+", "", done.stdout + done.stderr
     )  # no times, nor what fills their line
     # The line of dots has the order in which workers end.
     lines = sorted(line for line in text.splitlines() if not line.startswith("plugins:") and not line.endswith("%]"))
-    used = after.children_user + after.children_system - before.children_user - before.children_system
-    return done.returncode, lines, used
+    return done.returncode, lines
 
 
 @pytest.mark.slow
@@ -70,15 +73,22 @@ def run(python: Path, project: Path, *options: str) -> tuple[int, list[str], flo
 def test_the_outcome_is_the_same_without_the_plugin(installed, tmp_path, options):
     """Exit code and the whole output, beside the common plugins."""
     project = foreign_project.write(tmp_path)
-    ours, without = (run(installed, project, *options, *more) for more in ((), ("-p", "no:simharness")))
+    ours, without = (run([installed], project, *options, *more) for more in ((), ("-p", "no:simharness")))
     assert ours[0] == 0, ours[1]
-    assert ours[:2] == without[:2]
+    assert ours == without
 
 
 @pytest.mark.slow
 def test_the_start_costs_next_to_nothing(installed, tmp_path):
-    """The least processor time of several starts, with the plugin and without it."""
-    tmp_path.joinpath("test_it.py").write_text("def test_it(): pass\n")
-    used = {more: [run(installed, tmp_path, *more)[2] for _ in range(6)] for more in ((), ("-p", "no:simharness"))}
-    least_ours, least_without = map(min, used.values())
-    assert least_ours - least_without < MOST_SECONDS, used
+    """Modules and function calls are counted. Time is not: equal starts differ by more than the plugin costs."""
+    tmp_path.joinpath("test_it.py").write_text("import sys\ndef test_it(): print('modules:', *sys.modules)\n")
+
+    def start(*options: str) -> tuple[set[str], int]:
+        _, lines = run([installed, "-m", "cProfile", "-o", "calls.prof"], tmp_path, *options)
+        (modules,) = (set(line.split()[1:]) for line in lines if line.startswith("modules:"))
+        return modules, pstats.Stats(str(tmp_path / "calls.prof")).total_calls
+
+    start()  # the first start fills the caches of byte code
+    (modules, calls), (modules_without, calls_without) = start(), start("-p", "no:simharness")
+    assert modules - modules_without - SMALL_STANDARD_MODULES == OUR_MODULES
+    assert 100 * (calls - calls_without) < MOST_ADDED_CALLS_PERCENT * calls_without
