@@ -18,11 +18,13 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.draw_log import DrawLog
 from simharness.core.limits import BUDGET_RULES, RUNAWAY
 from simharness.core.safe_repr import describe_exception
+from simharness.properties.failures import with_hash_seed
 from simharness.properties.registry import PROPERTIES
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable
 from simharness.shrink.shrinker import Shrinker
+from simharness.sweep.hash_seeds import Difference, difference_between_processes
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.sweep.seed_run import Row, RowForm, Totals
@@ -64,13 +66,27 @@ def run(args: argparse.Namespace) -> int:
                 progress.step(f"seed {row['seed']} is {row['outcome']}; the sweep goes on")  # a log has no bar
             failure = "" if failing is None else f", seed {failing['seed']} is {failing['outcome']}"
             show(totals.seeds, f"{totals.seeds} of {last - first}{failure}")
-    _report(args, task, totals, resumed=0 if file is None else min(file.rows_read, totals.seeds))
-    return exit_code(totals.outcomes, inconclusive=totals.is_inconclusive)
+    difference = _difference(task, totals)
+    _report(args, task, totals, difference, resumed=0 if file is None else min(file.rows_read, totals.seeds))
+    return FAILED if difference else exit_code(totals.outcomes, inconclusive=totals.is_inconclusive)
 
 
-def _report(args: argparse.Namespace, task: Task, totals: Totals, *, resumed: int) -> None:
+def _difference(task: Task, totals: Totals) -> Difference | None:
+    """Return how the first failing seed, or else the first seed, differs between processes."""
+    row = totals.first_failing or totals.first
+    if row is None or row["outcome"] == "Diverged" or task.target in PROPERTIES:
+        return None
+    example = task.source().example(row["seed"], DrawLog(row.get("kept")))
+    found = difference_between_processes(example.scenario, example.limits, has_failed=_shown_by_file(row))
+    return found and found._replace(lines=(f"seed {row['seed']}: {found.lines[0]}", *found.lines[1:]))
+
+
+def _report(
+    args: argparse.Namespace, task: Task, totals: Totals, difference: Difference | None, *, resumed: int
+) -> None:
     """Print the result. The first line names the failure and the defects that were switched on."""
     first = totals.first_failing
+    differs = () if difference is None else difference.lines
     report: dict[str, Any] = {
         "space": task.name,
         "defects": task.defects,
@@ -81,14 +97,16 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals, *, resumed: in
         "verdicts": dict(sorted(totals.verdicts.items())),
         "faults": dict(sorted(totals.faults.items())),
         "silent": totals.silent,
+        "differs": differs,
         "first_failing": first,
     }
     if args.json:
         if first is not None:
-            report["first_failing"] = first | {"replay": _write_scenario(args, task, first)[0]}
+            report["first_failing"] = first | {"replay": _write_scenario(args, task, first, difference)[0]}
         formatting.print_json(report)
         return
-    verdict = what_is_wrong(totals.outcomes) or ("inconclusive" if totals.is_inconclusive else "clean")
+    wrong = what_is_wrong({"Diverged": 1} if differs else totals.outcomes)
+    verdict = wrong or ("inconclusive" if totals.is_inconclusive else "clean")
     print(f"{verdict:<12} {task.name}, {formatting.count(totals.seeds, 'seed')}{_switched_on(task)}")
     print(f"outcomes     {_counts(totals.outcomes)}")
     print(f"verdicts     {_counts(totals.verdicts)}")
@@ -104,14 +122,16 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals, *, resumed: in
         print(f"effects      {_counts(totals.faults)}")
     for kind in totals.silent:
         print(f"silent       {kind} was injected and never had an effect")
-    if first is None and totals.undecided is not None:
+    for place, line in enumerate(differs):
+        print(f"{'' if place else 'differs':<13}{printable(line)}")
+    if not wrong and totals.undecided is not None:
         print(
             f"undecided    seed {totals.undecided['seed']} is the first with an Inconclusive verdict, so the exit code is 3"
         )
         print(f"look at      {shlex.join(['simharness', 'run', _write_scenario(args, task, totals.undecided)[1]])}")
     if first is not None:
         print(f"first        seed {first['seed']}: {_what_failed(first)}", flush=True)  # shrinking may take long
-        print("\n".join(_replay_lines(first, *_write_scenario(args, task, first))))
+        print("\n".join(_replay_lines(first, *_write_scenario(args, task, first, difference))))
 
 
 def _what_failed(row: Row) -> str:
@@ -145,7 +165,9 @@ def _counts(counts: Any) -> str:
     return ", ".join(f"{count} {name}" for name, count in sorted(counts.items())) or "none"
 
 
-def _write_scenario(args: argparse.Namespace, task: Task, row: Row) -> tuple[str, str]:
+def _write_scenario(
+    args: argparse.Namespace, task: Task, row: Row, difference: Difference | None = None
+) -> tuple[str, str]:
     """Write the scenario of a row that is no Pass, shrunk on request; return the command that replays it, and the file."""
     example = task.source().example(row["seed"], DrawLog(row.get("kept")))
     scenario, limits = example.scenario, example.limits
@@ -165,7 +187,7 @@ def _write_scenario(args: argparse.Namespace, task: Task, row: Row) -> tuple[str
         return path
 
     place = write(stem, scenario)
-    if args.shrink and shown_by_file:
+    if args.shrink and shown_by_file and difference is None:  # else it may not fail in this process
         with progress.bar("shrinking", hidden=args.json) as show:
             shrinker = Shrinker(scenario, KINDS, limits=limits, progress=lambda now: show(now.runs, f"{now.runs} runs"))
             try:
@@ -180,7 +202,10 @@ def _write_scenario(args: argparse.Namespace, task: Task, row: Row) -> tuple[str
     if shown_by_file:
         options = ["--max-dispatches", str(limits.dispatches), "--max-pending", str(limits.pending)]
         is_limited = limits != RUNAWAY and row.get("error", {}).get("rule") in BUDGET_RULES
-        return shlex.join(["simharness", "run", *(options if is_limited else ()), str(place)]), str(place)
+        replay = shlex.join(["simharness", "run", *(options if is_limited else ()), str(place)])
+        if difference is not None:
+            replay = with_hash_seed(replay, difference.failing_hash_seed) + ("  # not shrunk" if args.shrink else "")
+        return replay, str(place)
     words = ["simharness", "sweep", task.target]
     if task.is_guided:  # the example depends on all runs before it
         words += ["--guided", "--seeds", f"{chosen_seeds(args)[0]}..{row['seed'] + 1}"]

@@ -43,6 +43,10 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     """The digest of the events; empty if the run did not finish."""
     can_shrink_more: bool = False
     """Whether shrinking stopped at its limit."""
+    differs: tuple[str, ...] = ()
+    """Lines that say how its run differs between processes; empty if it does not."""
+    hash_seed: int | None = None
+    """The `PYTHONHASHSEED` that its replay needs."""
 
     @property
     def shown_by_file(self) -> bool:
@@ -100,6 +104,7 @@ def describe(failure: Failure, session: Session) -> str:
         *(f"  {line}" for line in failure.evidence),
         f"scenario: {folder(failure, session)}/scenario.toml  ({size}, seed {scenario.seed})",
         *([_CAN_SHRINK_MORE] if failure.can_shrink_more else []),
+        *(f"{'' if place else 'warning:':<10}{line}" for place, line in enumerate(failure.differs)),
         *(f"replay:   {line}" for line in replay_lines(failure, session)),
         *(f"look at:  {line}" for line in look_lines(failure, session)),
         "",
@@ -111,7 +116,7 @@ def describe(failure: Failure, session: Session) -> str:
 def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
     """Return the commands that reproduce the failure: from the scenario file, if one run shows it, and from the search."""
     run = (_run_line(failure, session),) if failure.shown_by_file or not failure.test_id else ()
-    if not failure.test_id:
+    if not failure.test_id or failure.differs:  # the hash seed of the search is unknown
         return run
     return *run, shlex.join(("pytest", failure.test_id, *session.options.words()))
 
@@ -130,8 +135,14 @@ def look_lines(failure: Failure, session: Session) -> tuple[str, ...]:
 
 def _run_line(failure: Failure, session: Session, option: str = "") -> str:
     run = f"simharness run {shlex.quote(f'{folder(failure, session)}/scenario.toml')}{option}"
+    run = with_hash_seed(run, failure.hash_seed)
     foreign = dict.fromkeys(peer.kind for peer in failure.scenario.peers if Kinds().get(peer.kind) is None)
     return f"{run}  # once {', '.join(foreign)} is an entry point of {GROUP}" if foreign else run
+
+
+def with_hash_seed(command: str, hash_seed: int | None) -> str:
+    """Return a shell command that runs with a hash seed, if one is given."""
+    return command if hash_seed is None else f"PYTHONHASHSEED={hash_seed} {command}"
 
 
 def folder(failure: Failure, session: Session) -> str:

@@ -64,9 +64,7 @@ def conclude(
     if again or failure is not None:
         difference = first_difference_again(played, kinds)
         if difference is not None:
-            headline = f"two runs of one scenario differ in {scenario.name}"
-            evidence = tuple(difference.splitlines())
-            failure = Failure(kind="nondeterminism", headline=headline, evidence=evidence, **about)  # type: ignore[arg-type]
+            failure = diverged(scenario, tuple(difference.splitlines()), test_id=test_id)
     return Conclusion(verdicts, counters, failure)
 
 
@@ -77,6 +75,18 @@ def first_difference_again(played: Played, kinds: KindRegistry) -> str | None:
     except EngineAbort as abort:
         return f"the second run was aborted: {abort}"
     return None if second.digest() == played.digest() else first_difference(played.records, second.records)
+
+
+def diverged(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:
+    """Return the failure of a scenario whose runs differ."""
+    return Failure(
+        kind="nondeterminism",
+        headline=f"two runs of one scenario differ in {scenario.name}",
+        evidence=evidence,
+        property_name=scenario.name,
+        scenario=scenario,
+        test_id=test_id,
+    )
 
 
 def aborted(abort: EngineAbort, scenario: Scenario, *, test_id: str) -> Failure:

@@ -321,6 +321,7 @@ class SimulationMachine(RuleBasedStateMachine):
         again = self._again or not in_time
         played = self.run.finish(self.name)
         self._ledger.reruns += again
+        self._ledger.largest = max(self._ledger.largest, (len(played.records), played.scenario), key=itemgetter(0))
         conclusion = conclude(
             played,
             self._session.kinds,

@@ -177,7 +177,11 @@ def _running_name(reference: str, ordered: Ordered) -> str:
 
 def first_difference(one: Iterable[Record], two: Iterable[Record]) -> str | None:
     """Return where the event lines of two runs first differ, both lines shown; None if they are the same."""
-    left, right = list(event_lines(one)), list(event_lines(two))
+    return first_different_line(list(event_lines(one)), list(event_lines(two)))
+
+
+def first_different_line(left: Sequence[bytes], right: Sequence[bytes]) -> str | None:
+    """Return the same as `first_difference`, for the event lines themselves."""
     for line in range(max(len(left), len(right))):
         a = left[line] if line < len(left) else b"(no such line)"
         b = right[line] if line < len(right) else b"(no such line)"

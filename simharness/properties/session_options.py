@@ -63,6 +63,8 @@ class Ledger:
         """The shrunk `Failure` of each failing scenario file. Hypothesis runs a failing example again to report it."""
         self.virtual_ns = 0
         """The virtual time of all examples."""
+        self.largest: tuple[int, Any] = 0, None
+        """The most records of one example, and its `Scenario`."""
 
 
 class Observer:

@@ -1,6 +1,6 @@
 """The files that a session writes: a folder for every failing test, and the verdicts of every property."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -101,7 +101,8 @@ def report(failure: Failure, session: Session) -> str:
         "",
         *(f"    {line}" for line in replay_lines(failure, session)),
         "",
-        *_looked_at(look_lines(failure, session)),
+        *_section("Lost determinism", failure.differs),
+        *_section("What happened", look_lines(failure, session)),
         "## Scenario",
         "",
         f"- peers: {len(scenario.peers)}",
@@ -114,10 +115,9 @@ def report(failure: Failure, session: Session) -> str:
     return "\n".join((*lines, ""))
 
 
-def _looked_at(lines: Iterable[str]) -> tuple[str, ...]:
-    """Return the section for failures that one run of the file does not show."""
-    found = tuple(lines)
-    return ("## What happened", "", *(f"    {line}" for line in found), "") if found else ()
+def _section(heading: str, lines: Sequence[str]) -> tuple[str, ...]:
+    """Return a section of the report; nothing if it has no lines."""
+    return (f"## {heading}", "", *(f"    {line}" for line in lines), "") if lines else ()
 
 
 def write_rows(name: str, rows: Iterable[bytes], session: Session) -> None:

@@ -14,9 +14,10 @@ from simharness.core.errors import RefusedError
 from simharness.core.safe_repr import without_controls
 from simharness.core.signals import ended_by_signals
 from simharness.properties import session_options
-from simharness.properties.failures import PropertyFailedError, folder
+from simharness.properties.failures import Failure, PropertyFailedError, describe, folder, raised
 from simharness.properties.faults import ENDS
-from simharness.properties.machine import SimulationMachine
+from simharness.properties.judge_run import diverged
+from simharness.properties.machine import SimulationMachine, limits_of
 from simharness.properties.profiles import PROFILES
 from simharness.properties.run_in_memory import Played, play
 from simharness.properties.session_options import KINDS, ROOT, Options, Session, with_session_options
@@ -25,6 +26,7 @@ from simharness.pytest_plugin.collect import RefusedMachine, ScenarioFile, refus
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
+from simharness.sweep.hash_seeds import difference_between_processes
 
 
 def options_of(config: pytest.Config) -> Options:
@@ -113,14 +115,28 @@ class Recorder:
         self._session.test_id = item.nodeid
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
-    def pytest_runtest_call(self) -> Generator[None, Any, Any]:
-        """Fail a property that passed although one of its assertions judged nothing."""
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, Any, Any]:
+        """Fail a property that passed although one of its assertions judged nothing, or although processes disagree on a run."""
         result = yield
         for name, ledger in self._session.open_ledgers().items():
             wrong = summary.judged_nothing(ledger.counters)
             if wrong is not None:
                 pytest.fail(f"{name}: {wrong}", pytrace=False)
+        machine = _machine_of(getattr(item, "cls", None))
+        if machine is not None and machine.name in self._session.open_ledgers():
+            self._compare_largest_example(machine)
         return result
+
+    def _compare_largest_example(self, machine: type[SimulationMachine]) -> None:
+        """Raise the failure of a property that has passed, if its largest example differs between processes."""
+        ledger = self._session.ledger(machine.name)
+        scenario = ledger.largest[1]
+        if ledger.failures or scenario is None:
+            return
+        found = difference_between_processes(scenario, limits_of(machine), has_failed=False)
+        if found is not None:
+            ledger.failures["nondeterminism"] = failure = diverged(scenario, found.lines, test_id=self._session.test_id)
+            raise raised(failure, self._session)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(
@@ -128,12 +144,16 @@ class Recorder:
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Write the files of a test's properties, and add their summaries to its report."""
         report = yield
+        machine = _machine_of(getattr(item, "cls", None))
+        ledgers = self._session.close_test() if call.when == "call" else {}
         if call.excinfo is not None and isinstance(call.excinfo.value, PropertyFailedError):
             # The traceback would show the code of Hypothesis and of the harness only.
             report.longrepr = str(call.excinfo.value)
-        ledgers = self._session.close_test() if call.when == "call" else {}
+            failure = call.excinfo.value.failure
+            if machine is not None and machine.name in ledgers and failure.shown_by_file:
+                ledgers[machine.name].failures[failure.kind] = failure = _compared(failure, machine)
+                report.longrepr = describe(failure, self._session)
         if ledgers:
-            machine = _machine_of(getattr(item, "cls", None))
             requires = () if machine is None else required_counters(machine)
             for name, ledger in ledgers.items():
                 with ended_by_signals():
@@ -191,6 +211,14 @@ def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:
     faults = machine.faults
     aimed = [f"event:{name}" for name in faults.events or ()]
     return (*faults.kinds, *aimed) if machine.requires is None else machine.requires
+
+
+def _compared(failure: Failure, machine: type[SimulationMachine]) -> Failure:
+    """Return a failure that says if its run differs between processes, because its replay is a new process."""
+    found = difference_between_processes(failure.scenario, limits_of(machine), has_failed=True)
+    if found is None:
+        return failure
+    return msgspec.structs.replace(failure, differs=found.lines, hash_seed=found.failing_hash_seed)
 
 
 def _machine_of(test: object) -> type[SimulationMachine] | None:

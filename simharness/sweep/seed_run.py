@@ -162,12 +162,14 @@ class Totals:
         """Fault kind to the number of faults that had a visible effect; 0 if all were injected without effect."""
         self.failing: dict[str, Row] = {}
         """Outcome worse than Inconclusive to the first row with it."""
+        self.first: Row | None = None
         self.undecided: Row | None = None
         """The first row that is Inconclusive."""
 
     def add(self, row: Mapping[str, Any]) -> None:
         """Count one row."""
         self.seeds += 1
+        self.first = self.first or dict(row)
         self.variants += any(value != LARGEST for value in row.get("kept", {}).values())
         outcome = row["outcome"]
         self.outcomes[outcome] += 1

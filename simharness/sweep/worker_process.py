@@ -18,6 +18,7 @@ from simharness.core.garbage_collection import collect_rarely
 
 ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
 """The signals that end a worker. Ctrl-C does not: only the parent handles it."""
+HASH_SEED: Final = "PYTHONHASHSEED"
 
 _MAIN: Final = f"import sys; sys.path[:0] = sys.argv[1:]; from {__name__} import serve; serve()"
 _WATCHDOG: Final = ("/bin/sh", "-c", "read _; kill -s TERM 0")
@@ -35,6 +36,8 @@ class WorkerSetup(NamedTuple):
     folder: str
     arguments: Sequence[str]
     """Those of the interpreter: its options, its code, and the search path for modules."""
+    hash_seed: str
+    """The value of `PYTHONHASHSEED`. The workers of a cluster do not inherit the environment of the command."""
 
     @classmethod
     def of(cls, function: Callable[[Any], object], start: Callable[[], object] = int) -> Self:
@@ -43,7 +46,8 @@ class WorkerSetup(NamedTuple):
         # Loading a user's module puts this directory first. Done earlier, a file such as random.py would hide a standard module.
         path = [entry for entry in sys.path if entry != folder or entry in _FIRST_PATH]
         options = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # noqa: SLF001  # as multiprocessing does
-        return cls(pickle.dumps((function, start, sys.argv)), folder, (*options, "-c", _MAIN, *path))
+        functions = pickle.dumps((function, start, sys.argv))
+        return cls(functions, folder, (*options, "-c", _MAIN, *path), os.environ.get(HASH_SEED, ""))
 
 
 class WorkerEndedError(Exception):
@@ -64,6 +68,7 @@ class WorkerProcess:
             self._process = subprocess.Popen(  # noqa: S603  # this interpreter
                 [sys.executable, *setup.arguments],
                 cwd=setup.folder,
+                env={**os.environ, HASH_SEED: setup.hash_seed},
                 stdin=theirs.fileno(),
                 stdout=output,
                 stderr=output,

@@ -19,7 +19,7 @@ OUR_MODULES = {"simharness", *(f"simharness.pytest_plugin{name}" for name in (""
 SMALL_STANDARD_MODULES = {"hmac", "secrets"}
 """It imports these too, unless another plugin has done so."""
 MOST_ADDED_CALLS_PERCENT = 5
-"""What the plugin may add to the function calls of that start."""
+"""The plugin may add so many function calls to that start."""
 
 
 @pytest.mark.slow

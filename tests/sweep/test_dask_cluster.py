@@ -129,6 +129,13 @@ def test_a_cluster_runs_the_files_as_they_are_now(simharness: Terminal, cluster:
         assert simharness(*sweep).code == code
 
 
+def test_a_cluster_has_the_hash_seed_of_the_command(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its workers were started without one."""
+    monkeypatch.setenv("PYTHONHASHSEED", "5")
+    expected = int(subprocess.check_output([sys.executable, "-c", "print(hash('a'))"]))
+    assert list(dask_cluster.ordered(hash, iter("aaaa"), cluster[0], 0)) == [expected] * 4
+
+
 def test_a_run_that_never_ends_is_killed_with_its_sweep(cluster: Cluster) -> None:
     """Both workers are busy with such runs when the first sweep is closed."""
     stuck = dask_cluster.ordered(time.sleep, iter([0, *[999] * 6]), cluster[0], 0)

@@ -1,0 +1,146 @@
+"""A host whose events depend on the process is reported, and its failure has a replay that fails (ruling X4)."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import orjson
+import pytest
+
+from simharness.core.limits import RUNAWAY
+from simharness.registry import Kinds
+from simharness.scenario.loader import loads
+from simharness.sweep import hash_seeds
+from simharness.sweep.hash_seeds import Difference, difference_between_processes
+from tests.cli.support import command, environment
+from tests.properties.running import project, pytest_command
+
+pytestmark = pytest.mark.slow
+
+_HOST = """
+import os, time
+import simharness as sim
+
+class Node:
+    def __init__(self, context):
+        print("built")
+        self.picks = [{pick}]
+
+    def tick(self, now_ns):
+        picks, self.picks = self.picks, []
+        return [sim.RecordEvent({{"kind": "Wrong" if {is_wrong} else "Right", "pick": pick}}) for pick in picks]
+
+    def recv(self, message, now_ns):
+        return []
+
+NODE = sim.JsonKind("picking:NODE", Node, event_kinds=["Wrong", "Right"])
+"""
+_PROPERTY = """
+import simharness as sim
+from picking import NODE
+
+class Pick(sim.SimulationMachine):
+    scenarios = sim.meshes({NODE: 2})
+    assertions = (sim.EventCount(event_kind="Wrong", max=0),)
+    max_duration_ms = 2_000
+    budget = 5
+
+TestPick = Pick.TestCase
+"""
+_SCENARIO = """
+name = "pick"
+seed = 1
+duration_ns = 1_000_000_000
+peers = [{ id = "a", kind = "picking:NODE" }]
+assertions = [{ kind = "event_count", event_kind = "Wrong", max = 0 }]
+"""
+IN_SET_ORDER, SORTED = "''.join(set('abcdef'))", "''.join(sorted(set('abcdef')))"
+SEED_7_OR_NONE = "os.environ.get('PYTHONHASHSEED') not in list('123456')"
+"""True in the process of a command, and with the hash seed 7 for the first time."""
+SWEEP = ("sweep", "test_pick.py::TestPick", "--seeds", "0..6")
+
+
+def write(folder: Path, pick: str, is_wrong: str = "False") -> Path:
+    return project(folder, picking=_HOST.format(pick=pick, is_wrong=is_wrong), test_pick=_PROPERTY)
+
+
+def run(words: list[str], folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(words, cwd=folder, env=environment() | variables, capture_output=True, text=True, check=False)
+
+
+def replayed(line: str, folder: Path) -> int:
+    """Return the exit code of a printed command."""
+    return run(["sh", "-c", line.replace("simharness run", f"{sys.executable} -m simharness run")], folder).returncode
+
+
+def compared(folder: Path, monkeypatch: pytest.MonkeyPatch, *, has_failed: bool = False) -> Difference | None:
+    monkeypatch.chdir(folder)
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    monkeypatch.delenv("PYTHONHASHSEED", raising=False)
+    try:
+        return difference_between_processes(loads(_SCENARIO, Kinds()), RUNAWAY, has_failed=has_failed)
+    finally:
+        del sys.modules["picking"]
+
+
+def test_a_sorted_set_is_no_difference(tmp_path, monkeypatch, capfd):
+    """The other processes print nothing."""
+    assert compared(write(tmp_path, SORTED, "True"), monkeypatch, has_failed=True) is None
+    assert capfd.readouterr() == ("", "")
+
+
+def test_the_order_of_a_set_gives_the_same_report_each_time(tmp_path, monkeypatch):
+    found = compared(write(tmp_path, IN_SET_ORDER), monkeypatch)
+    assert found.lines[0] == "PYTHONHASHSEED=1 and PYTHONHASHSEED=2 give different events, first at events.ndjson:0"
+    assert "order of a set" in found.lines[-1]
+    assert (found.failing_hash_seed, found) == (None, compared(tmp_path, monkeypatch))
+
+
+def test_another_cause_is_not_blamed_on_the_hash_seed(tmp_path, monkeypatch):
+    found = compared(write(tmp_path, "os.getpid()", "True"), monkeypatch, has_failed=True)
+    assert ("real clock" in found.lines[-1], found.failing_hash_seed) == (True, None)
+
+
+@pytest.mark.parametrize("pick", ["time.sleep(999)", "os.kill(os.getpid(), 9)"])
+def test_a_process_without_an_answer_is_no_difference(tmp_path, monkeypatch, pick):
+    monkeypatch.setattr(hash_seeds, "_PATIENCE_S", 2)
+    assert compared(write(tmp_path, pick), monkeypatch) is None
+
+
+@pytest.mark.parametrize("jobs", ["1", "2"])
+def test_a_sweep_without_a_failure_is_not_clean(tmp_path, jobs):
+    done = run(command(*SWEEP, "--jobs", jobs), write(tmp_path, IN_SET_ORDER))
+    assert (done.returncode, done.stdout.startswith("lost determinism")) == (1, True), done.stderr
+    assert "differs      seed 0: PYTHONHASHSEED=1 and" in done.stdout
+
+
+def test_the_replay_of_a_sweep_has_a_hash_seed_that_fails(tmp_path):
+    done = run(command(*SWEEP, "--shrink", "--json"), write(tmp_path, IN_SET_ORDER, SEED_7_OR_NONE))
+    report = orjson.loads(done.stdout)
+    replay = report["first_failing"]["replay"]
+    assert (done.returncode, len(report["differs"])) == (1, 4)
+    assert re.fullmatch(r"PYTHONHASHSEED=7 simharness run \S+  # not shrunk", replay)
+    assert (replayed(replay, tmp_path), replayed(replay.replace("=7", "=6"), tmp_path)) == (1, 0)
+
+
+def test_a_property_without_a_failure_does_not_pass(tmp_path):
+    done = run(pytest_command(), write(tmp_path, IN_SET_ORDER))
+    assert (done.returncode, "two runs of one scenario differ in pick" in done.stdout) == (1, True), done.stdout
+    assert "order of a set" in next(tmp_path.glob(".simharness/failures/*/report.md")).read_text()
+
+
+def test_the_replay_of_a_property_has_a_hash_seed_that_fails(tmp_path):
+    """The search is not offered as a replay, because its hash seed is unknown."""
+    done = run(pytest_command(), write(tmp_path, IN_SET_ORDER, SEED_7_OR_NONE))
+    (replay,) = re.findall(r"^replay: +(.*)", done.stdout, re.MULTILINE)
+    assert "warning:  PYTHONHASHSEED=7 and PYTHONHASHSEED=1 give different events" in done.stdout
+    assert (replay.startswith("PYTHONHASHSEED=7 "), replayed(replay, tmp_path)) == (True, 1)
+    report = next(tmp_path.glob(".simharness/failures/*/report.md")).read_text()
+    assert (replay in report, "## Lost determinism" in report) == (True, True)
+
+
+@pytest.mark.parametrize("words", [command(*SWEEP), pytest_command()], ids=["sweep", "pytest"])
+def test_both_remedies_work(tmp_path, words):
+    assert run(words, write(tmp_path / "fixed", IN_SET_ORDER), PYTHONHASHSEED="0").returncode == 0
+    assert run(words, write(tmp_path / "sorted", SORTED)).returncode == 0
