@@ -24,7 +24,7 @@ from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable
 from simharness.shrink.shrinker import Shrinker
-from simharness.sweep.hash_seeds import Difference, difference_between_processes
+from simharness.sweep.hash_seeds import Difference, difference_by_hash_seed
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.sweep.seed_run import Row, RowForm, Totals
@@ -72,12 +72,12 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _difference(task: Task, totals: Totals) -> Difference | None:
-    """Return how the first failing seed, or else the first seed, differs between processes."""
+    """Return how the first failing seed, or else the first seed, differs between hash seeds."""
     row = totals.first_failing or totals.first
     if row is None or row["outcome"] == "Diverged" or task.target in PROPERTIES:
         return None
     example = task.source().example(row["seed"], DrawLog(row.get("kept")))
-    found = difference_between_processes(example.scenario, example.limits, has_failed=_shown_by_file(row))
+    found = difference_by_hash_seed(example.scenario, example.limits, has_failed=_shown_by_file(row))
     return found and found._replace(lines=(f"seed {row['seed']}: {found.lines[0]}", *found.lines[1:]))
 
 
@@ -204,7 +204,8 @@ def _write_scenario(
         is_limited = limits != RUNAWAY and row.get("error", {}).get("rule") in BUDGET_RULES
         replay = shlex.join(["simharness", "run", *(options if is_limited else ()), str(place)])
         if difference is not None:
-            replay = with_hash_seed(replay, difference.failing_hash_seed) + ("  # not shrunk" if args.shrink else "")
+            replay = with_hash_seed(replay, difference.hash_seeds)
+            replay += "  # not shrunk; use `shrink` in place of `run`" if args.shrink else ""
         return replay, str(place)
     words = ["simharness", "sweep", task.target]
     if task.is_guided:  # the example depends on all runs before it

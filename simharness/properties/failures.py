@@ -44,9 +44,9 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     can_shrink_more: bool = False
     """Whether shrinking stopped at its limit."""
     differs: tuple[str, ...] = ()
-    """Lines that say how its run differs between processes; empty if it does not."""
-    hash_seed: int | None = None
-    """The `PYTHONHASHSEED` that its replay needs."""
+    """Lines that say how an example of the property differs between hash seeds; empty if none is known to."""
+    hash_seeds: tuple[int, ...] = ()
+    """Two values of `PYTHONHASHSEED` with which its scenario gives different events, or none. Its replay has the first."""
 
     @property
     def shown_by_file(self) -> bool:
@@ -55,10 +55,11 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
 
     def toml(self) -> str:
         """Return the scenario file: the comment header and the complete scenario."""
-        seen = () if self.shown_by_file else ("The property finds this; a run of the file alone does not show it.",)
+        hint = "`simharness shrink` may make it smaller still."
+        if not self.shown_by_file:
+            hint = "The property finds this; a run of the file alone does not show it."
         header = (
-            f"A failing example of the property {self.property_name}. `simharness shrink` may make it smaller still.",
-            *seen,
+            f"A failing example of the property {self.property_name}. {hint}",
             "",
             f"reproduces: {self.headline}",
             f"expected: {'fail-until-fix' if self.shown_by_file else 'pass-now'}",
@@ -107,8 +108,7 @@ def describe(failure: Failure, session: Session) -> str:
         *(f"{'' if place else 'warning:':<10}{line}" for place, line in enumerate(failure.differs)),
         *(f"replay:   {line}" for line in replay_lines(failure, session)),
         *(f"look at:  {line}" for line in look_lines(failure, session)),
-        "",
-        failure.toml(),
+        *(("", failure.toml()) if failure.shown_by_file or not failure.hash_seeds else ()),  # else it is not shrunk
     ]
     return without_controls("\n".join(lines))
 
@@ -116,9 +116,10 @@ def describe(failure: Failure, session: Session) -> str:
 def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
     """Return the commands that reproduce the failure: from the scenario file, if one run shows it, and from the search."""
     run = (_run_line(failure, session),) if failure.shown_by_file or not failure.test_id else ()
-    if not failure.test_id or failure.differs:  # the hash seed of the search is unknown
+    if not failure.test_id:
         return run
-    return *run, shlex.join(("pytest", failure.test_id, *session.options.words()))
+    search = shlex.join(("pytest", failure.test_id, *session.options.words()))
+    return *run, with_hash_seed(search, failure.hash_seeds if failure.shown_by_file else ())
 
 
 def look_lines(failure: Failure, session: Session) -> tuple[str, ...]:
@@ -129,20 +130,21 @@ def look_lines(failure: Failure, session: Session) -> tuple[str, ...]:
         return ()
     place = shlex.quote(f"{folder(failure, session)}/bundle")
     if failure.kind == "nondeterminism":
-        return (_run_line(failure, session, f" --out {place}"), f"simharness replay {place}")
+        again = with_hash_seed(f"simharness replay {place}", failure.hash_seeds[1:])
+        return (_run_line(failure, session, f" --out {place}"), again)
     return (_run_line(failure, session), f"{place}/events.ndjson")
 
 
 def _run_line(failure: Failure, session: Session, option: str = "") -> str:
     run = f"simharness run {shlex.quote(f'{folder(failure, session)}/scenario.toml')}{option}"
-    run = with_hash_seed(run, failure.hash_seed)
+    run = with_hash_seed(run, failure.hash_seeds)
     foreign = dict.fromkeys(peer.kind for peer in failure.scenario.peers if Kinds().get(peer.kind) is None)
     return f"{run}  # once {', '.join(foreign)} is an entry point of {GROUP}" if foreign else run
 
 
-def with_hash_seed(command: str, hash_seed: int | None) -> str:
-    """Return a shell command that runs with a hash seed, if one is given."""
-    return command if hash_seed is None else f"PYTHONHASHSEED={hash_seed} {command}"
+def with_hash_seed(command: str, hash_seeds: Sequence[int]) -> str:
+    """Return a shell command that runs with the first of some hash seeds, if there is one."""
+    return f"PYTHONHASHSEED={hash_seeds[0]} {command}" if hash_seeds else command
 
 
 def folder(failure: Failure, session: Session) -> str:

@@ -1,5 +1,6 @@
 """The part of the pytest plugin that is loaded when a session uses simharness. It seeds machines and reports on properties."""
 
+import sys
 from collections.abc import Collection, Generator, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -8,9 +9,12 @@ from unittest import TestCase
 import msgspec
 import pytest
 from hypothesis import seed as with_seed
+from msgspec.structs import replace
 
 from simharness.bundle.atomic_write import remove_leftovers
+from simharness.contracts.scenario import Scenario
 from simharness.core.errors import RefusedError
+from simharness.core.limits import Limits
 from simharness.core.safe_repr import without_controls
 from simharness.core.signals import ended_by_signals
 from simharness.properties import session_options
@@ -26,7 +30,7 @@ from simharness.pytest_plugin.collect import RefusedMachine, ScenarioFile, refus
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
-from simharness.sweep.hash_seeds import difference_between_processes
+from simharness.sweep.hash_seeds import difference_by_hash_seed
 
 
 def options_of(config: pytest.Config) -> Options:
@@ -78,6 +82,7 @@ class Recorder:
         session_options.start(self._session)
         self._is_worker = hasattr(config, "workerinput")
         self._shared_names: frozenset[str] = frozenset()
+        self._own_fixtures: dict[str, None] = {}
 
     def scenario_file(self, path: Path, parent: pytest.Collector) -> pytest.Collector:
         """Return the collector of a scenario file."""
@@ -116,27 +121,35 @@ class Recorder:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, Any, Any]:
-        """Fail a property that passed although one of its assertions judged nothing, or although processes disagree on a run."""
+        """Fail a property that passed although one of its assertions judged nothing, or a run depends on the hash seed."""
         result = yield
         for name, ledger in self._session.open_ledgers().items():
             wrong = summary.judged_nothing(ledger.counters)
             if wrong is not None:
                 pytest.fail(f"{name}: {wrong}", pytrace=False)
-        machine = _machine_of(getattr(item, "cls", None))
-        if machine is not None and machine.name in self._session.open_ledgers():
-            self._compare_largest_example(machine)
+        machine = self._comparable(item)
+        if machine is not None and not (ledger := self._session.ledger(machine.name)).failures:
+            found = difference_by_hash_seed(ledger.largest[1], limits_of(machine), has_failed=False)
+            if found is not None:
+                failure = diverged(ledger.largest[1], found.lines, test_id=self._session.test_id)
+                ledger.failures[failure.kind] = failure = replace(failure, hash_seeds=found.hash_seeds)
+                raise raised(failure, self._session)
         return result
 
-    def _compare_largest_example(self, machine: type[SimulationMachine]) -> None:
-        """Raise the failure of a property that has passed, if its largest example differs between processes."""
-        ledger = self._session.ledger(machine.name)
-        scenario = ledger.largest[1]
-        if ledger.failures or scenario is None:
-            return
-        found = difference_between_processes(scenario, limits_of(machine), has_failed=False)
-        if found is not None:
-            ledger.failures["nondeterminism"] = failure = diverged(scenario, found.lines, test_id=self._session.test_id)
-            raise raised(failure, self._session)
+    def pytest_fixture_setup(self, fixturedef: "pytest.FixtureDef[object]") -> None:
+        """Store the names of the fixtures that are not from an installed package."""
+        if "-packages" not in str(getattr(sys.modules.get(fixturedef.func.__module__), "__file__", "")):
+            self._own_fixtures[fixturedef.argname] = None
+
+    def _comparable(self, item: pytest.Item) -> type[SimulationMachine] | None:
+        """Return the machine of a test, if it has an example that may run in other processes (ruling X4).
+
+        A fixture of the project may replace code of the hosts. Another process would run the real code.
+        """
+        machine = _machine_of(getattr(item, "cls", None))
+        ledger = None if machine is None else self._session.open_ledgers().get(machine.name)
+        has_fixtures = any(name in self._own_fixtures for name in getattr(item, "fixturenames", ()))
+        return None if ledger is None or ledger.largest[1] is None or has_fixtures else machine
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(
@@ -144,16 +157,17 @@ class Recorder:
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Write the files of a test's properties, and add their summaries to its report."""
         report = yield
-        machine = _machine_of(getattr(item, "cls", None))
-        ledgers = self._session.close_test() if call.when == "call" else {}
         if call.excinfo is not None and isinstance(call.excinfo.value, PropertyFailedError):
             # The traceback would show the code of Hypothesis and of the harness only.
             report.longrepr = str(call.excinfo.value)
-            failure = call.excinfo.value.failure
-            if machine is not None and machine.name in ledgers and failure.shown_by_file:
-                ledgers[machine.name].failures[failure.kind] = failure = _compared(failure, machine)
+            failure, machine = call.excinfo.value.failure, self._comparable(item)
+            if machine is not None and failure.shown_by_file:
+                ledger = self._session.ledger(machine.name)
+                ledger.failures[failure.kind] = failure = _compared(failure, ledger.largest[1], limits_of(machine))
                 report.longrepr = describe(failure, self._session)
+        ledgers = self._session.close_test() if call.when == "call" else {}
         if ledgers:
+            machine = _machine_of(getattr(item, "cls", None))
             requires = () if machine is None else required_counters(machine)
             for name, ledger in ledgers.items():
                 with ended_by_signals():
@@ -213,12 +227,15 @@ def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:
     return (*faults.kinds, *aimed) if machine.requires is None else machine.requires
 
 
-def _compared(failure: Failure, machine: type[SimulationMachine]) -> Failure:
-    """Return a failure that says if its run differs between processes, because its replay is a new process."""
-    found = difference_between_processes(failure.scenario, limits_of(machine), has_failed=True)
+def _compared(failure: Failure, largest: Scenario, limits: Limits) -> Failure:
+    """Return a failure that says if its scenario differs between hash seeds, or else the largest example, which has larger sets."""
+    found = difference_by_hash_seed(failure.scenario, limits, has_failed=True)
+    if found is not None:
+        return replace(failure, differs=found.lines, hash_seeds=found.hash_seeds)
+    found = None if largest == failure.scenario else difference_by_hash_seed(largest, limits, has_failed=False)
     if found is None:
         return failure
-    return msgspec.structs.replace(failure, differs=found.lines, hash_seed=found.failing_hash_seed)
+    return replace(failure, differs=(f"in a larger example, {found.lines[0]}", *found.lines[1:]))
 
 
 def _machine_of(test: object) -> type[SimulationMachine] | None:

@@ -5,40 +5,37 @@ The order of a set of strings depends on the hash seed. Two runs in one process 
 
 import os
 import pickle
+import sys
 from collections.abc import Iterable
 from functools import partial
 from typing import Final, NamedTuple
 
 from simharness.bundle.digest import event_lines
+from simharness.contracts.host import HostKind
 from simharness.contracts.scenario import Scenario
-from simharness.core.errors import SimharnessError
 from simharness.core.limits import Limits
 from simharness.core.signals import signals_blocked
 from simharness.properties.run_in_memory import attempt, first_different_line
+from simharness.properties.session_options import KINDS
 from simharness.registry import BUILT_IN, Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.sweep.worker_process import HASH_SEED, WorkerEndedError, WorkerProcess, WorkerSetup, result_of
+from simharness.sweep.worker_process import HASH_SEED, WorkerProcess, WorkerSetup, result_of
 
 _ROUNDS: Final = tuple(range(first, first + 4) for first in range(1, 17, 4))
 """The hash seeds that run at the same time. They are fixed, so that the result is always the same."""
 _PATIENCE_S: Final = 10
-"""A longer run is not compared."""
-_BY_HASH_SEED: Final = (
-    f"a host depends on the order of a set, or on hash(). Sort the set, or set {HASH_SEED} for each command"
-)
-_BY_PROCESS: Final = (
-    "a host uses a real clock, `random`, or the address of an object. Use context.clock and context.rng"
-)
+"""If a process needs longer, nothing is compared."""
+_CAUSE: Final = f"a host depends on the order of a set, or on hash(). Sort the set, or set {HASH_SEED} for each command"
 
 
 class Difference(NamedTuple):
-    """How the runs of one scenario differ between processes."""
+    """How the runs of one scenario differ between hash seeds."""
 
     lines: tuple[str, ...]
-    """For users: the first event that differs, and the likely cause."""
-    failing_hash_seed: int | None
-    """The scenario always fails with this hash seed; None if no such seed was found."""
+    """For users: the first event that differs, and the cause."""
+    hash_seeds: tuple[int, int]
+    """Two that give different events. If the scenario has failed with any hash seed, it fails with the first."""
 
 
 class _Run(NamedTuple):
@@ -46,7 +43,7 @@ class _Run(NamedTuple):
     fails: bool
 
 
-def difference_between_processes(scenario: Scenario, limits: Limits, *, has_failed: bool) -> Difference | None:
+def difference_by_hash_seed(scenario: Scenario, limits: Limits, *, has_failed: bool) -> Difference | None:
     """Run a scenario in new processes with different hash seeds, and return how their events differ.
 
     Args:
@@ -55,35 +52,33 @@ def difference_between_processes(scenario: Scenario, limits: Limits, *, has_fail
         has_failed: Whether it has failed in some process. Then more hash seeds are tried, until it fails with one.
 
     Returns:
-        None if the events are equal or cannot be compared: a run is too long, or only this process knows a kind. Also None if the
-        environment fixes the hash seed, or if all kinds are built in, because these have tests of their own.
+        None if the events are equal, if they also differ with one hash seed, or if a new process gives no result in time.
+        Also None if the environment fixes the hash seed, or if all kinds are built in. These have their own tests.
     """
-    if os.environ.get(HASH_SEED, "").isdigit() or all(peer.kind in BUILT_IN for peer in scenario.peers):
+    tags = dict.fromkeys(peer.kind for peer in scenario.peers if peer.kind not in BUILT_IN)
+    if not tags or os.environ.get(HASH_SEED, "").isdigit() or sys.flags.ignore_environment:
         return None
-    setup = WorkerSetup.of(partial(_run, emit(scenario)))
-    runs: dict[int, _Run] = {}
     try:
-        for seeds in _ROUNDS:
-            runs |= _runs(setup, limits, seeds)
-            failing = next((seed for seed, run in runs.items() if run.fails), None)
-            if failing is not None or not has_failed:
-                break
-        one = failing or min(runs)
-        other = next((seed for seed, run in runs.items() if run.events != runs[one].events), None)
-        if other is None:
-            return None
-        again = _runs(setup, limits, [one])[one]
-    except (SimharnessError, TimeoutError, WorkerEndedError):
+        # A new process cannot find these kinds by their names.
+        unnamed = [kind for tag in tags if Kinds().get(tag) is None and (kind := KINDS.get(tag)) is not None]
+        return _difference(WorkerSetup.of(partial(_run, emit(scenario), unnamed)), limits, has_failed=has_failed)
+    except Exception:  # noqa: BLE001  # it must not hide the result of the test; a plugin may forbid sockets, for example
         return None
-    if again.events != runs[one].events:
-        return _difference("two processes give different events", runs[one], again, _BY_PROCESS, None)
-    what = f"{HASH_SEED}={one} and {HASH_SEED}={other} give different events"
-    return _difference(what, runs[one], runs[other], _BY_HASH_SEED, failing)
 
 
-def _difference(what: str, one: _Run, other: _Run, cause: str, failing: int | None) -> Difference:
-    text = f"{what}, first at {first_different_line(one.events, other.events)}\nlikely cause: {cause}"
-    return Difference(tuple(text.split("\n")), failing)
+def _difference(setup: WorkerSetup, limits: Limits, *, has_failed: bool) -> Difference | None:
+    runs: dict[int, _Run] = {}
+    for seeds in _ROUNDS:
+        runs |= _runs(setup, limits, seeds)
+        if not has_failed or any(run.fails for run in runs.values()):
+            break
+    one = next((seed for seed, run in runs.items() if run.fails), min(runs))
+    other = next((seed for seed, run in runs.items() if run.events != runs[one].events), None)
+    if other is None or _runs(setup, limits, (one, other)) != {one: runs[one], other: runs[other]}:
+        return None
+    place = first_different_line(runs[one].events, runs[other].events)
+    text = f"{HASH_SEED}={one} and {HASH_SEED}={other} give different events, first at {place}\nlikely cause: {_CAUSE}"
+    return Difference(tuple(text.split("\n")), (one, other))
 
 
 def _runs(setup: WorkerSetup, limits: Limits, hash_seeds: Iterable[int]) -> dict[int, _Run]:
@@ -101,11 +96,13 @@ def _runs(setup: WorkerSetup, limits: Limits, hash_seeds: Iterable[int]) -> dict
             worker.end()
 
 
-def _run(text: str, limits: Limits) -> _Run:
+def _run(text: str, unnamed: Iterable[HostKind], limits: Limits) -> _Run:
     """Run a scenario file in a worker. The user has seen already what its hosts print."""
     for stream in (1, 2):
         os.dup2(os.open(os.devnull, os.O_WRONLY), stream)
     kinds = Kinds()
+    for kind in unnamed:
+        kinds.register(kind)
     played = attempt(loads(text, kinds), kinds, limits=limits)
     fails = played.aborted is not None or any(verdict.outcome == "Fail" for verdict in played.verdicts())
     return _Run([*event_lines(played.records)], fails)

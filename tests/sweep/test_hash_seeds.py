@@ -12,7 +12,7 @@ from simharness.core.limits import RUNAWAY
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
 from simharness.sweep import hash_seeds
-from simharness.sweep.hash_seeds import Difference, difference_between_processes
+from simharness.sweep.hash_seeds import Difference, difference_by_hash_seed
 from tests.cli.support import command, environment
 from tests.properties.running import project, pytest_command
 
@@ -48,6 +48,13 @@ class Pick(sim.SimulationMachine):
 
 TestPick = Pick.TestCase
 """
+_FIXTURE = """
+import pytest, types
+
+@pytest.fixture(autouse=True)
+def no_files(monkeypatch):
+    monkeypatch.setattr("picking.os", types.SimpleNamespace(mkdir=str))
+"""
 _SCENARIO = """
 name = "pick"
 seed = 1
@@ -71,7 +78,9 @@ def run(words: list[str], folder: Path, **variables: str) -> subprocess.Complete
 
 def replayed(line: str, folder: Path) -> int:
     """Return the exit code of a printed command."""
-    return run(["sh", "-c", line.replace("simharness run", f"{sys.executable} -m simharness run")], folder).returncode
+    return run(
+        ["sh", "-c", re.sub(r"\b(simharness|pytest) ", rf"{sys.executable} -m \1 ", line, count=1)], folder
+    ).returncode
 
 
 def compared(folder: Path, monkeypatch: pytest.MonkeyPatch, *, has_failed: bool = False) -> Difference | None:
@@ -79,7 +88,7 @@ def compared(folder: Path, monkeypatch: pytest.MonkeyPatch, *, has_failed: bool 
     monkeypatch.setattr(sys, "path", [*sys.path])
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
     try:
-        return difference_between_processes(loads(_SCENARIO, Kinds()), RUNAWAY, has_failed=has_failed)
+        return difference_by_hash_seed(loads(_SCENARIO, Kinds()), RUNAWAY, has_failed=has_failed)
     finally:
         del sys.modules["picking"]
 
@@ -94,12 +103,11 @@ def test_the_order_of_a_set_gives_the_same_report_each_time(tmp_path, monkeypatc
     found = compared(write(tmp_path, IN_SET_ORDER), monkeypatch)
     assert found.lines[0] == "PYTHONHASHSEED=1 and PYTHONHASHSEED=2 give different events, first at events.ndjson:0"
     assert "order of a set" in found.lines[-1]
-    assert (found.failing_hash_seed, found) == (None, compared(tmp_path, monkeypatch))
+    assert (found.hash_seeds, found) == ((1, 2), compared(tmp_path, monkeypatch))
 
 
 def test_another_cause_is_not_blamed_on_the_hash_seed(tmp_path, monkeypatch):
-    found = compared(write(tmp_path, "os.getpid()", "True"), monkeypatch, has_failed=True)
-    assert ("real clock" in found.lines[-1], found.failing_hash_seed) == (True, None)
+    assert compared(write(tmp_path, "os.getpid()", "True"), monkeypatch, has_failed=True) is None
 
 
 @pytest.mark.parametrize("pick", ["time.sleep(999)", "os.kill(os.getpid(), 9)"])
@@ -120,24 +128,54 @@ def test_the_replay_of_a_sweep_has_a_hash_seed_that_fails(tmp_path):
     report = orjson.loads(done.stdout)
     replay = report["first_failing"]["replay"]
     assert (done.returncode, len(report["differs"])) == (1, 4)
-    assert re.fullmatch(r"PYTHONHASHSEED=7 simharness run \S+  # not shrunk", replay)
+    assert re.fullmatch(r"PYTHONHASHSEED=7 simharness run \S+  # not shrunk; .*", replay)
     assert (replayed(replay, tmp_path), replayed(replay.replace("=7", "=6"), tmp_path)) == (1, 0)
 
 
-def test_a_property_without_a_failure_does_not_pass(tmp_path):
-    done = run(pytest_command(), write(tmp_path, IN_SET_ORDER))
+@pytest.mark.parametrize("tag", ["picking:NODE", "picking"])
+def test_a_property_without_a_failure_does_not_pass(tmp_path, tag):
+    """A kind with a short name is compared too, although no command can load it."""
+    host = write(tmp_path, IN_SET_ORDER).joinpath("picking.py")
+    host.write_text(host.read_text().replace("picking:NODE", tag))
+    done = run(pytest_command(), tmp_path)
     assert (done.returncode, "two runs of one scenario differ in pick" in done.stdout) == (1, True), done.stdout
     assert "order of a set" in next(tmp_path.glob(".simharness/failures/*/report.md")).read_text()
+    lines = re.findall(r"^look at: +(PYTHONHASHSEED=.*)", done.stdout, re.MULTILINE)
+    assert [replayed(line, tmp_path) for line in lines] == ([0, 1] if ":" in tag else [2, 2])
 
 
 def test_the_replay_of_a_property_has_a_hash_seed_that_fails(tmp_path):
-    """The search is not offered as a replay, because its hash seed is unknown."""
     done = run(pytest_command(), write(tmp_path, IN_SET_ORDER, SEED_7_OR_NONE))
-    (replay,) = re.findall(r"^replay: +(.*)", done.stdout, re.MULTILINE)
+    replay, search = re.findall(r"^replay: +(.*)", done.stdout, re.MULTILINE)
     assert "warning:  PYTHONHASHSEED=7 and PYTHONHASHSEED=1 give different events" in done.stdout
     assert (replay.startswith("PYTHONHASHSEED=7 "), replayed(replay, tmp_path)) == (True, 1)
+    assert search.startswith("PYTHONHASHSEED=7 pytest ")
     report = next(tmp_path.glob(".simharness/failures/*/report.md")).read_text()
     assert (replay in report, "## Lost determinism" in report) == (True, True)
+
+
+def test_a_set_that_shrinking_has_removed_is_reported(tmp_path):
+    """The order counts only with three peers."""
+    write(tmp_path, f"{IN_SET_ORDER} if len(context.peers) > 2 else ''", "True")
+    tmp_path.joinpath("test_pick.py").write_text(_PROPERTY.replace("NODE: 2", "NODE: 3"))
+    done = run(pytest_command(), tmp_path)
+    assert "warning:  in a larger example, PYTHONHASHSEED=1 and" in done.stdout
+    assert "replay:   simharness run" in done.stdout
+
+
+@pytest.mark.parametrize(("is_wrong", "code"), [("False", 0), ("True", 1)])
+def test_code_that_a_fixture_replaces_does_not_run(tmp_path, is_wrong, code):
+    write(tmp_path, "os.mkdir('real')", is_wrong).joinpath("conftest.py").write_text(_FIXTURE)
+    done = run(pytest_command(), tmp_path)
+    assert (done.returncode, tmp_path.joinpath("real").exists()) == (code, False), done.stdout
+
+
+@pytest.mark.parametrize(("is_wrong", "code"), [("False", 0), ("True", 1)])
+def test_forbidden_sockets_change_no_result(tmp_path, is_wrong, code):
+    """A worker needs a pair of sockets. Plugins such as pytest-socket forbid that."""
+    write(tmp_path, SORTED, is_wrong).joinpath("conftest.py").write_text("import socket\nsocket.socketpair = None\n")
+    done = run(pytest_command(), tmp_path)
+    assert (done.returncode, "NoneType" in done.stdout) == (code, False), done.stdout
 
 
 @pytest.mark.parametrize("words", [command(*SWEEP), pytest_command()], ids=["sweep", "pytest"])
