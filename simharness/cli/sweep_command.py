@@ -15,7 +15,6 @@ from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.seed_options import add_guided_option, add_seed_options, chosen_seeds
 from simharness.contracts.scenario import Scenario
-from simharness.core.draw_log import DrawLog
 from simharness.core.limits import BUDGET_RULES, RUNAWAY
 from simharness.core.safe_repr import describe_exception
 from simharness.properties.failures import with_hash_seed
@@ -24,7 +23,7 @@ from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable
 from simharness.shrink.shrinker import Shrinker
-from simharness.sweep.hash_seeds import Difference, difference_by_hash_seed
+from simharness.sweep.hash_seeds import HashSeedDifference, difference_by_hash_seed
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.sweep.seed_run import Row, RowForm, Totals
@@ -66,23 +65,23 @@ def run(args: argparse.Namespace) -> int:
                 progress.step(f"seed {row['seed']} is {row['outcome']}; the sweep goes on")  # a log has no bar
             failure = "" if failing is None else f", seed {failing['seed']} is {failing['outcome']}"
             show(totals.seeds, f"{totals.seeds} of {last - first}{failure}")
-    difference = _difference(task, totals)
+    difference = _hash_seed_difference(task, totals)
     _report(args, task, totals, difference, resumed=0 if file is None else min(file.rows_read, totals.seeds))
     return FAILED if difference else exit_code(totals.outcomes, inconclusive=totals.is_inconclusive)
 
 
-def _difference(task: Task, totals: Totals) -> Difference | None:
+def _hash_seed_difference(task: Task, totals: Totals) -> HashSeedDifference | None:
     """Return how the first failing seed, or else the first seed, differs between hash seeds."""
     row = totals.first_failing or totals.first
     if row is None or row["outcome"] == "Diverged" or task.target in PROPERTIES:
         return None
-    example = task.source().example(row["seed"], DrawLog(row.get("kept")))
+    example = task.example_of(row)
     found = difference_by_hash_seed(example.scenario, example.limits, has_failed=_shown_by_file(row))
     return found and found._replace(lines=(f"seed {row['seed']}: {found.lines[0]}", *found.lines[1:]))
 
 
 def _report(
-    args: argparse.Namespace, task: Task, totals: Totals, difference: Difference | None, *, resumed: int
+    args: argparse.Namespace, task: Task, totals: Totals, difference: HashSeedDifference | None, *, resumed: int
 ) -> None:
     """Print the result. The first line names the failure and the defects that were switched on."""
     first = totals.first_failing
@@ -166,10 +165,10 @@ def _counts(counts: Any) -> str:
 
 
 def _write_scenario(
-    args: argparse.Namespace, task: Task, row: Row, difference: Difference | None = None
+    args: argparse.Namespace, task: Task, row: Row, difference: HashSeedDifference | None = None
 ) -> tuple[str, str]:
     """Write the scenario of a row that is no Pass, shrunk on request; return the command that replays it, and the file."""
-    example = task.source().example(row["seed"], DrawLog(row.get("kept")))
+    example = task.example_of(row)
     scenario, limits = example.scenario, example.limits
     if example.failed_assert is not None and not args.json:
         print(f"error        {printable(describe_exception(example.failed_assert))}")

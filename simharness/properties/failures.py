@@ -138,8 +138,13 @@ def look_lines(failure: Failure, session: Session) -> tuple[str, ...]:
 def _run_line(failure: Failure, session: Session, option: str = "") -> str:
     run = f"simharness run {shlex.quote(f'{folder(failure, session)}/scenario.toml')}{option}"
     run = with_hash_seed(run, failure.hash_seeds)
-    foreign = dict.fromkeys(peer.kind for peer in failure.scenario.peers if Kinds().get(peer.kind) is None)
-    return f"{run}  # once {', '.join(foreign)} is an entry point of {GROUP}" if foreign else run
+    local = kinds_only_this_process_knows(failure.scenario)
+    return f"{run}  # once {', '.join(local)} is an entry point of {GROUP}" if local else run
+
+
+def kinds_only_this_process_knows(scenario: Scenario) -> list[str]:
+    """Return the kinds of a scenario that a new process cannot find by their names."""
+    return [tag for tag in dict.fromkeys(peer.kind for peer in scenario.peers) if Kinds().get(tag) is None]
 
 
 def with_hash_seed(command: str, hash_seeds: Sequence[int]) -> str:

@@ -6,6 +6,7 @@ from typing import Final
 
 from simharness.bundle.atomic_write import Aside
 from simharness.bundle.output_paths import put_file, structured_io
+from simharness.contracts.scenario import faults_of
 from simharness.core.errors import EngineAbort, InputError, RefusedError
 from simharness.core.limits import MOST_MESSAGES
 from simharness.properties.failures import VIEW, Failure, folder, folder_name, look_lines, replay_lines
@@ -106,7 +107,7 @@ def report(failure: Failure, session: Session) -> str:
         "## Scenario",
         "",
         f"- peers: {len(scenario.peers)}",
-        f"- mutations: {len(scenario.mutations) + len(scenario.triggered)}",
+        f"- mutations: {len(faults_of(scenario))}",
         f"- duration_ns: {scenario.duration_ns}",
         f"- seed: {scenario.seed}",
     ]

@@ -127,7 +127,7 @@ class Recorder:
             wrong = summary.judged_nothing(ledger.counters)
             if wrong is not None:
                 pytest.fail(f"{name}: {wrong}", pytrace=False)
-        machine = self._comparable(item)
+        machine = self._machine_to_compare(item)
         if machine is not None and not (ledger := self._session.ledger(machine.name)).failures:
             found = difference_by_hash_seed(ledger.largest[1], limits_of(machine), has_failed=False)
             if found is not None:
@@ -141,7 +141,7 @@ class Recorder:
         if "-packages" not in str(getattr(sys.modules.get(fixturedef.func.__module__), "__file__", "")):
             self._own_fixtures[fixturedef.argname] = None
 
-    def _comparable(self, item: pytest.Item) -> type[SimulationMachine] | None:
+    def _machine_to_compare(self, item: pytest.Item) -> type[SimulationMachine] | None:
         """Return the machine of a test, if it has an example that may run in other processes (ruling X4).
 
         A fixture of the project may replace code of the hosts. Another process would run the real code.
@@ -160,10 +160,12 @@ class Recorder:
         if call.excinfo is not None and isinstance(call.excinfo.value, PropertyFailedError):
             # The traceback would show the code of Hypothesis and of the harness only.
             report.longrepr = str(call.excinfo.value)
-            failure, machine = call.excinfo.value.failure, self._comparable(item)
+            failure, machine = call.excinfo.value.failure, self._machine_to_compare(item)
             if machine is not None and failure.shown_by_file:
                 ledger = self._session.ledger(machine.name)
-                ledger.failures[failure.kind] = failure = _compared(failure, ledger.largest[1], limits_of(machine))
+                ledger.failures[failure.kind] = failure = _with_hash_seed_warning(
+                    failure, ledger.largest[1], limits_of(machine)
+                )
                 report.longrepr = describe(failure, self._session)
         ledgers = self._session.close_test() if call.when == "call" else {}
         if ledgers:
@@ -227,7 +229,7 @@ def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:
     return (*faults.kinds, *aimed) if machine.requires is None else machine.requires
 
 
-def _compared(failure: Failure, largest: Scenario, limits: Limits) -> Failure:
+def _with_hash_seed_warning(failure: Failure, largest: Scenario, limits: Limits) -> Failure:
     """Return a failure that says if its scenario differs between hash seeds, or else the largest example, which has larger sets."""
     found = difference_by_hash_seed(failure.scenario, limits, has_failed=True)
     if found is not None:

@@ -15,6 +15,7 @@ from simharness.contracts.host import HostKind
 from simharness.contracts.scenario import Scenario
 from simharness.core.limits import Limits
 from simharness.core.signals import signals_blocked
+from simharness.properties.failures import kinds_only_this_process_knows
 from simharness.properties.run_in_memory import attempt, first_different_line
 from simharness.properties.session_options import KINDS
 from simharness.registry import BUILT_IN, Kinds
@@ -29,7 +30,7 @@ _PATIENCE_S: Final = 10
 _CAUSE: Final = f"a host depends on the order of a set, or on hash(). Sort the set, or set {HASH_SEED} for each command"
 
 
-class Difference(NamedTuple):
+class HashSeedDifference(NamedTuple):
     """How the runs of one scenario differ between hash seeds."""
 
     lines: tuple[str, ...]
@@ -43,7 +44,7 @@ class _Run(NamedTuple):
     fails: bool
 
 
-def difference_by_hash_seed(scenario: Scenario, limits: Limits, *, has_failed: bool) -> Difference | None:
+def difference_by_hash_seed(scenario: Scenario, limits: Limits, *, has_failed: bool) -> HashSeedDifference | None:
     """Run a scenario in new processes with different hash seeds, and return how their events differ.
 
     Args:
@@ -55,33 +56,34 @@ def difference_by_hash_seed(scenario: Scenario, limits: Limits, *, has_failed: b
         None if the events are equal, if they also differ with one hash seed, or if a new process gives no result in time.
         Also None if the environment fixes the hash seed, or if all kinds are built in. These have their own tests.
     """
-    tags = dict.fromkeys(peer.kind for peer in scenario.peers if peer.kind not in BUILT_IN)
-    if not tags or os.environ.get(HASH_SEED, "").isdigit() or sys.flags.ignore_environment:
+    is_built_in = all(peer.kind in BUILT_IN for peer in scenario.peers)
+    if is_built_in or os.environ.get(HASH_SEED, "").isdigit() or sys.flags.ignore_environment:
         return None
     try:
-        # A new process cannot find these kinds by their names.
-        unnamed = [kind for tag in tags if Kinds().get(tag) is None and (kind := KINDS.get(tag)) is not None]
-        return _difference(WorkerSetup.of(partial(_run, emit(scenario), unnamed)), limits, has_failed=has_failed)
+        local_kinds = [kind for kind in map(KINDS.get, kinds_only_this_process_knows(scenario)) if kind is not None]
+        return _compare_hash_seeds(
+            WorkerSetup.of(partial(_run_in_worker, emit(scenario), local_kinds)), limits, has_failed=has_failed
+        )
     except Exception:  # noqa: BLE001  # it must not hide the result of the test; a plugin may forbid sockets, for example
         return None
 
 
-def _difference(setup: WorkerSetup, limits: Limits, *, has_failed: bool) -> Difference | None:
+def _compare_hash_seeds(setup: WorkerSetup, limits: Limits, *, has_failed: bool) -> HashSeedDifference | None:
     runs: dict[int, _Run] = {}
     for seeds in _ROUNDS:
-        runs |= _runs(setup, limits, seeds)
+        runs |= _run_with_hash_seeds(setup, limits, seeds)
         if not has_failed or any(run.fails for run in runs.values()):
             break
     one = next((seed for seed, run in runs.items() if run.fails), min(runs))
     other = next((seed for seed, run in runs.items() if run.events != runs[one].events), None)
-    if other is None or _runs(setup, limits, (one, other)) != {one: runs[one], other: runs[other]}:
+    if other is None or _run_with_hash_seeds(setup, limits, (one, other)) != {one: runs[one], other: runs[other]}:
         return None
     place = first_different_line(runs[one].events, runs[other].events)
     text = f"{HASH_SEED}={one} and {HASH_SEED}={other} give different events, first at {place}\nlikely cause: {_CAUSE}"
-    return Difference(tuple(text.split("\n")), (one, other))
+    return HashSeedDifference(tuple(text.split("\n")), (one, other))
 
 
-def _runs(setup: WorkerSetup, limits: Limits, hash_seeds: Iterable[int]) -> dict[int, _Run]:
+def _run_with_hash_seeds(setup: WorkerSetup, limits: Limits, hash_seeds: Iterable[int]) -> dict[int, _Run]:
     workers: dict[int, WorkerProcess] = {}
     try:
         for seed in hash_seeds:
@@ -96,12 +98,12 @@ def _runs(setup: WorkerSetup, limits: Limits, hash_seeds: Iterable[int]) -> dict
             worker.end()
 
 
-def _run(text: str, unnamed: Iterable[HostKind], limits: Limits) -> _Run:
+def _run_in_worker(text: str, local_kinds: Iterable[HostKind], limits: Limits) -> _Run:
     """Run a scenario file in a worker. The user has seen already what its hosts print."""
     for stream in (1, 2):
         os.dup2(os.open(os.devnull, os.O_WRONLY), stream)
     kinds = Kinds()
-    for kind in unnamed:
+    for kind in local_kinds:
         kinds.register(kind)
     played = attempt(loads(text, kinds), kinds, limits=limits)
     fails = played.aborted is not None or any(verdict.outcome == "Fail" for verdict in played.verdicts())

@@ -12,7 +12,7 @@ from simharness.core.limits import RUNAWAY
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
 from simharness.sweep import hash_seeds
-from simharness.sweep.hash_seeds import Difference, difference_by_hash_seed
+from simharness.sweep.hash_seeds import HashSeedDifference, difference_by_hash_seed
 from tests.cli.support import command, environment
 from tests.properties.running import project, pytest_command
 
@@ -83,7 +83,7 @@ def replayed(line: str, folder: Path) -> int:
     ).returncode
 
 
-def compared(folder: Path, monkeypatch: pytest.MonkeyPatch, *, has_failed: bool = False) -> Difference | None:
+def compared(folder: Path, monkeypatch: pytest.MonkeyPatch, *, has_failed: bool = False) -> HashSeedDifference | None:
     monkeypatch.chdir(folder)
     monkeypatch.setattr(sys, "path", [*sys.path])
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
