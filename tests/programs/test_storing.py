@@ -66,7 +66,12 @@ def test_a_library_with_its_own_sockets_is_refused() -> None:
 def test_exit_at_once() -> None:
     ran = run("storing:exits")
     assert [event for _, _, event in ran.events] == [
-        {"kind": "ProgramFailed", "error": "the program ended itself with status 4", "traceback": ""},
+        {
+            "kind": "ProgramFailed",
+            "error": "the program ended itself with status 4",
+            "signature": "exit status 4",
+            "traceback": "",
+        },
         {"kind": "ProgramEnded", "status": 4},
     ]
 

@@ -18,6 +18,7 @@ from simharness.programs.inside import (
     debugger,
     file_times,
     files,
+    frames,
     machine,
     measuring,
     networking,
@@ -110,7 +111,7 @@ class Program:
 
     def _record_error(self, error: BaseException) -> None:
         summary = "".join(traceback.format_exception_only(error)).strip()
-        self.log.add("ProgramFailed", error=summary, traceback=_own_traceback(error))
+        self.log.add("ProgramFailed", error=summary, signature=frames.signature(error), traceback=_own_traceback(error))
 
     def _thread_failed(self, failure: threading.ExceptHookArgs) -> None:
         if failure.exc_value is not None and failure.exc_type is not SystemExit:
@@ -135,16 +136,17 @@ class Program:
 
     def _record_end(self, kind: str, number: int) -> None:
         if number and not self._end_is_explained:
-            self.log.add("ProgramFailed", error=f"the program ended itself with {kind} {number}", traceback="")
+            summary = f"the program ended itself with {kind} {number}"
+            self.log.add("ProgramFailed", error=summary, signature=f"exit {kind} {number}", traceback="")
         self.log.add("ProgramEnded", **{kind: number})
 
 
 def _own_traceback(error: BaseException) -> str:
     """Return the traceback of an error, starting with the first frame of the program's code."""
-    frames = error.__traceback__
-    while frames is not None and frames.tb_frame.f_globals.get("__name__") == __name__:
-        frames = frames.tb_next
-    return "".join(traceback.format_exception(error.with_traceback(frames)))
+    entry = error.__traceback__
+    while entry is not None and entry.tb_frame.f_globals.get("__name__") == __name__:
+        entry = entry.tb_next
+    return "".join(traceback.format_exception(error.with_traceback(entry)))
 
 
 def _load(entry: str) -> Callable[[], Any]:
@@ -160,6 +162,6 @@ def _load(entry: str) -> Callable[[], Any]:
 
 def _why_not_loaded(error: BaseException) -> str:
     """Return why a program could not be loaded, and where its import failed."""
-    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith("<frozen")]
-    where = f" ({frames[-1].filename}, line {frames[-1].lineno})" if frames[-1].filename != __file__ else ""
+    stack = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith("<frozen")]
+    where = f" ({stack[-1].filename}, line {stack[-1].lineno})" if stack[-1].filename != __file__ else ""
     return f"cannot be loaded: {type(error).__name__}: {error}{where}"
