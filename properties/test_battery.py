@@ -22,10 +22,10 @@ from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.properties import session_options
 from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.number_strategies import seeds
-from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS, Options
 from simharness.properties.spaces import Numbers
 from simharness.scenario.emit import emit
+from simharness.simulation import simulate
 from simharness.systems.swim.strategies import OWN_RELAY, RELAY, behind, swim_cluster
 
 # --- battery A ----------------------------------------------------------------------------------------------------------
@@ -224,7 +224,7 @@ def scenario_of(times: Times, script: tuple[Mutation, ...], seed: int) -> sim.Sc
 
 def violated(scenario: sim.Scenario) -> set[str]:
     """Return which claims a run violates, as `a<index>`; Inconclusive ones do not count."""
-    return {verdict.name for verdict in play(scenario, KINDS).verdicts() if verdict.outcome == "Fail"}
+    return {verdict.name for verdict in simulate(scenario, KINDS).verdicts if verdict.outcome == "Fail"}
 
 
 def excess(times: Times, seed: int) -> set[str]:

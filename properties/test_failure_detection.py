@@ -10,10 +10,10 @@ from simharness.contracts.assertions import PeerDetectedDeadWithin as Detected
 from simharness.contracts.mutations import PeerKill
 from simharness.core.units import NS_PER_MS
 from simharness.properties.assertion_templates import Facts, Template
-from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS
 from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import peer_ids
+from simharness.simulation import simulate
 from simharness.systems.swim.checks import asked_before_dead
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 
@@ -120,7 +120,7 @@ def periods_to_first_detection(scenario: sim.Scenario) -> int:
     """Return the number of the period after the kill in which the dead peer is first probed. This probe is the first to fail."""
     (kill,) = scenario.mutations
     assert isinstance(kill, PeerKill)
-    for record in play(scenario, KINDS).records:
+    for record in simulate(scenario, KINDS).records:
         event = getattr(record, "event", {})
         if (
             event.get("kind") == "SwimProbeSent"

@@ -10,9 +10,9 @@ import simharness as sim
 from simharness.contracts.assertions import RelayQueueDepthBounded
 from simharness.contracts.links import RelayDecl
 from simharness.properties import session_options
-from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS, Options
 from simharness.properties.spaces import Numbers
+from simharness.simulation import simulate
 from simharness.systems.swim.strategies import RELAY, behind, swim_cluster
 
 MOST_BYTES: Final = 4_096
@@ -93,6 +93,6 @@ def test_late_probes_go_with_either_remedy(seed: int) -> None:
     bounded = RelayHol.space.scenario(seed)
     with session_options.using(DEPLOYED):
         deployed = RelayHol.space.scenario(seed)
-    found = [failed(play(scenario, KINDS).verdicts()) for scenario in (deployed, widened(deployed), bounded)]
+    found = [failed(simulate(scenario, KINDS).verdicts) for scenario in (deployed, widened(deployed), bounded)]
     assert {"Ping", "Ack", "relay_queue_depth_bounded", "SwimProbeTimedOut"} <= found[0]
     assert found[1:] == [{"Ping", "Ack"}, set()]

@@ -20,10 +20,10 @@ from simharness.contracts.mutations import WorkerExit
 from simharness.contracts.scenario import MeshDecl, PeerDecl, SnapshotDecl
 from simharness.core.units import NS_PER_MS
 from simharness.properties.assertion_templates import Facts, Template
-from simharness.properties.run_in_memory import Played, play
 from simharness.properties.session_options import KINDS
 from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import resolved_peer, use_kind
+from simharness.simulation import Run, simulate
 from simharness.systems.swim.strategies import OWN_RELAY, behind
 
 _TICK_MS, _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 100, 1_000, 1_200, 4_000
@@ -141,8 +141,8 @@ TestStageDeath = StageDeath.TestCase
 def test_without_the_exit_the_claim_is_broken(seed: int) -> None:
     """In the same cluster without an exit, no exit is recorded and no stage is Dead, so the assertions fail."""
     scenario = StageDeath.space.scenario(seed)
-    healthy = play(msgspec.structs.replace(scenario, mutations=()), KINDS)
-    judged = Played(scenario, healthy._sink, healthy.termination)  # noqa: SLF001  # the run of one, judged as the other
-    outcomes = [(verdict.kind, verdict.outcome) for verdict in judged.verdicts()]
+    healthy = simulate(msgspec.structs.replace(scenario, mutations=()), KINDS)
+    judged = Run(scenario, healthy.records, healthy.termination)  # the run of one, judged as the other
+    outcomes = [(verdict.kind, verdict.outcome) for verdict in judged.verdicts]
     assert ("peer_detected_dead_within", "Fail") in outcomes
     assert [kind for kind, outcome in outcomes if outcome == "Fail"].count("event_count") == 1

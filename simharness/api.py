@@ -5,7 +5,7 @@ This module loads fast, so that a scenario whose host imports it starts fast. Co
 """
 
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING
 
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.checks import Finding, Line, RunTrace, agree, check, with_parameters
@@ -31,6 +31,9 @@ from simharness.contracts.idle_ticks import IdleTicks
 from simharness.contracts.json_kind import JsonKind
 from simharness.contracts.scenario import Scenario
 
+if TYPE_CHECKING:
+    from simharness.simulation import Run
+
 __all__ = [
     "App",
     "Complaint",
@@ -43,7 +46,6 @@ __all__ = [
     "Line",
     "ProcessExited",
     "RecordEvent",
-    "Run",
     "RunTrace",
     "Scenario",
     "ScheduleTimer",
@@ -66,13 +68,6 @@ __all__ = [
 ]
 
 
-class Run(NamedTuple):
-    """A finished run: the verdict of each assertion in declared order, and every event."""
-
-    verdicts: tuple[Verdict, ...]
-    trace: RunTrace
-
-
 def load(file: str | Path, *, seed: int | None = None) -> Scenario:
     """Return the scenario of a TOML file, with its own seed or the given one.
 
@@ -85,19 +80,14 @@ def load(file: str | Path, *, seed: int | None = None) -> Scenario:
     return loader.load(str(file), Kinds(), seed=seed).scenario
 
 
-def run(scenario: Scenario | str | Path) -> Run:
+def run(scenario: Scenario | str | Path) -> "Run":
     """Run a scenario, or a scenario file, in memory from beginning to end, and judge it.
 
     Raises:
         EngineAbort: If a host breaks a rule, which aborts the run.
         ScenarioError: If the file is wrong.
     """
-    from simharness.properties.run_in_memory import play  # noqa: PLC0415  # slow to import
     from simharness.registry import Kinds  # noqa: PLC0415  # slow to import
+    from simharness.simulation import simulate  # noqa: PLC0415  # slow to import
 
-    played = play(scenario if isinstance(scenario, Scenario) else load(scenario), Kinds())
-    lines = [
-        Line(number, record.virtual_time_ns, record.host_id, record.event["kind"], record.event)  # type: ignore[union-attr]  # no snapshot
-        for number, record in enumerate(played.ordered.events)
-    ]
-    return Run(played.verdicts(), RunTrace(played.scenario, lines))
+    return simulate(scenario if isinstance(scenario, Scenario) else load(scenario), Kinds())

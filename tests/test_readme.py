@@ -15,10 +15,10 @@ from simharness.bundle.event_encoding import encode_line
 from simharness.contracts.host import HostKind
 from simharness.core.limits import MOST_MESSAGES, Limits
 from simharness.properties.conformance import HostKindConformance
-from simharness.properties.run_in_memory import play as play_scenario
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.loader import load
+from simharness.simulation import simulate
 from tests.documents import ROOT, block, blocks, play
 
 README = "README.md"
@@ -152,7 +152,7 @@ def test_the_bundle_listing(scenario_bundle: Path) -> None:
 
 def test_the_lines_of_a_bundle() -> None:
     """They are lines of a run of this repository."""
-    played = play_scenario(load(ROOT / "scenarios/raft/forgotten_vote.toml", Kinds()).scenario, Kinds())
+    played = simulate(load(ROOT / "scenarios/raft/forgotten_vote.toml", Kinds()).scenario, Kinds())
     lines = {encode_line(record).decode() for record in played.ordered.events}
     assert set(block(GUIDE, "test", "lines").text.splitlines(keepends=True)) <= lines
 

@@ -15,7 +15,7 @@ from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import complain
 from simharness.cli.waiting_messages import LinkWaits
 from simharness.contracts.assertions import Verdict
-from simharness.contracts.program_events import PROGRAM_FAILED, PROGRAM_KIND, program_output
+from simharness.contracts.program_events import PROGRAM_KIND, program_output
 from simharness.contracts.records import ENGINE_EVENTS
 from simharness.contracts.scenario import Scenario
 from simharness.contracts.termination import Termination
@@ -204,9 +204,9 @@ def _places(args: argparse.Namespace, loaded: list[Loaded]) -> list[Path]:
 
 
 class _Drive:
-    """Runs an engine to its end, and keeps the numbers of its dispatches and failed programs."""
+    """Runs an engine to its end, and keeps the number of its dispatches."""
 
-    dispatches = failed_programs = 0
+    dispatches = 0
 
     def __call__(self, engine: Engine, end_ns: int) -> Termination:
         """Run the engine."""
@@ -214,7 +214,6 @@ class _Drive:
             return progress.finish(engine, end_ns)
         finally:
             self.dispatches = engine.dispatches
-            self.failed_programs = engine.event_counts.number(PROGRAM_FAILED)
 
 
 def _run_one(
@@ -262,9 +261,6 @@ def _run_one(
         _print_result(result, quotes, waits.note)
         if any(verdict.outcome == "Fail" for verdict in result.verdicts):
             _show_page(args, place, ("replay", str(place)), drive.dispatches, scenario, kinds)
-        elif drive.failed_programs:
-            failures = formatting.count(drive.failed_programs, "time")
-            print(f"note         programs failed {failures}, which no assertion forbids; --output shows the errors")
     return formatting.exit_code(result.verdicts), report | {
         "bundle": printable(str(result.bundle)),
         "digest": result.digest,

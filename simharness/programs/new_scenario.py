@@ -24,11 +24,6 @@ cache_invalidate_after_idle_ns = 60_000_000_000
 
 [[meshes]]
 shape = "full"
-
-[[assertions]]
-kind = "event_count"
-event_kind = "ProgramFailed"
-max = 0
 """
 _PEER: Final = """
 [[peers]]

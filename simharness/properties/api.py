@@ -56,6 +56,7 @@ from simharness.properties.scenario_strategies import fault_timelines, scenarios
 from simharness.properties.space_property import SpaceMachine
 from simharness.properties.spaces import Space
 from simharness.properties.topologies import chains, links, meshes, relayed, relays, rings, stars
+from simharness.simulation import Run
 
 __all__ = [
     "BANDWIDTH_DROP",
@@ -100,6 +101,7 @@ __all__ = [
     "NoFlapWhileProbesOk",
     "PeerDetectedDeadWithin",
     "RelayQueueDepthBounded",
+    "Run",
     "RunTrace",
     "SelfIncarnationBounded",
     "SimulationMachine",

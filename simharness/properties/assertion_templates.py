@@ -14,7 +14,7 @@ from simharness.contracts import assertions as made
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.checks import Finding, with_parameters
 from simharness.contracts.mutations import Mutation, PeerKill, PeerResurrect
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, default_assertions
 from simharness.core.units import NS_PER_MS, U63_MAX
 
 FOREVER_NS: Final = U63_MAX
@@ -53,14 +53,14 @@ Declared = Template | Assertion | Callable[..., Finding]
 
 
 def bound(declared: tuple[Declared, ...], facts: Facts) -> tuple[Assertion, ...]:
-    """Return the assertions that the declarations create from these facts, in declared order."""
+    """Return the assertions that the declarations create from these facts, in declared order; then the default ones."""
     found: list[Assertion] = []
     for item in declared:
         if isinstance(item, Template):
             found += item(facts)
         else:
             found.append(with_parameters(item) if isinstance(item, FunctionType) else item)  # type: ignore[arg-type]  # an assertion
-    return tuple(found)
+    return *found, *default_assertions(facts.scenario.peers, found)
 
 
 def deadline_ns(assertion: Assertion) -> int:

@@ -13,17 +13,17 @@ from simharness.contracts.assertions import Evidence, Verdict
 from simharness.contracts.records import Record
 from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.safe_repr import printable, without_controls
-from simharness.properties.run_in_memory import in_bundle_order
 from simharness.properties.session_options import Session, short
 from simharness.registry import GROUP, Kinds
 from simharness.scenario.emit import emit
+from simharness.simulation import in_bundle_order
 
 VIEW: Final = "view.html"
 """The name of the page in the folder of a failure."""
 _MOST_LINES: Final = 6
 """The most evidence lines in the text of a failure."""
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped at its limit; `simharness shrink` on this file continues it"
-_NOT_IN_A_RUN: Final = ("nondeterminism", "disagreement")
+_NOT_IN_A_RUN: Final = ("nondeterminism",)
 """Failure kinds that a single run of the scenario file cannot show."""
 
 
@@ -32,7 +32,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
 
     property_name: str
     kind: str
-    """The failed item: an assertion kind, a check, or `engine_abort`, `nondeterminism`, `disagreement`."""
+    """The failed item: an assertion kind, a check, or `engine_abort` or `nondeterminism`."""
     headline: str
     evidence: tuple[str, ...] = ()
     claim: str = ""

@@ -1,13 +1,12 @@
-"""Judges a run record by record and as a finished bundle, which must agree; repeats it on request; reports a failure."""
+"""Judges a run, and repeats it on request."""
 
 from collections import Counter
 from collections.abc import Sequence
-from itertools import compress
 
 import msgspec
 
 from simharness.assertions.evaluation import plain
-from simharness.contracts.assertions import NamedCheck, Verdict
+from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.scenario import Scenario
 from simharness.core.canonical_json import compact
@@ -15,10 +14,10 @@ from simharness.core.errors import EngineAbort
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, of_verdicts
-from simharness.properties.run_in_memory import Played, disagreements, first_difference, play, stream
 from simharness.properties.session_options import Ledger
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.simulation import Run, first_difference, simulate
 
 
 class Conclusion(msgspec.Struct, frozen=True):
@@ -30,7 +29,7 @@ class Conclusion(msgspec.Struct, frozen=True):
 
 
 def conclude(
-    played: Played,
+    played: Run,
     kinds: KindRegistry,
     *,
     again: bool,
@@ -48,19 +47,10 @@ def conclude(
     """
     scenario, records = played.scenario, played.records
     about = {"property_name": scenario.name, "scenario": scenario, "test_id": test_id}
-    verdicts = played.verdicts()
+    verdicts = played.verdicts
     counters = count(records, scenario, verdicts, delays)
-    digest = played.digest() if again else ""
+    digest = played.digest if again else ""
     failure = of_verdicts(verdicts, records, digest=digest, **about)
-    catalogued = [not isinstance(assertion, NamedCheck) for assertion in scenario.assertions]
-    streamed = msgspec.structs.replace(scenario, assertions=tuple(compress(scenario.assertions, catalogued)))
-    differing = disagreements(
-        played.ordered, tuple(compress(verdicts, catalogued)), stream(streamed, records, played.termination)
-    )
-    if differing:
-        late, early = differing[0]
-        headline = f"{late.name} {late.kind}: {late.outcome} of the bundle, {early.outcome} of the stream"
-        failure = Failure(kind="disagreement", headline=headline, **about)  # type: ignore[arg-type]
     if again or failure is not None:
         difference = first_difference_again(played, kinds)
         if difference is not None:
@@ -68,13 +58,13 @@ def conclude(
     return Conclusion(verdicts, counters, failure)
 
 
-def first_difference_again(played: Played, kinds: KindRegistry) -> str | None:
+def first_difference_again(played: Run, kinds: KindRegistry) -> str | None:
     """Run the scenario file of a run and return where the events differ, None if they are the same."""
     try:
-        second = play(loads(emit(played.scenario), kinds, name=played.scenario.name), kinds)
+        second = simulate(loads(emit(played.scenario), kinds, name=played.scenario.name), kinds)
     except EngineAbort as abort:
         return f"the second run was aborted: {abort}"
-    return None if second.digest() == played.digest() else first_difference(played.records, second.records)
+    return None if second.digest == played.digest else first_difference(played.records, second.records)
 
 
 def diverged(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:

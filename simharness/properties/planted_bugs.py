@@ -18,10 +18,10 @@ from simharness.properties import session_options
 from simharness.properties.failures import Failure, PropertyFailedError
 from simharness.properties.judge_run import Conclusion
 from simharness.properties.machine import SimulationMachine, machine_settings
-from simharness.properties.run_in_memory import Played, play
 from simharness.properties.session_options import KINDS, Options
 from simharness.registry import PLANTED_BUGS
 from simharness.scenario.loader import loads
+from simharness.simulation import Run, simulate
 
 _SEED: Final = 0
 _RUNS: Final = 8
@@ -149,15 +149,15 @@ def replay_fault(failure: Failure) -> str | None:
     """Run the scenario file of the failure; return how the run differs from the original one, or None."""
     first = _replay(failure)
     if failure.kind == "nondeterminism":
-        runs = {first.digest(), *(_replay(failure).digest() for _ in range(_RUNS))}
+        runs = {first.digest, *(_replay(failure).digest for _ in range(_RUNS))}
         return None if len(runs) > 1 else "runs of the file give one digest"
-    if failure.digest and first.digest() != failure.digest:
+    if failure.digest and first.digest != failure.digest:
         return "the file's run has another digest than the run that was found"
-    verdicts = [verdict for verdict in first.verdicts() if verdict.kind == failure.kind]
+    verdicts = [verdict for verdict in first.verdicts if verdict.kind == failure.kind]
     return (
         None if any(verdict.outcome == "Fail" for verdict in verdicts) else f"{failure.kind} does not fail on the file"
     )
 
 
-def _replay(failure: Failure) -> Played:
-    return play(loads(failure.toml(), KINDS, name=failure.scenario.name), KINDS)
+def _replay(failure: Failure) -> Run:
+    return simulate(loads(failure.toml(), KINDS, name=failure.scenario.name), KINDS)

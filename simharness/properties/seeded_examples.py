@@ -22,9 +22,9 @@ from simharness.core.side_effects import side_effects_limited
 from simharness.properties.effects import Effects
 from simharness.properties.judge_run import Conclusion
 from simharness.properties.machine import SimulationMachine, limits_of, machine_settings
-from simharness.properties.run_in_memory import Played
 from simharness.properties.space_property import SpaceMachine
 from simharness.properties.spaces import Space
+from simharness.simulation import Run
 
 SEPARATOR: Final = "::"
 """Separates file and class in the id of a test."""
@@ -44,7 +44,7 @@ class Example(NamedTuple):
     scenario: Scenario
     draws_ns: tuple[int, ...] = ()
     """The virtual time of each draw; empty if all were made before the run."""
-    run: tuple[Played, Effects] | None = None
+    run: tuple[Run, Effects] | None = None
     """Its run, if it had to run to be drawn."""
     failed_assert: BaseException | None = None
     """The error of an `assert` in a rule or invariant of the property."""

@@ -14,9 +14,9 @@ from simharness.core.errors import InputError
 from simharness.core.limits import Limits
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.judge_run import aborted, first_difference_again
-from simharness.properties.run_in_memory import attempt, play
 from simharness.properties.session_options import Session
 from simharness.shrink.shrinker import Progress, Shrinker
+from simharness.simulation import simulate
 
 MOST_RUNS: Final = 1_000
 MOST_DISPATCHES: Final = 2_000_000
@@ -42,7 +42,7 @@ def shrink_failure(failure: Failure, session: Session, limits: Limits) -> Failur
         session.observer.shrinking(best, progress.percent)
 
     def differs(scenario: Scenario) -> bool:
-        return any(first_difference_again(play(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
+        return any(first_difference_again(simulate(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
 
     try:
         shrunk = Shrinker(
@@ -67,8 +67,8 @@ def _judged(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Li
     """Return the failure of a smaller scenario, with its own time and evidence."""
     if before.kind == "nondeterminism":
         return replace(before, scenario=scenario)
-    played = attempt(scenario, kinds, limits=limits)
-    if played.aborted is not None:
-        return aborted(played.aborted, scenario, test_id=before.test_id)
+    played = simulate(scenario, kinds, limits=limits, catch_abort=True)
+    if played.abort is not None:
+        return aborted(played.abort, scenario, test_id=before.test_id)
     about = {"property_name": before.property_name, "scenario": scenario, "test_id": before.test_id}
-    return of_verdicts(played.verdicts(), played.records, digest=played.digest(), **about) or before
+    return of_verdicts(played.verdicts, played.records, digest=played.digest, **about) or before

@@ -18,8 +18,8 @@ from simharness.core.units import NS_PER_S
 from simharness.properties.assertion_templates import Declared, Facts, bound, deadline_ns
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
-from simharness.properties.run_in_memory import Played
 from simharness.runner import engine_for, kinds_of
+from simharness.simulation import Run
 
 
 class DrivenRun:
@@ -170,11 +170,11 @@ class DrivenRun:
         """Close the hosts of an abandoned run."""
         self._engine.close()
 
-    def finish(self, name: str) -> Played:
+    def finish(self, name: str) -> Run:
         """End the run and return it with its scenario.
 
         Raises:
             EngineAbort: If the run is aborted.
         """
         scenario = self.scenario(name)
-        return Played(scenario, self._sink, self._engine.finish(scenario.duration_ns))
+        return Run(scenario, self._sink.records, self._engine.finish(scenario.duration_ns))

@@ -14,11 +14,11 @@ from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, describe, of_verdicts
 from simharness.properties.judge_run import aborted
 from simharness.properties.machine import SimulationMachine
-from simharness.properties.run_in_memory import Played, play
 from simharness.properties.scenario_header import Header, header_of
 from simharness.properties.session_options import with_session_options
 from simharness.pytest_plugin.artefacts import save_failure
 from simharness.scenario.loader import load
+from simharness.simulation import Run, simulate
 
 
 class ScenarioFailed(Exception):  # noqa: N818  # named like the outcome it reports
@@ -53,11 +53,11 @@ class ScenarioItem(pytest.Item):
         scenario = loaded.scenario
         observer = Effects()
         try:
-            played = play(scenario, now.kinds, observer=observer)
+            played = simulate(scenario, now.kinds, observer=observer)
         except EngineAbort as abort:
             failure = aborted(abort, scenario, test_id=self.nodeid)
             raise ScenarioFailed(f"{describe(failure, now)}\n{save_failure(failure, now)}") from None
-        verdicts = played.verdicts()
+        verdicts = played.verdicts
         seen = count(played.records, scenario, verdicts, observer)
         wrong = self._wrong(verdicts, seen.get(self.header.counter or "", 0))
         if wrong is not None:
@@ -76,7 +76,7 @@ class ScenarioItem(pytest.Item):
             case "sensitivity-study":
                 return None if counted else f"counter {self.header.counter} is zero: the study shows nothing"
 
-    def _explain(self, wrong: str, played: Played, verdicts: tuple[Verdict, ...]) -> str:
+    def _explain(self, wrong: str, played: Run, verdicts: tuple[Verdict, ...]) -> str:
         now = session_options.current()
         lines = [f"{self.path}", f"expected: {self.header.expected}; {wrong}"]
         lines += [f"  {verdict.outcome:12} {verdict.name} {verdict.kind}" for verdict in verdicts]
@@ -85,7 +85,7 @@ class ScenarioItem(pytest.Item):
             played.records,
             property_name=played.scenario.name,
             scenario=played.scenario,
-            digest=played.digest(),
+            digest=played.digest,
             test_id=self.nodeid,
         )
         if failure is not None:

@@ -23,13 +23,13 @@ from simharness.properties.faults import ENDS
 from simharness.properties.judge_run import diverged
 from simharness.properties.machine import SimulationMachine, limits_of
 from simharness.properties.profiles import PROFILES
-from simharness.properties.run_in_memory import Played, play
 from simharness.properties.session_options import KINDS, ROOT, Options, Session, with_session_options
 from simharness.pytest_plugin import artefacts, session_state, summary
 from simharness.pytest_plugin.collect import RefusedMachine, ScenarioFile, refusal_of
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
+from simharness.simulation import Run, simulate
 from simharness.sweep.hash_seeds import difference_by_hash_seed
 
 
@@ -99,10 +99,10 @@ class Recorder:
         refused.reason = reason
         return refused
 
-    def play(self, path: str) -> Played:
+    def play(self, path: str) -> Run:
         """Load and run a scenario file in memory, under the session's SWIM options."""
         kinds = self._session.kinds
-        return play(load(path, kinds, reconfigure=with_session_options).scenario, kinds)
+        return simulate(load(path, kinds, reconfigure=with_session_options).scenario, kinds)
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         """Seed every machine; refuse two properties with the same name."""
@@ -217,7 +217,6 @@ class Recorder:
         for line in (
             *summary.often_inconclusive(totals),
             *summary.doubtful_passes(totals),
-            *summary.failed_programs(totals),
         ):
             terminalreporter.write_line(f"simharness: {without_controls(line)}", yellow=True)
 

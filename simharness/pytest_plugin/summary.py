@@ -10,7 +10,6 @@ from rich.console import Console
 from rich.table import Table
 
 from simharness.assertions.typo_hint import remark
-from simharness.contracts.program_events import PROGRAM_FAILED
 from simharness.properties.coverage import DECIDED, INCONCLUSIVE
 from simharness.properties.session_options import Ledger
 
@@ -123,16 +122,6 @@ def doubtful_passes(summaries: Sequence[PropertySummary]) -> list[str]:
         for item in summaries
         for name, said in sorted(item.remarks.items())
         if not item.counters.get(f"{_EVENT}{name}")
-    ]
-
-
-def failed_programs(summaries: Sequence[PropertySummary]) -> list[str]:
-    """Return a line for every property that passed although programs failed. It may have tested very little."""
-    forbid = f'sim.EventCount(event_kind="{PROGRAM_FAILED}", max=0)'
-    return [
-        f"{item.name}: programs failed ({times} in all). To see why, add the assertion {forbid}"
-        for item in summaries
-        if (times := item.counters.get(f"{_EVENT}{PROGRAM_FAILED}")) and not item.failed
     ]
 
 

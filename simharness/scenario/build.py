@@ -27,7 +27,7 @@ from simharness.contracts.mutations import (
     RelayCapacityChange,
     RelayPeerConnDown,
 )
-from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
+from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl, default_assertions
 from simharness.contracts.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, aimed
 from simharness.core.errors import InputError
 from simharness.scenario.error_text import shown, type_word, unknown
@@ -109,7 +109,7 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
         mutations=tuple([one for one in found if not isinstance(one, Triggered)]),
         triggered=tuple([one for one in found if isinstance(one, Triggered)]),
         snapshots=snapshots,
-        assertions=assertions,
+        assertions=(*assertions, *default_assertions(peers, assertions)),
     )
 
 

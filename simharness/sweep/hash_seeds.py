@@ -16,11 +16,11 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.limits import Limits
 from simharness.core.signals import signals_blocked
 from simharness.properties.failures import kinds_only_this_process_knows
-from simharness.properties.run_in_memory import attempt, first_different_line
 from simharness.properties.session_options import KINDS
 from simharness.registry import BUILT_IN, Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.simulation import first_different_line, simulate
 from simharness.sweep.worker_process import HASH_SEED, WorkerProcess, WorkerSetup, result_of
 
 _ROUNDS: Final = tuple(range(first, first + 4) for first in range(1, 17, 4))
@@ -105,6 +105,6 @@ def _run_in_worker(text: str, local_kinds: Iterable[HostKind], limits: Limits) -
     kinds = Kinds()
     for kind in local_kinds:
         kinds.register(kind)
-    played = attempt(loads(text, kinds), kinds, limits=limits)
-    fails = played.aborted is not None or any(verdict.outcome == "Fail" for verdict in played.verdicts())
+    played = simulate(loads(text, kinds), kinds, limits=limits, catch_abort=True)
+    fails = played.abort is not None or any(verdict.outcome == "Fail" for verdict in played.verdicts)
     return _Run([*event_lines(played.records)], fails)

@@ -18,9 +18,9 @@ from simharness.core.limits import Limits
 from simharness.core.safe_repr import file_and_line
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
-from simharness.properties.run_in_memory import Played, play
 from simharness.properties.seeded_examples import Example
 from simharness.scenario.emit import emit
+from simharness.simulation import Run, simulate
 from simharness.sweep.event_patterns import event_patterns
 from simharness.sweep.guided_search import ExampleId, GuidedRow
 
@@ -96,7 +96,7 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
             raise aborted
         played, effects = run or _run(scenario, kinds, limits)
         result = _judged(played, effects)
-        if seed % TWICE_EVERY == 0 and play(scenario, kinds).digest() != result["events_sha256"]:
+        if seed % TWICE_EVERY == 0 and simulate(scenario, kinds).digest != result["events_sha256"]:
             result["outcome"] = "Diverged"
         records = played.records
     except EngineAbort as abort:
@@ -113,21 +113,21 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
     return head | result
 
 
-def _run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> tuple[Played, Effects]:
+def _run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> tuple[Run, Effects]:
     effects = Effects()
     observer = effects if faults_of(scenario) else None
-    return play(scenario, kinds, observer=observer, limits=limits), effects
+    return simulate(scenario, kinds, observer=observer, limits=limits), effects
 
 
-def _judged(played: Played, effects: Effects) -> Row:
+def _judged(played: Run, effects: Effects) -> Row:
     scenario = played.scenario
     declared = (*scenario.mutations, *(one.mutation for one in scenario.triggered))
-    verdicts = played.verdicts()
+    verdicts = played.verdicts
     effect = count(played.records, scenario, verdicts, effects)
     faults = dict.fromkeys(sorted(kind_of(mutation) for mutation in declared), 0)
     return {
         "outcome": _worst(verdicts),
-        "events_sha256": played.digest(),
+        "events_sha256": played.digest,
         "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in verdicts).items())),
         "failed": [_about(verdict) for verdict in verdicts if verdict.outcome == "Fail"],
         "faults": {kind: effect[kind] for kind in faults},

@@ -17,7 +17,7 @@ from simharness.contracts.program_events import program_output
 from simharness.contracts.scenario import Scenario
 from simharness.core.canonical_json import readable
 from simharness.core.safe_repr import printable
-from simharness.properties.run_in_memory import attempt
+from simharness.simulation import simulate
 
 _WORDS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}
 _MOST_NAMES: Final = 4
@@ -81,20 +81,20 @@ def record_run(scenario: Scenario, kinds: KindRegistry, replay: str) -> tuple[Ru
         InputError: If a kind is not known.
     """
     calls = CallTrace()
-    played = attempt(scenario, kinds, trace=calls)
+    played = simulate(scenario, kinds, trace=calls, catch_abort=True)
     lines, call_of = [], {}
     for number, record in enumerate(played.ordered.events):
         event: Mapping[str, Any] = record.event  # type: ignore[union-attr]  # no snapshot
         lines.append(Line(number, record.virtual_time_ns, record.host_id, event["kind"], event))
         if record.sequence in calls.call_of_record:
             call_of[number] = calls.call_of_record[record.sequence]
-    failures = [failure_of(verdict, lines) for verdict in played.verdicts() if verdict.outcome == "Fail"]
+    failures = [failure_of(verdict, lines) for verdict in played.verdicts if verdict.outcome == "Fail"]
     end_ns = played.termination.at_ns
-    if played.aborted is not None:
-        failures.insert(0, Failure("aborted", str(played.aborted), end_ns, ()))
+    if played.abort is not None:
+        failures.insert(0, Failure("aborted", str(played.abort), end_ns, ()))
     trace = RunTrace(played.scenario, lines)
     messages = read_messages(calls.messages, scenario)
-    return RunStory(trace, calls.calls, messages, call_of, failures, end_ns, replay), played.digest()
+    return RunStory(trace, calls.calls, messages, call_of, failures, end_ns, replay), played.digest
 
 
 def calls_before(story: RunStory) -> set[int]:

@@ -13,7 +13,7 @@ from simharness.bundle.event_encoding import snapshot_object
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.scenario import SnapshotDecl
 from simharness.core.canonical_json import readable
-from simharness.properties.run_in_memory import attempt
+from simharness.simulation import simulate
 from simharness.view.run_story import RunStory
 
 _EVENLY: Final = 300
@@ -152,7 +152,7 @@ def sample_states(story: RunStory, kinds: KindRegistry, start_ns: int, end_ns: i
         duration_ns=last_ns,
     )
     hosts: dict[str, dict[int, dict[str, Any]]] = {peer.id: {} for peer in scenario.peers}
-    for record, _ in attempt(again, kinds, wanted_events=frozenset()).ordered.snapshots:
+    for record, _ in simulate(again, kinds, wanted_events=frozenset(), catch_abort=True).ordered.snapshots:
         hosts[record.host_id][record.virtual_time_ns] = snapshot_object(record)
     return SampledStates(ordered, hosts, last_ns)
 

@@ -10,9 +10,9 @@ from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
 from simharness.contracts.records import EventRecord
 from simharness.core.units import NS_PER_S
-from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS
 from simharness.properties.topologies import peer_ids
+from simharness.simulation import simulate
 from simharness.systems.swim.strategies import swim_cluster
 
 DURATION_S: Final = 60
@@ -70,7 +70,7 @@ def row(peers: int, condition: str, *, lifeguard: bool) -> list[Any]:
     restarted = [mutation.peer for mutation in script if isinstance(mutation, PeerResurrect)]
     noticed: dict[str | None, int] = {}
     false = messages = size = 0
-    for record in play(msgspec.structs.replace(cluster, seed=1), KINDS).records:
+    for record in simulate(msgspec.structs.replace(cluster, seed=1), KINDS).records:
         if not isinstance(record, EventRecord):
             continue
         event = record.event

@@ -9,7 +9,7 @@ import msgspec
 from simharness.assertions.streaming import StreamingEvaluator
 from simharness.contracts.records import EventRecord
 from simharness.core.units import NS_PER_S
-from simharness.properties.run_in_memory import Played, play
+from simharness.simulation import Run, simulate
 from simharness.systems.training.checks import hub_connectivity
 from simharness.systems.training.config import POLICIES, STRATEGIES
 from simharness.systems.training.planted_bugs import BUGS
@@ -117,9 +117,9 @@ def training_steady(scale: Scale) -> list[Row]:
     """What invariant 4 says of honest and of eager rollbacks with `steady` at half its ticks, at its ticks, and at twice."""
     bug = next(bug for bug in BUGS if bug.name == "EAGER_ROLLBACK")
     seeds = range(scale.of(60, 2))
-    honest = [play(scenario_of(Case(seed, "ring", POLICIES[seed % 2]), bug.mix), KINDS) for seed in seeds]
+    honest = [simulate(scenario_of(Case(seed, "ring", POLICIES[seed % 2]), bug.mix), KINDS) for seed in seeds]
     wrong = msgspec.structs.replace(bug.mix, table={**bug.mix.table, "defects": [bug.name], "guards": False})
-    eager = [play(scenario_of(Case(seed, "ring", POLICIES[seed % 2]), wrong), KINDS) for seed in seeds]
+    eager = [simulate(scenario_of(Case(seed, "ring", POLICIES[seed % 2]), wrong), KINDS) for seed in seeds]
     usual = hub_connectivity.STEADY_TICKS
     rows = []
     try:
@@ -138,12 +138,12 @@ def training_steady(scale: Scale) -> list[Row]:
     return rows
 
 
-def _rollbacks(played: Played) -> int:
+def _rollbacks(played: Run) -> int:
     return sum(isinstance(one, EventRecord) and one.event["kind"] == "TrainRollback" for one in played.records)
 
 
-def _accused(played: Played) -> bool:
-    return any(one.kind == "train_step_order" and one.outcome == "Fail" for one in played.verdicts())
+def _accused(played: Run) -> bool:
+    return any(one.kind == "train_step_order" and one.outcome == "Fail" for one in played.verdicts)
 
 
 if __name__ == "__main__":

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
+import simharness as sim
+from simharness.contracts.scenario import with_default_assertions
 from simharness.programs.new_scenario import scenario_text
-from simharness.pytest_plugin.summary import PropertySummary, failed_programs
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
@@ -84,17 +85,15 @@ def test_no_debugger_opens_after_the_end(tmp_path: Path) -> None:
     assert "no debugger opened: the program of n1 did nothing after 5 s" in said.stdout
 
 
-def test_a_failed_program_is_mentioned_without_an_assertion(simharness: Terminal) -> None:
-    """`run` and the summary of a property both say so. The short form of the file names the program once."""
+def test_a_failed_program_fails_a_run_without_assertions(simharness: Terminal) -> None:
+    """Ruling V20. The short form of the file names the program once."""
     scenario = scenario_of("waiting:fails", peers=("a", "b"))
     text = emit(scenario, brief=True)
-    assert (text.count("entry"), loads(text, Kinds())) == (1, scenario)
+    assert (text.count("entry"), loads(text, Kinds())) == (1, with_default_assertions(scenario))
     simharness.directory.joinpath("fails.toml").write_text(text, "utf-8")
-    assert "programs failed 4 times" in simharness("run", "fails.toml").out
-    summaries = [
-        PropertySummary(name=name, counters={f"event:{name}": 2}) for name in ("ProgramFailed", "ProgramEnded")
-    ]
-    assert [line.partition(":")[0] for line in failed_programs(summaries)] == ["ProgramFailed"]
+    said = simharness("run", "fails.toml", "--no-page")
+    assert (said.code, "event_kind=ProgramFailed" in said.out) == (1, True)
+    assert [verdict.outcome for verdict in sim.run(scenario).verdicts] == ["Fail"]
 
 
 def test_an_argument_that_toml_must_escape() -> None:

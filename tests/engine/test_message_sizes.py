@@ -2,9 +2,9 @@
 
 import pytest
 
-from simharness.properties.run_in_memory import play
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
+from simharness.simulation import simulate
 
 TEXT = """
 name = "sizes"
@@ -47,5 +47,5 @@ max_bytes = %d
 def test_a_kind_that_records_no_sends_is_judged_too(bound: int, outcome: str) -> None:
     """The engine records the sends if the scenario asks for their sizes."""
     kinds = Kinds()
-    run = play(loads(TEXT % bound, kinds, name="sizes"), kinds)
-    assert [verdict.outcome for verdict in run.verdicts()] == [outcome]
+    run = simulate(loads(TEXT % bound, kinds, name="sizes"), kinds)
+    assert [verdict.outcome for verdict in run.verdicts] == [outcome]

@@ -4,8 +4,8 @@ import pytest
 
 from simharness import api
 from simharness.contracts.call_trace import CallTrace
-from simharness.properties.run_in_memory import attempt
 from simharness.registry import Kinds
+from simharness.simulation import simulate
 from tests.documents import ROOT
 
 
@@ -15,7 +15,10 @@ from tests.documents import ROOT
 def test_the_trace_changes_no_record(file: str) -> None:
     """The digest is the same with and without it. Each cause comes before its effect."""
     scenario, trace = api.load(ROOT / f"scenarios/{file}.toml"), CallTrace()
-    assert attempt(scenario, Kinds(), trace=trace).digest() == attempt(scenario, Kinds()).digest()
+    assert (
+        simulate(scenario, Kinds(), trace=trace, catch_abort=True).digest
+        == simulate(scenario, Kinds(), catch_abort=True).digest
+    )
     assert all(cause < number for number, call in enumerate(trace.calls) for cause in call.after)
     for message in trace.messages:
         assert message.sent_at_ns <= message.ended_at_ns

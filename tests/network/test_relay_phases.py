@@ -14,11 +14,11 @@ from simharness.contracts.records import EventRecord
 from simharness.core.canonical_json import compact
 from simharness.core.units import transmission_ns
 from simharness.network.link_network import LinkNetwork
-from simharness.properties.run_in_memory import play
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
+from simharness.simulation import simulate
 from tests.lint.check import ROOT
 from tests.network.build import MS, S, arrive, link, relay, scenario
 
@@ -131,7 +131,7 @@ class Passed(NamedTuple):
 def undisturbed() -> list[Passed]:
     """Pair each delivery with its dequeue: messages of one pair keep their order from leg to leg."""
     watch = Watched()
-    run = play(loads(tomli_w.dumps(document()), KINDS), KINDS, observer=watch)
+    run = simulate(loads(tomli_w.dumps(document()), KINDS), KINDS, observer=watch)
     left: dict[tuple[str, str], list[int]] = {}
     for record in run.records:
         if type(record) is EventRecord and record.event["kind"] == "RelayDequeue":
@@ -183,8 +183,8 @@ def depth_under(policy: Path) -> str:
     [mine] = declared.relays
     relays = (msgspec.structs.replace(other, id=mine.id),)
     [depth] = [item for item in declared.assertions if isinstance(item, RelayQueueDepthBounded)]
-    run = play(msgspec.structs.replace(declared, relays=relays, assertions=(depth,)), KINDS)
-    return str(run.verdicts()[0].outcome)
+    run = simulate(msgspec.structs.replace(declared, relays=relays, assertions=(depth,)), KINDS)
+    return str(run.verdicts[0].outcome)
 
 
 @pytest.mark.slow
@@ -219,7 +219,7 @@ def test_r5_new_event_kinds_pass_through_unchanged(tmp_path: Path) -> None:
     bundle = Bundle(run_to_bundle(loaded, tmp_path / "bundle", KINDS).bundle)
     emitted = [
         record
-        for record in play(loaded.scenario, KINDS).records
+        for record in simulate(loaded.scenario, KINDS).records
         if type(record) is EventRecord and record.event["kind"] in NEW_KINDS
     ]
     emitted.sort(key=lambda record: (record.virtual_time_ns, record.sequence))

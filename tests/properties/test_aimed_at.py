@@ -5,9 +5,9 @@ import pytest
 from simharness.contracts.assertions import EventCount
 from simharness.properties import LOSS_BURST, MESSAGE_DELAY, SimulationMachine, aimed_at, ints, meshes, swarm
 from simharness.properties.profiles import FIX
-from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS
 from simharness.scenario.loader import loads
+from simharness.simulation import simulate
 from tests.properties.running import explore
 from tests.properties.toy import StreamKind
 
@@ -50,6 +50,6 @@ def test_an_aimed_fault_is_found_and_replayed(machine):
     assert failure.kind == "event_count"
     assert failure.scenario.triggered
     assert "[mutations.after]" in failure.toml() or "after = " in failure.toml()
-    played = play(loads(failure.toml(), KINDS), KINDS)
-    assert played.digest() == failure.digest
-    assert [verdict.outcome for verdict in played.verdicts()] == ["Fail"]
+    played = simulate(loads(failure.toml(), KINDS), KINDS)
+    assert played.digest == failure.digest
+    assert [verdict.outcome for verdict in played.verdicts] == ["Fail"]

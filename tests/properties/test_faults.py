@@ -29,12 +29,12 @@ from simharness.core.errors import InputError
 from simharness.properties import SimulationMachine, meshes, relayed, scenarios, swarm
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import ENDS, FAULTS, Swarm
-from simharness.properties.run_in_memory import play
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.session_options import KINDS
 from simharness.runner import kinds_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.simulation import simulate
 from tests.documents import ROOT
 from tests.properties.toy import StoringKind, StreamKind
 
@@ -137,7 +137,7 @@ def test_faults_hit_only_chosen_peers(peers, chosen):
     machine = type("Chosen", (SimulationMachine,), {"faults": faults, "max_duration_ms": 1_000})
     machine.scenarios = meshes({StreamKind(): 3, StoringKind(): 2})
     examples = SeededExamples("chosen", machine)
-    runs = [play(examples.example(seed, DrawLog()).scenario, KINDS) for seed in range(12)]
+    runs = [simulate(examples.example(seed, DrawLog()).scenario, KINDS) for seed in range(12)]
     mutations = [record.mutation for run in runs for record in run.records if isinstance(record, MutationRecord)]
     for mutation in mutations:
         match mutation:

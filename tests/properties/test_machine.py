@@ -29,10 +29,10 @@ from simharness.properties import (
 from simharness.properties.failures import describe, folder_name, replay_lines
 from simharness.properties.machine import machine_settings
 from simharness.properties.profiles import CI, FIX, NIGHTLY
-from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS, Options, Session
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.simulation import simulate
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import explore
 from tests.properties.toy import StreamHost, StreamKind
@@ -108,9 +108,9 @@ def test_the_planted_bug_is_found_and_shrunk(found):
     burst = fault.mutation if isinstance(fault, Triggered) else fault
     assert isinstance(burst, LossBurst)
     assert len(burst.links) == 1
-    played = play(loads(failure.toml(), KINDS), KINDS)
-    assert [verdict.outcome for verdict in played.verdicts()] == ["Fail"]
-    assert played.digest() == failure.digest
+    played = simulate(loads(failure.toml(), KINDS), KINDS)
+    assert [verdict.outcome for verdict in played.verdicts] == ["Fail"]
+    assert played.digest == failure.digest
     assert ledger.failures["event_count"].toml() == failure.toml()
 
 
@@ -236,7 +236,7 @@ def test_an_abort_is_a_failure_with_a_file():
     assert "host-raised" in error.failure.headline
     assert "RuntimeError: fifth" in error.failure.headline
     with pytest.raises(EngineAbort, match="fifth"):
-        play(loads(error.failure.toml(), KINDS), KINDS)
+        simulate(loads(error.failure.toml(), KINDS), KINDS)
 
 
 class Counting(StreamHost):
@@ -338,7 +338,7 @@ def test_two_machines_at_once_do_not_meet():
         for step in zip(*map(steps, machines, interleaved), strict=True):
             for act in step:
                 act()
-        return [machine.run.finish("x").digest() for machine in machines]
+        return [machine.run.finish("x").digest for machine in machines]
 
     with session_options.using(Options()):
         together, alone = run(*bases), [*run(bases[0]), *run(bases[1])]

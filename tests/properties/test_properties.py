@@ -12,9 +12,9 @@ from simharness.contracts.records import ENGINE_EVENTS, EventRecord
 from simharness.core.errors import InputError
 from simharness.properties import SimulationMachine, chains, meshes, relayed, rings, stars
 from simharness.properties.registry import LIBRARY, PROPERTIES, property_named
-from simharness.properties.run_in_memory import in_bundle_order, play
 from simharness.properties.session_options import KINDS
 from simharness.scenario.loader import load
+from simharness.simulation import in_bundle_order, simulate
 from simharness.systems.swim import checks
 from simharness.systems.swim.strategies import swim_cluster
 from tests.documents import block
@@ -28,7 +28,7 @@ CHECKS = [name for name, value in vars(checks).items() if hasattr(value, MARK)]
 def calm():
     """Three peers, nothing happens: scenario and records."""
     scenario = swim_cluster({"peers": 3, "latency_ms": 20}, duration_ms=5_000)
-    return scenario, play(scenario, KINDS).records
+    return scenario, simulate(scenario, KINDS).records
 
 
 def outcome(name: str, scenario, records) -> str:
@@ -233,7 +233,7 @@ def test_the_deployed_profile_flaps(tmp_path: Path) -> None:
         len(scenario.peers) <= 3
     )  # the space has at least four; the failure is shrunk as a file, which may have fewer
     assert scenario.mutations == ()
-    failed = [verdict.kind for verdict in play(scenario, KINDS).verdicts() if verdict.outcome == "Fail"]
+    failed = [verdict.kind for verdict in simulate(scenario, KINDS).verdicts if verdict.outcome == "Fail"]
     assert "no_flap_while_probes_ok" in failed or "self_incarnation_bounded" in failed
 
 

@@ -3,20 +3,25 @@
 import pytest
 from hypothesis import find, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from simharness.contracts.assertions import AllAliveAt, ConvergenceAfter, EventCount
+from simharness.contracts.assertions import AllAliveAt, ConvergenceAfter, EventCount, NamedCheck
 from simharness.contracts.mutations import Partition, PeerKill, kind_of
+from simharness.core.draw_log import DrawLog
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.properties import ConvergenceAfter as Convergence
 from simharness.properties import NoFlapWhileProbesOk, PeerDetectedDeadWithin, meshes, scenarios, swarm
 from simharness.properties.faults import FAULTS
-from simharness.properties.run_in_memory import disagreements, first_difference, play, stream
+from simharness.properties.registry import PROPERTIES, property_named
+from simharness.properties.seeded_examples import examples_of_machine
 from simharness.properties.session_options import KINDS
 from simharness.properties.stepwise_run import DrivenRun
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.simulation import first_difference, simulate
 from simharness.systems.swim.strategies import swim_meshes
+from tests.properties.stream_oracle import disagreements, stream
 
 MS = NS_PER_MS
 
@@ -27,7 +32,7 @@ def base(space=None):
 
 def again(played):
     """Run the file of a run."""
-    return play(loads(emit(played.scenario), KINDS), KINDS)
+    return simulate(loads(emit(played.scenario), KINDS), KINDS)
 
 
 @settings(max_examples=25)
@@ -107,7 +112,7 @@ def test_the_quiet_phase():
     expected = ConvergenceAfter(after_ns=6 * NS_PER_S, within_ns=20 * NS_PER_S, peers=("a", "b", "c"))
     assert played.scenario.assertions == (expected,)
     assert len(played.scenario.snapshots) == 20
-    assert [verdict.outcome for verdict in played.verdicts()] == ["Pass"]
+    assert [verdict.outcome for verdict in played.verdicts] == ["Pass"]
     assert first_difference(played.records, again(played).records) is None
 
 
@@ -123,13 +128,23 @@ def test_a_disagreement_is_seen():
     run = DrivenRun(base(meshes(peers=2)), KINDS, (EventCount(event_kind="EchoReceived", max=3),))
     run.advance(NS_PER_S)
     played = run.finish("x")
-    late, early = played.verdicts(), stream(played.scenario, played.records, played.termination)
+    late, early = played.verdicts, stream(played.scenario, played.records, played.termination)
     assert late[0].outcome == "Fail"
     assert disagreements(played.ordered, late, early) == []
     first = next(record for record in played.records if record.event["kind"] == "EchoReceived")
     without = [record for record in played.records if record is not first]
     shorter = stream(played.scenario, without, played.termination)
     assert disagreements(played.ordered, late, shorter) == [(late[0], shorter[0])]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", PROPERTIES)
+def test_stream_and_bundle_agree_on_the_examples_of_the_library(name):
+    """The machine stops at a Fail of the stream, and reports that of the bundle."""
+    drawn = examples_of_machine(name, property_named(name)).example(1, DrawLog()).scenario
+    built_in = tuple(assertion for assertion in drawn.assertions if not isinstance(assertion, NamedCheck))
+    run = simulate(replace(drawn, assertions=built_in), KINDS)
+    assert disagreements(run.ordered, run.verdicts, stream(run.scenario, run.records, run.termination)) == []
 
 
 def test_the_first_difference_is_shown():

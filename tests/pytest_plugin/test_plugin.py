@@ -322,7 +322,7 @@ def test_the_fixture_runs_a_scenario(tmp_path):
     """`scenario(path)` loads, runs in memory, and gives records, verdicts and digest; `--swim-*` options reach it."""
     body = (
         "def test_it(scenario):\n    played = scenario('s.toml')\n"
-        "    assert [v.outcome for v in played.verdicts()] == ['Pass']\n    assert played.records and len(played.digest()) == 64\n"
+        "    assert [v.outcome for v in played.verdicts] == ['Pass']\n    assert played.records and len(played.digest) == 64\n"
     )
     place = project(tmp_path, test_fixture=body)
     place.joinpath("s.toml").write_text(SCENARIO.format(100))

@@ -8,10 +8,10 @@ from simharness.contracts.assertions import Verdict
 from simharness.contracts.records import EventRecord, SnapshotRecord
 from simharness.contracts.scenario import Scenario
 from simharness.core import canonical_json
-from simharness.properties.run_in_memory import Played, play
 from simharness.properties.scenario_header import Header, header_of
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
+from simharness.simulation import Run, simulate
 from tests.lint.check import ROOT
 
 LIBRARY: Final = ROOT / "scenarios"
@@ -40,15 +40,15 @@ def declared(name: str) -> Scenario:
 
 
 @cache
-def finished(name: str) -> Played:
+def finished(name: str) -> Run:
     """Its run."""
-    return play(declared(name), KINDS)
+    return simulate(declared(name), KINDS)
 
 
 @cache
 def verdicts(name: str) -> tuple[Verdict, ...]:
     """What its run is judged."""
-    return finished(name).verdicts()
+    return finished(name).verdicts
 
 
 def failed(found: tuple[Verdict, ...]) -> list[str]:
@@ -57,17 +57,17 @@ def failed(found: tuple[Verdict, ...]) -> list[str]:
     return sorted(verdict.kind for verdict in found if verdict.outcome == "Fail")
 
 
-def records(run: Played, *kinds: str) -> list[EventRecord]:
+def records(run: Run, *kinds: str) -> list[EventRecord]:
     """The event records of these kinds, in order of emission."""
     return [record for record in run.records if type(record) is EventRecord and record.event["kind"] in kinds]
 
 
-def count(run: Played, *kinds: str, **fields: Any) -> int:
+def count(run: Run, *kinds: str, **fields: Any) -> int:
     """How many events of these kinds have these field values."""
     return sum(all(record.event.get(k) == v for k, v in fields.items()) for record in records(run, *kinds))
 
 
-def snapshots(run: Played, host: str) -> dict[int, dict[str, Any]]:
+def snapshots(run: Run, host: str) -> dict[int, dict[str, Any]]:
     """What a host showed, by time."""
     shown = [record for record in run.records if isinstance(record, SnapshotRecord) and record.host_id == host]
     return {record.virtual_time_ns: canonical_json.parse(record.snapshot) for record in shown}

@@ -10,10 +10,10 @@ import pytest
 from simharness.bundle.digest import event_lines
 from simharness.bundle.reader import Bundle
 from simharness.contracts.mutations import LossBurst, Mutation, PeerKill, RelayPeerConnDown
-from simharness.properties.run_in_memory import Played, play
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.loader import load
+from simharness.simulation import Run, simulate
 from tests.scenario_files.library import (
     FILES,
     KINDS,
@@ -47,16 +47,16 @@ def members(family: str) -> list[str]:
     return [name for name in FILES if name.startswith(f"{family}/") and "healthy" not in name]
 
 
-def with_mutations(name: str, *more: Mutation) -> Played:
+def with_mutations(name: str, *more: Mutation) -> Run:
     """A shipped scenario with further mutations, played."""
     scenario = declared(name)
-    return play(msgspec.structs.replace(scenario, mutations=(*scenario.mutations, *more)), KINDS)
+    return simulate(msgspec.structs.replace(scenario, mutations=(*scenario.mutations, *more)), KINDS)
 
 
-def judged_as(name: str, run: Played) -> list[str]:
+def judged_as(name: str, run: Run) -> list[str]:
     """The kinds of a file's assertions that another run fails, sorted."""
     scenario = msgspec.structs.replace(run.scenario, assertions=declared(name).assertions)
-    return failed(Played(scenario, run._sink, run.termination).verdicts())
+    return failed(Run(scenario, run.records, run.termination).verdicts)
 
 
 @pytest.mark.parametrize("name", [name for family in (A, C, D, E, F) for name in members(family)])
@@ -79,7 +79,7 @@ def healthy(name: str) -> str:
     return f"{name.rpartition('/')[0]}/{'healthy_inbound' if name.endswith('/inbound.toml') else 'healthy'}.toml"
 
 
-def story(run: Played, until_ns: int) -> list[bytes]:
+def story(run: Run, until_ns: int) -> list[bytes]:
     early = [record for record in records(run, *KINDS_OF_EVENTS) if record.virtual_time_ns < until_ns]
     return list(event_lines(early))
 
@@ -300,7 +300,7 @@ def violated(name: str, **changes: Any) -> set[tuple[str, str]]:
         msgspec.structs.replace(peer, kind_config=peer.kind_config | changes) for peer in declared(name).peers
     )
     claims = declared(f"{F}/erased_names.toml").assertions
-    found = play(msgspec.structs.replace(declared(name), peers=peers, assertions=claims), KINDS).verdicts()
+    found = simulate(msgspec.structs.replace(declared(name), peers=peers, assertions=claims), KINDS).verdicts
     assert {verdict.outcome for verdict in found} <= {"Pass", "Fail"}
     return {(verdict.kind, str(verdict.parameters)) for verdict in found if verdict.outcome == "Fail"}
 

@@ -12,11 +12,11 @@ from simharness.contracts.mutations import kind_of
 from simharness.contracts.scenario import Scenario
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
-from simharness.properties.run_in_memory import play
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
+from simharness.simulation import simulate
 from tests.scenario_files.library import FILES, KINDS, declared, finished, header, path_of, records
 
 every_file = pytest.mark.parametrize("name", FILES)
@@ -76,10 +76,10 @@ def test_every_run_meets_its_header(name: str, tmp_path: Path) -> None:
 def test_every_study_counts_something(name: str) -> None:
     """Ruling V3: a sensitivity study names the counter that its run must raise."""
     scenario, observer = declared(name), Effects()
-    run = play(scenario, KINDS, observer=observer)
+    run = simulate(scenario, KINDS, observer=observer)
     counter = header(name).counter
     assert counter is not None
-    assert count(run.records, scenario, run.verdicts(), observer)[counter] > 0
+    assert count(run.records, scenario, run.verdicts, observer)[counter] > 0
 
 
 def defects(scenario: Scenario) -> bool:

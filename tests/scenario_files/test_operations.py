@@ -5,7 +5,7 @@ from typing import Final
 import msgspec
 import pytest
 
-from simharness.properties.run_in_memory import play
+from simharness.simulation import simulate
 from tests.scenario_files.library import KINDS, declared, failed
 
 OLD_RULES: Final = {
@@ -31,9 +31,9 @@ OLD_RULES: Final = {
 def test_a_reported_failure_is_gone(name: str) -> None:
     """The file passes on the source as it is and fails with the old rules, all of them together."""
     scenario = declared(f"operations/{name}.toml")
-    assert failed(play(scenario, KINDS).verdicts()) == []
+    assert failed(simulate(scenario, KINDS).verdicts) == []
     peers = tuple(
         msgspec.structs.replace(peer, kind_config=peer.kind_config | {"defects": OLD_RULES[name]})
         for peer in scenario.peers
     )
-    assert len(failed(play(msgspec.structs.replace(scenario, peers=peers), KINDS).verdicts())) == 1
+    assert len(failed(simulate(msgspec.structs.replace(scenario, peers=peers), KINDS).verdicts)) == 1

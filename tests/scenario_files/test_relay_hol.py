@@ -7,7 +7,7 @@ import pytest
 
 from simharness.contracts.scenario import Scenario
 from simharness.core.units import transmission_ns
-from simharness.properties.run_in_memory import Played, play
+from simharness.simulation import Run, simulate
 from tests.scenario_files.library import KINDS, count, declared, finished, records, verdicts
 
 HOL: Final = "reproduction/relay_hol.toml"
@@ -25,7 +25,7 @@ class Figures(NamedTuple):
     deepest: int
 
 
-def measured(run: Played) -> Figures:
+def measured(run: Run) -> Figures:
     return Figures(
         probes=count(run, "SwimProbeSent", probe_kind="direct"),
         acked=count(run, "SwimProbeAcked"),
@@ -102,6 +102,6 @@ def test_probe_budget_is_far_above_the_healthy_round_trip() -> None:
 @pytest.mark.parametrize(("name", "success"), [(HOL, range(20)), (WIDE, range(470, 481)), (CAPPED, range(470, 481))])
 def test_it_is_no_accident_of_the_seed(name: str, success: range, seed: int) -> None:
     """Under other seeds the same three pictures: acknowledged probes, of about 650 or of 480."""
-    run = play(msgspec.structs.replace(declared(name), seed=seed), KINDS)
+    run = simulate(msgspec.structs.replace(declared(name), seed=seed), KINDS)
     assert measured(run).acked in success
     assert (measured(run).timed_out > 0) == (name == HOL)

@@ -33,11 +33,11 @@ from simharness.contracts.mutations import (
 from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.properties import session_options
 from simharness.properties.registry import property_named
-from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS, Options
 from simharness.shrink import passes
 from simharness.shrink.rules import may_become
 from simharness.shrink.shrinker import Shrinker
+from simharness.simulation import simulate
 from simharness.systems.swim.members import MemberList
 from tests.engine.scripted import POLICY
 
@@ -219,8 +219,8 @@ def test_what_is_left_of_a_defect_passes_without_it(defect: str, space: str, see
         found = property_named(space).space.scenario(seed)
     small = Shrinker(found, KINDS).run().scenario
     healthy = tuple(replace(peer, kind_config={**peer.kind_config, "defects": []}) for peer in small.peers)
-    assert [verdict.outcome for verdict in play(small, KINDS).verdicts()] == ["Fail"]
-    assert [verdict.outcome for verdict in play(replace(small, peers=healthy), KINDS).verdicts()] != ["Fail"]
+    assert [verdict.outcome for verdict in simulate(small, KINDS).verdicts] == ["Fail"]
+    assert [verdict.outcome for verdict in simulate(replace(small, peers=healthy), KINDS).verdicts] != ["Fail"]
     assert len(small.mutations) <= 2
 
 
@@ -240,10 +240,10 @@ def test_a_missing_end_is_no_bug(monkeypatch: pytest.MonkeyPatch, space: str, ki
     with monkeypatch.context() as planted:
         planted.setattr(MemberList, "refute", refute)
         small = Shrinker(found, KINDS).run().scenario
-        assert "Fail" in [verdict.outcome for verdict in play(small, KINDS).verdicts()]
+        assert "Fail" in [verdict.outcome for verdict in simulate(small, KINDS).verdicts]
     assert [type(mutation) for mutation in small.mutations] == kinds
     assert len(small.peers) == 2
-    assert [verdict.outcome for verdict in play(small, KINDS).verdicts()] == ["Pass"]
+    assert [verdict.outcome for verdict in simulate(small, KINDS).verdicts] == ["Pass"]
 
 
 def test_a_thousand_peers_are_not_compared_pair_by_pair() -> None:

@@ -24,13 +24,13 @@ from simharness.contracts.mutations import (
 from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.contracts.triggers import After, Triggered
 from simharness.core.errors import EngineAbort, InputError
-from simharness.properties.run_in_memory import play
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from simharness.shrink import passes as smaller
 from simharness.shrink.rules import may_become
 from simharness.shrink.shrinker import Failure, Shrinker, Shrunk
+from simharness.simulation import simulate
 from tests.engine.scripted import MS, POLICY
 
 FLAP = Path(__file__).parents[2] / "scenarios" / "reproduction" / "gossip_flap.toml"
@@ -147,7 +147,7 @@ def test_several_delays_become_one() -> None:
     delays = tuple(
         MessageDelay(at_ns=at * MS, message_kind="Ping", delay_ns=900 * MS, duration_ns=60 * MS) for at in (100, 300)
     )
-    assert [verdict.outcome for verdict in play(calm, Kinds()).verdicts()] == ["Pass"]
+    assert [verdict.outcome for verdict in simulate(calm, Kinds()).verdicts] == ["Pass"]
     (one,) = shrink(replace(calm, mutations=delays)).scenario.mutations
     assert isinstance(one, MessageDelay)
     assert 60 * MS < one.duration_ns <= 120 * MS
@@ -326,4 +326,4 @@ def test_an_abort_shrinks() -> None:
     assert (len(small.peers), small.mutations, small.snapshots, small.assertions) == (2, (), (), ())
     assert shrunk.failed_at_ns <= small.duration_ns < 100 * MS
     with pytest.raises(EngineAbort, match="host-raised"):
-        play(small, WithFragile())
+        simulate(small, WithFragile())

@@ -12,9 +12,9 @@ from simharness.contracts.records import EventRecord
 from simharness.core.draw_log import LARGEST, DrawLog
 from simharness.core.errors import InputError
 from simharness.core.rng import Root
-from simharness.properties.run_in_memory import play
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.session_options import KINDS
+from simharness.simulation import simulate
 from simharness.sweep import guided_search
 from simharness.sweep.event_patterns import count_patterns, event_patterns
 from simharness.sweep.guided_search import Guide
@@ -124,7 +124,7 @@ def test_a_variant_repeats_the_kept_draws(seed: int) -> None:
     assert early[0] == early[1]
     assert (variant.scenario.seed, variant.draws_ns[len(kept)]) == (parent.scenario.seed, until_ns)
     assert parent.scenario != variant.scenario
-    assert row_of(EXAMPLES, 99, KINDS, kept)["events_sha256"] == play(variant.scenario, KINDS).digest()
+    assert row_of(EXAMPLES, 99, KINDS, kept)["events_sha256"] == simulate(variant.scenario, KINDS).digest
 
 
 def staged(example) -> dict:

@@ -15,10 +15,10 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.errors import EngineAbort
 from simharness.core.units import NS_PER_MS
 from simharness.properties.planted_bugs import Found, PlantedBug
-from simharness.properties.run_in_memory import play
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
 from simharness.shrink.shrinker import Shrinker
+from simharness.simulation import simulate
 from simharness.systems.training.commands.inputs import require_numpy
 from simharness.systems.training.config import POLICIES, STRATEGIES, STRATEGY_OF, Strategy
 from simharness.systems.training.schedules import Case, Mix, scenario_of
@@ -256,7 +256,7 @@ def tries_of(bug: TrainingBug, budget: int) -> Iterator[Scenario]:
 def failing_in(scenario: Scenario) -> tuple[str, ...]:
     """Return the kinds of the assertions that fail in a run, in their order, or that it was aborted."""
     try:
-        verdicts = play(scenario, KINDS).verdicts()
+        verdicts = simulate(scenario, KINDS).verdicts
     except EngineAbort:
         return (ABORT,)
     return tuple([verdict.kind for verdict in verdicts if verdict.outcome == "Fail"])

@@ -11,8 +11,8 @@ from simharness.assertions.evaluation import Evaluation
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import KindRegistry
 from simharness.core.garbage_collection import rare_collections
-from simharness.properties.run_in_memory import Played, attempt, evaluate
 from simharness.scenario.emit import emit
+from simharness.simulation import Run, evaluate, simulate
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.checks.samples import orphans_in
 from simharness.systems.training.checks.update import TrainUpdateMatchesReferenceChecker
@@ -73,8 +73,10 @@ def row_of(case: Case, space: Space, kinds: KindRegistry) -> Row:
         "replay": replay_of(case, space),
         "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
     }
-    row = head | judged(attempt(scenario, kinds))
-    if (space.twice or case.seed % TWICE_EVERY == 0) and ended(attempt(scenario, kinds))[0] != row["digest"]:
+    row = head | judged(simulate(scenario, kinds, catch_abort=True))
+    if (space.twice or case.seed % TWICE_EVERY == 0) and ended(simulate(scenario, kinds, catch_abort=True))[0] != row[
+        "digest"
+    ]:
         row["outcome"] = "Diverged"
     return row
 
@@ -87,7 +89,7 @@ def replay_of(case: Case, space: Space) -> str:
     )
 
 
-def judged(played: Played) -> Row:
+def judged(played: Run) -> Row:
     """Return what came of a run. Its `ratio_ppm` stops at `MOST_RATIO_PPM`: a wrong weighting is some 1e14 tolerances off.
 
     One whose only Inconclusive is that no step discriminated counts as a Pass: how many may is asked of the batch. Of one that was
@@ -128,7 +130,7 @@ def _when(verdict: Verdict) -> str:
     return "" if found is None else f" (at {found.virtual_time_ns} ns)"
 
 
-def _counted(played: Played, evaluation: Evaluation, discriminating: int) -> Counter[str]:
+def _counted(played: Run, evaluation: Evaluation, discriminating: int) -> Counter[str]:
     facts = job_of(played.scenario)
     assert facts is not None, "a training job"
     counts = covered(facts, played.ordered.events)

@@ -2,12 +2,12 @@
 
 from pathlib import Path
 
-from simharness.properties.run_in_memory import play
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
+from simharness.simulation import simulate
 
 
 def test_a_congested_cluster_converges() -> None:
     """It does not if the suspicion of a peer that is heard all the time is extended."""
     scenario = load(str(Path(__file__).with_name("congestion.toml")), Kinds()).scenario
-    assert [verdict.outcome for verdict in play(scenario, Kinds()).verdicts()] == ["Pass"]
+    assert [verdict.outcome for verdict in simulate(scenario, Kinds()).verdicts] == ["Pass"]

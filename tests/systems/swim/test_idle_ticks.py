@@ -4,9 +4,9 @@ import pytest
 
 from simharness.core.draw_log import DrawLog
 from simharness.properties.registry import property_named
-from simharness.properties.run_in_memory import play
 from simharness.properties.seeded_examples import examples_of_machine
 from simharness.properties.session_options import KINDS
+from simharness.simulation import simulate
 from simharness.systems.swim.node import SwimNode
 
 NAMES = ("mesh_under_faults", "pause_excused", "restart_rejoin", "names_survive", "rumours_settled")
@@ -23,7 +23,7 @@ def test_against_a_node_that_works_at_every_tick(name: str, seed: int, monkeypat
     scenario = examples_of_machine(name, property_named(name)).example(seed, DrawLog()).scenario
     ticks, tick = [], SwimNode.tick
     monkeypatch.setattr(SwimNode, "tick", lambda node, now_ns: ticks.append(now_ns) or tick(node, now_ns))
-    skipping, few = play(scenario, KINDS).records, len(ticks)
+    skipping, few = simulate(scenario, KINDS).records, len(ticks)
     monkeypatch.setattr(SwimNode, "_next_due", lambda node: 0)
-    assert play(scenario, KINDS).records == skipping
+    assert simulate(scenario, KINDS).records == skipping
     assert len(ticks) - few > few

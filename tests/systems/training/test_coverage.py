@@ -9,8 +9,8 @@ import pytest
 
 from simharness.contracts.records import EventRecord, MutationRecord, Record
 from simharness.contracts.scenario import Scenario
-from simharness.properties.run_in_memory import Played, play
 from simharness.registry import Kinds
+from simharness.simulation import Run, simulate
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.config import Strategy
 from simharness.systems.training.coverage import REQUIRED, covered, missing
@@ -28,15 +28,15 @@ def drawn(strategy: Strategy, kind: str, seed: int) -> Scenario:
 
 
 @cache
-def seen(name: str) -> Played:
+def seen(name: str) -> Run:
     """A run: of a shipped schedule, or of one drawn by `strategy/kind/seed`."""
     if "/" not in name:
         return finished(f"training/{name}.toml")
     strategy, kind, seed = name.split("/")
-    return play(drawn("ring" if strategy == "ring" else "ps", kind, int(seed)), KINDS)
+    return simulate(drawn("ring" if strategy == "ring" else "ps", kind, int(seed)), KINDS)
 
 
-def counters(run: Played, records: list[Record]) -> Counter[str]:
+def counters(run: Run, records: list[Record]) -> Counter[str]:
     """What a run's records show."""
     facts = job_of(run.scenario)
     assert facts is not None
@@ -132,10 +132,10 @@ def event_of(record: Record) -> dict[str, Any]:
 
 
 @cache
-def tiny() -> Played:
+def tiny() -> Run:
     """Three workers and two parameters."""
     mix = Mix(kinds=("kill",), workers=(3,), horizon_ms=300, table={"model": "linear", "features": 1})
-    return play(scenario_of(Case(0, "ring", "own"), mix), KINDS)
+    return simulate(scenario_of(Case(0, "ring", "own"), mix), KINDS)
 
 
 def test_faults_alone_count_nothing() -> None:
@@ -153,7 +153,7 @@ def test_what_invariants_count() -> None:
     row = judged(seen("one_death"))
     assert row["counters"]["orphan"] > 0
     assert row["counters"]["discriminating step"] == row["discriminating"] > 10
-    alone = play(scenario_of(Case(0, "ps", "own"), Mix(kinds=("slow",), workers=(1,), horizon_ms=300)), KINDS)
+    alone = simulate(scenario_of(Case(0, "ps", "own"), Mix(kinds=("slow",), workers=(1,), horizon_ms=300)), KINDS)
     commits = [record.event for record in alone.ordered.events if isinstance(record, EventRecord)]
     short = sum(event["kind"] == "TrainCommit" and event["count"] < 4 for event in commits)
     row = judged(alone)

@@ -82,7 +82,7 @@ def test_storm_bytes(strategy: str) -> None:
     assert {record.event["step"] for record in applied} == set(range(1, 41))
     assert all(record.event["weights"] for record in applied)
     assert {verdict.outcome for verdict in verdicts(name)} == {"Pass"}
-    assert run.digest() == tomllib.loads(DIGESTS.read_text("utf-8"))[strategy]
+    assert run.digest == tomllib.loads(DIGESTS.read_text("utf-8"))[strategy]
 
 
 @pytest.mark.parametrize("name", ["storm", "storm_ps"])

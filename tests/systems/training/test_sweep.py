@@ -12,10 +12,10 @@ from simharness.contracts.assertions import TrainProgress
 from simharness.contracts.records import EventRecord
 from simharness.contracts.scenario import Scenario
 from simharness.core.canonical_json import parse
-from simharness.properties.run_in_memory import evaluate, play
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
+from simharness.simulation import evaluate, simulate
 from simharness.systems.training.checks.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.commands import sweep as training_sweep
 from simharness.systems.training.config import STRATEGIES
@@ -110,8 +110,8 @@ def test_the_emitted_file_is_the_run(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert row["replay"] == f"simharness {' '.join(named)} --trace"
     assert out.count("TrainCommit") >= row["steps"]
     assert "peer_" in out or "clock_" in out or "burst" in out or "spike" in out
-    played = play(load(file, KINDS).scenario, KINDS)
-    assert played.digest() == row["digest"]
+    played = simulate(load(file, KINDS).scenario, KINDS)
+    assert played.digest == row["digest"]
 
 
 @pytest.mark.slow
@@ -287,7 +287,7 @@ def test_a_gross_bug_is_a_row(
 
 def update_steps(scenario: Scenario) -> tuple[JudgedStep, ...]:
     """The steps of a run as invariant 1 judged them."""
-    played = play(scenario, KINDS)
+    played = simulate(scenario, KINDS)
     folds = evaluate(scenario, played.ordered, played.termination).checkers
     (fold,) = [one for one in folds if isinstance(one, TrainUpdateMatchesReferenceChecker)]
     return fold.steps
@@ -307,7 +307,7 @@ INFINITE, NO_NUMBER, WHOLE = "000000000000f07f", "000000000000f87f", "0000000000
 @pytest.mark.parametrize("vector", [INFINITE, NO_NUMBER, "", "00", WHOLE * 99], ids=lambda text: text[-16:])
 def test_vectors_that_are_no_state_are_a_row(vector: str) -> None:
     """Infinite, no numbers, too few or too many: invariant 1 says so."""
-    played = play(scenario_of(CASE, SMALL.mix), KINDS)
+    played = simulate(scenario_of(CASE, SMALL.mix), KINDS)
     for record in played.ordered.events:
         if isinstance(record, EventRecord) and record.event["kind"] == "TrainApply":
             count = len(record.event["weights"]) // 16 if vector in (INFINITE, NO_NUMBER) else 1

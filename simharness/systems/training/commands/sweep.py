@@ -18,9 +18,9 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.choices import choose
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_S
-from simharness.properties.run_in_memory import Played, attempt
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
+from simharness.simulation import Run, simulate
 from simharness.sweep.resumable import rows
 from simharness.sweep.row_file import RowFile
 from simharness.systems.training.commands.inputs import require_numpy
@@ -97,7 +97,7 @@ def _one(args: argparse.Namespace, space: Space, first: int, last: int) -> int:
     if args.emit is not None:
         _write(Path(args.emit), case, scenario)
     row = row_of(case, space, KINDS)
-    traced = list(timeline(attempt(scenario, KINDS))) if args.trace else []
+    traced = list(timeline(simulate(scenario, KINDS, catch_abort=True))) if args.trace else []
     if args.json:
         formatting.print_json(row | ({"timeline": traced} if args.trace else {}))
     else:
@@ -113,7 +113,7 @@ def _one(args: argparse.Namespace, space: Space, first: int, last: int) -> int:
     return _code(totals)
 
 
-def timeline(played: Played) -> Iterator[str]:
+def timeline(played: Run) -> Iterator[str]:
     """Yield a line for each fault and each record of the job, digests and vectors left out; for what stopped it the last line."""
     for record in played.ordered.events:
         if isinstance(record, MutationRecord):

@@ -16,7 +16,7 @@ from simharness.contracts.records import EventRecord
 from simharness.contracts.scenario import LinkDecl, Scenario
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_S
-from simharness.properties.run_in_memory import play
+from simharness.simulation import simulate
 from simharness.systems.training.report.report_schema import TAGS, Bench, Cell, Crossover, Disagreement
 from simharness.systems.training.strategies import HUB, training_job
 
@@ -112,7 +112,7 @@ def crossover_explained(workers: int, link: Link) -> Fraction:
 
 def simulated_ns(layout: Layout, workers: int, parameters: int, link: Link, kinds: KindRegistry) -> Fraction:
     """Return the step time of a run of the engine, from commit to commit."""
-    played = play(scenario_of(layout, workers, parameters, link), kinds)
+    played = simulate(scenario_of(layout, workers, parameters, link), kinds)
     commits = [
         record.virtual_time_ns
         for record in played.records

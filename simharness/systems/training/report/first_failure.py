@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from typing import Final
 
+from simharness import simulation
 from simharness.contracts.assertions import TRAINING_INVARIANTS, Evidence, Verdict
 from simharness.contracts.records import EventRecord, Record
 from simharness.core.errors import EngineAbort
 from simharness.core.units import NS_PER_S
-from simharness.properties.run_in_memory import Played
 from simharness.systems.training.report.report_schema import Abort, Break, Run
 
 GUARD: Final = "training-guard-"
@@ -65,18 +65,18 @@ def _due(events: Sequence[Record], at_ns: int) -> int:
     return int(commits[-1]) + 1 if commits else 0
 
 
-def stopped(played: Played) -> Abort | None:
+def stopped(played: simulation.Run) -> Abort | None:
     """Return what stopped a run, by the virtual time at which it did."""
-    abort = played.aborted
+    abort = played.abort
     if abort is None:
         return None
     return Abort(rule=abort.rule, host=abort.host_id, at_ns=played.termination.at_ns, detail=abort.detail)
 
 
-def ended(played: Played) -> tuple[str, Abort | None]:
+def ended(played: simulation.Run) -> tuple[str, Abort | None]:
     """Return the events digest of a run and what stopped it: the rule, too, by which a record can stand in no bundle (B10)."""
     try:
-        return played.digest(), stopped(played)
+        return played.digest, stopped(played)
     except EngineAbort as error:
         at_ns = played.termination.at_ns if error.at_ns is None else error.at_ns
         return "", stopped(played) or Abort(rule=error.rule, host=error.host_id, at_ns=at_ns, detail=error.detail)

@@ -11,11 +11,11 @@ from simharness.contracts.host import KindRegistry
 from simharness.contracts.records import SnapshotRecord
 from simharness.contracts.scenario import Scenario
 from simharness.core.errors import InputError
-from simharness.properties.run_in_memory import attempt, evaluate
 from simharness.properties.scenario_header import Header, header_of
 from simharness.runner import defects_of
 from simharness.scenario.build import Reconfigure
 from simharness.scenario.loader import Loaded
+from simharness.simulation import evaluate, simulate
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.samples import orphans_in
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingDefect
@@ -71,7 +71,7 @@ def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None
     scenario = msgspec.structs.replace(loaded.scenario, seed=(loaded.scenario.seed + later_seed) % _SEEDS)
     facts = reference_job(file, scenario)
     header = _header(file)
-    played = attempt(scenario, kinds)
+    played = simulate(scenario, kinds, catch_abort=True)
     digest, abort = ended(played)
     evaluation = evaluate(scenario, played.ordered, played.termination)
     verdicts = [verdict for verdict in evaluation.verdicts() if verdict is not None]

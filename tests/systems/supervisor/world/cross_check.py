@@ -8,9 +8,9 @@ import tomli_w
 
 from simharness.assertions.streaming import StreamingEvaluator
 from simharness.contracts.records import EventRecord
-from simharness.properties.run_in_memory import Played, play
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
+from simharness.simulation import Run, simulate
 from simharness.systems.supervisor.world.minimise import engine_document
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import run
@@ -36,13 +36,13 @@ def difference(seed: int, shape: Shape) -> str:
     """Return what the ways to run and to judge a seed differ in; empty if they agree."""
     direct = run(seed, shape)
     text = tomli_w.dumps(engine_document(_WHOLE, direct, {"shape": shape}))
-    played = play(loads(text, Kinds(), name=_WHOLE), Kinds())
+    played = simulate(loads(text, Kinds(), name=_WHOLE), Kinds())
     engine = _trace_hash(played)
     if direct.violated is None and engine != direct.trace_hash:
         return (
             f"the direct driver has the trace {direct.trace_hash}, the engine {engine or 'none, for it did not settle'}"
         )
-    after = played.verdicts()
+    after = played.verdicts
     stream = StreamingEvaluator(played.scenario)
     for record in played.records:
         stream.observe(record)
@@ -54,7 +54,7 @@ def difference(seed: int, shape: Shape) -> str:
     )
 
 
-def _trace_hash(played: Played) -> str | None:
+def _trace_hash(played: Run) -> str | None:
     """Return the hash with which the world of an engine run has settled."""
     events = [record.event for record in played.records if isinstance(record, EventRecord)]
     return next((str(event["trace_hash"]) for event in events if event["kind"] == "SupervisorSettled"), None)

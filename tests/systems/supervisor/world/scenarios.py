@@ -3,9 +3,9 @@
 import tomli_w
 
 from simharness.contracts.scenario import Scenario
-from simharness.properties.run_in_memory import Played, play
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
+from simharness.simulation import Run, simulate
 
 KINDS = Kinds()
 LONG_NS = 40_000_000_000_000
@@ -36,11 +36,11 @@ def scenario(seed: int, config: dict[str, object], **tables: object) -> Scenario
     return loads(tomli_w.dumps(document), KINDS, name="world")
 
 
-def played(seed: int, config: dict[str, object], **tables: object) -> Played:
+def played(seed: int, config: dict[str, object], **tables: object) -> Run:
     """Run it with the engine."""
-    return play(scenario(seed, config, **tables), KINDS)
+    return simulate(scenario(seed, config, **tables), KINDS)
 
 
-def events_of(run: Played, kind: str) -> list[dict[str, object]]:
+def events_of(run: Run, kind: str) -> list[dict[str, object]]:
     """Return the events of one kind, in order."""
     return [record.event for record in run.records if getattr(record, "event", {}).get("kind") == kind]

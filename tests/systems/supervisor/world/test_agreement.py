@@ -59,7 +59,7 @@ def judged(seed: int, shape: Shape, *defects: str) -> Judged:
         if failed_at is None and now is not None and now.outcome == "Fail":
             failed_at = place
     evaluator.close(finished.termination.at_ns)
-    post = finished.verdicts()
+    post = finished.verdicts
     assert [(v.outcome, v.note) for v in evaluator.verdicts() if v is not None] == [(v.outcome, v.note) for v in post]
     direct = run(seed, shape, defects=frozenset(map(SupervisorDefect, defects)))
     return Judged(direct, post[0], post[1], finished.records, failed_at)

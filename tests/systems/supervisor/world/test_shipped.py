@@ -9,10 +9,10 @@ import pytest
 import tomli_w
 
 from simharness.cli.main import main
-from simharness.properties.run_in_memory import play
 from simharness.properties.scenario_header import header_of
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
+from simharness.simulation import simulate
 from simharness.systems.supervisor.planted_bugs import BUGS
 from simharness.systems.supervisor.world.runner import Run, run
 from simharness.systems.supervisor.world.schedule import read
@@ -164,8 +164,8 @@ def verdicts_with(name: str, *defects: str) -> dict[str, tuple[str, str]]:
     document = tomllib.loads(PLACE.joinpath(f"{name}.toml").read_text("utf-8"))
     document["peers"][0]["kind_config"]["defects"] = list(defects)
     kinds = Kinds()
-    finished = play(loads(tomli_w.dumps(document), kinds, name=name), kinds)
-    return {verdict.kind: (verdict.outcome, str(verdict.note)) for verdict in finished.verdicts()}
+    finished = simulate(loads(tomli_w.dumps(document), kinds, name=name), kinds)
+    return {verdict.kind: (verdict.outcome, str(verdict.note)) for verdict in finished.verdicts}
 
 
 def fails_by(name: str, defect: str, invariant: str) -> None:

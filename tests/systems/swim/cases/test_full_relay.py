@@ -14,7 +14,7 @@ from simharness.contracts.records import EventRecord
 from simharness.contracts.scenario import LinkDecl, Scenario
 from simharness.engine.engine import Engine
 from simharness.network.link_network import LinkNetwork
-from simharness.properties.run_in_memory import Played
+from simharness.simulation import Run
 from tests.engine.scripted import MS, POLICY, ScriptedHost, ScriptedKind, disks_of, scenario
 
 
@@ -48,22 +48,22 @@ def played() -> Any:
     declared, sink = a25(), MemorySink()
     network, kinds = LinkNetwork(declared), {"scripted": Bare(burst)}
     engine = Engine(declared, network=network, kinds=kinds, disks=disks_of(declared), sink=sink)
-    return Played(declared, sink, engine.run())
+    return Run(declared, sink.records, engine.run())
 
 
-def events(played: Played, *kinds: str) -> list[tuple[int, dict[str, Any]]]:
+def events(played: Run, *kinds: str) -> list[tuple[int, dict[str, Any]]]:
     """(time, event) of these kinds, in order of emission."""
     told = [record for record in played.records if isinstance(record, EventRecord)]
     return [(record.virtual_time_ns, record.event) for record in told if record.event["kind"] in kinds]
 
 
-def sent_ns(played: Played) -> int:
+def sent_ns(played: Run) -> int:
     """When a's only tick was: its refused send is written then."""
     [(at_ns, _)] = events(played, "DropOnSend")
     return at_ns
 
 
-def test_the_third_message_is_refused_where_it_arrives(played: Played) -> None:
+def test_the_third_message_is_refused_where_it_arrives(played: Run) -> None:
     """9,800 and 200 bytes fill the queue exactly, 10 and 20 ms after the sends; one more byte, at 30 ms, is one RelayDrop."""
     start = sent_ns(played)
     enqueued = [(at_ns - start, event["enqueued_bytes"]) for at_ns, event in events(played, "RelayEnqueue")]
@@ -74,7 +74,7 @@ def test_the_third_message_is_refused_where_it_arrives(played: Played) -> None:
     assert dequeued == [(108_980_000, 200), (110_980_000, 0)]
 
 
-def test_the_sender_is_told(played: Played) -> None:
+def test_the_sender_is_told(played: Run) -> None:
     """One `SendFailed` with the reason; the two messages that fitted are received, and nothing else."""
     [(_, drop)] = events(played, "DropOnSend")
     assert drop["reason"] == "relay_queue_full"
@@ -82,9 +82,9 @@ def test_the_sender_is_told(played: Played) -> None:
     assert sorted(heard) == ["app xx", "app xx", "failed"]
 
 
-def test_the_bounds_are_judged_to_the_byte(played: Played) -> None:
+def test_the_bounds_are_judged_to_the_byte(played: Run) -> None:
     """10,000 is Pass; 9,999 is Fail, with the second enqueue as evidence."""
-    exact, below = played.verdicts()
+    exact, below = played.verdicts
     assert (exact.outcome, below.outcome) == ("Pass", "Fail")
     [shown] = below.evidence
     assert shown.virtual_time_ns - sent_ns(played) == 20 * MS

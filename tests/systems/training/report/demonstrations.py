@@ -11,8 +11,8 @@ from simharness.assertions.context import from_scenario
 from simharness.contracts.assertions import TRAINING_INVARIANTS, TrainStepOrder
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.records import EventRecord
-from simharness.properties.run_in_memory import Played, play
 from simharness.scenario.loader import loads
+from simharness.simulation import Run, simulate
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.checks.step_order import TrainStepOrderChecker
 from simharness.systems.training.config import STRATEGIES
@@ -39,7 +39,7 @@ def even_shards(kinds: KindRegistry, on: bool) -> Shown:  # the one switch of ev
     sizes = "[12, 12, 12, 12]" if on else "[9, 15, 21, 12]"
     lines = [f"shard_sizes = {sizes}", "allow_even = true", 'defects = ["UNWEIGHTED_MEAN"]', "guards = false"]
     found = {
-        strategy: [verdict.outcome for verdict in _played(kinds, strategy, lines).verdicts()] for strategy in STRATEGIES
+        strategy: [verdict.outcome for verdict in _played(kinds, strategy, lines).verdicts] for strategy in STRATEGIES
     }
     failures = sum(outcomes.count("Fail") for outcomes in found.values())
     return Shown(not failures, f"shards {sizes}, weighting wrong in both strategies: {failures} invariants fail")
@@ -61,7 +61,7 @@ def needless_rollback(kinds: KindRegistry, on: bool) -> Shown:
     lines = ['defects = ["EAGER_ROLLBACK"]', "guards = false", "checkpoint_every = 30"]
     faults = [(350, "peer_kill", "w0"), (380, "peer_resurrect", "w0")]
     played = _played(kinds, "ring", lines, faults)
-    others = [verdict for verdict in played.verdicts() if verdict.kind != "train_step_order"]
+    others = [verdict for verdict in played.verdicts if verdict.kind != "train_step_order"]
     order = _order_checker(played, _Unjustified if on else TrainStepOrderChecker)
     failed = [verdict.kind for verdict in others if verdict.outcome == "Fail"]
     failed += ["train_step_order"] if order.outcome == "Fail" else []
@@ -78,7 +78,7 @@ class _Unjustified(TrainStepOrderChecker):
         del entry
 
 
-def _order_checker(played: Played, of: type[TrainStepOrderChecker]) -> TrainStepOrderChecker:
+def _order_checker(played: Run, of: type[TrainStepOrderChecker]) -> TrainStepOrderChecker:
     checker = of(TrainStepOrder(), from_scenario(played.scenario), Board(), 0)
     handlers = {each.kind: each.handler for each in checker.subscriptions()}
     for line, record in enumerate(played.ordered.events):
@@ -162,7 +162,7 @@ DEMONSTRATIONS: Final[dict[str, Demonstration]] = {
 }
 
 
-def _events(played: Played) -> list[EventRecord]:
+def _events(played: Run) -> list[EventRecord]:
     return [record for record in played.ordered.events if isinstance(record, EventRecord)]
 
 
@@ -185,7 +185,7 @@ def _returns(at_ms: int) -> list[_Fault]:
     return [(at_ms + 5 * place, "peer_resurrect", worker) for place, worker in enumerate(_WORKERS)]
 
 
-def _played(kinds: KindRegistry, strategy: str, lines: Sequence[str], faults: Sequence[_Fault] = ()) -> Played:
+def _played(kinds: KindRegistry, strategy: str, lines: Sequence[str], faults: Sequence[_Fault] = ()) -> Run:
     """Run a small job of four workers for 1.2 s."""
     text = _HEAD + "\n".join(["[training]", f'strategy = "{strategy}"', *lines]) + "\n"
     for name, kind in (("hub", "train_hub"), *((worker, "train_worker") for worker in _WORKERS)):
@@ -194,7 +194,7 @@ def _played(kinds: KindRegistry, strategy: str, lines: Sequence[str], faults: Se
     for at_ms, kind, peer in faults:
         text += f'[[mutations]]\nat_ns = {at_ms}_000_000\nkind = "{kind}"\npeer = "{peer}"\n{_MORE.get(kind, "")}'
     text += "".join(f'[[assertions]]\nkind = "{kind.__struct_config__.tag}"\n' for kind in TRAINING_INVARIANTS)
-    return play(loads(text, kinds, name="demonstration"), kinds)
+    return simulate(loads(text, kinds, name="demonstration"), kinds)
 
 
 _HEAD: Final = """\

@@ -8,8 +8,8 @@ from typing import Any, Final
 import pytest
 
 from simharness.contracts.records import EventRecord
-from simharness.properties.run_in_memory import Played, play
 from simharness.registry import Kinds
+from simharness.simulation import Run, simulate
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.coverage import covered
 from simharness.systems.training.reference.ieee import decode
@@ -22,7 +22,7 @@ ULPS: Final = 1 << 12
 """How many last places two orders of addition may be apart after sixty steps; what they are is far less."""
 
 
-def run_of(name: str) -> Played:
+def run_of(name: str) -> Run:
     """A shipped run, all six invariants of which pass."""
     passed = {verdict.kind for verdict in verdicts(f"training/{name}.toml") if verdict.outcome == "Pass"}
     assert {*INVARIANTS} <= passed
@@ -119,7 +119,9 @@ def test_8_a_dead_branch_is_held_for_a_while(end: str) -> None:
 def test_9_orphans_and_other_owners(end: str) -> None:
     """Entry 9: the samples of an absent owner wait for it, and are orphans if the epoch ends first; shared ones change hands."""
     assert judged(run_of(f"one_death{end}"))["counters"]["orphan"] > 0
-    shared = play(scenario_of(Case(1, "ps" if end else "ring", "reshard"), Mix(kinds=("kill",), workers=(3,))), Kinds())
+    shared = simulate(
+        scenario_of(Case(1, "ps" if end else "ring", "reshard"), Mix(kinds=("kill",), workers=(3,))), Kinds()
+    )
     row = judged(shared)
     assert row["outcome"] == "Pass"
     assert "orphan" not in row["counters"]
@@ -168,7 +170,7 @@ def test_14_nothing_to_contribute() -> None:
     assert counts("clean_own")["empty contribution"] > 0
     table = {"model": "linear", "features": 1, "min_workers": 1}
     mix = Mix(kinds=("total",), workers=(3,), horizon_ms=800, table=table)
-    row = judged(play(scenario_of(Case(6, "ring", "own"), mix), Kinds()))
+    row = judged(simulate(scenario_of(Case(6, "ring", "own"), mix), Kinds()))
     assert row["outcome"] == "Pass"
     assert row["counters"]["view of one member"] > 0
     assert row["counters"]["P < N"] > 0

@@ -16,7 +16,7 @@ from simharness.contracts.records import EventRecord, MutationRecord
 from simharness.contracts.scenario import Scenario
 from simharness.core.canonical_json import parse
 from simharness.core.errors import EngineAbort
-from simharness.properties.run_in_memory import Played, attempt, play
+from simharness.simulation import Run, simulate
 from simharness.systems.training import sweep
 from simharness.systems.training.commands import sweep as training_sweep
 from simharness.systems.training.commands.sweep import timeline
@@ -36,7 +36,7 @@ CASE: Final = Case(2, "ring", "own")
 NAMED: Final = ("--seed", "2", "--strategy", "ring", "--policy", "own")
 
 
-def turned(played: Played) -> dict[int, tuple[int, int | None]]:
+def turned(played: Run) -> dict[int, tuple[int, int | None]]:
     """Return time and line at which each checker turned to Fail; the line is None if that was at the end of a window."""
     evaluation = Evaluation(from_scenario(played.scenario), str)
     found: dict[int, tuple[int, int | None]] = {}
@@ -55,11 +55,11 @@ def turned(played: Played) -> dict[int, tuple[int, int | None]]:
     return found
 
 
-def failing(bug: TrainingBug) -> tuple[Played, tuple[Verdict, ...]]:
+def failing(bug: TrainingBug) -> tuple[Run, tuple[Verdict, ...]]:
     """Return the first run of a search in which anything fails, and its verdicts."""
     for scenario in tries_of(bug, bug.budget):
-        played = play(scenario, KINDS)
-        verdicts = played.verdicts()
+        played = simulate(scenario, KINDS)
+        verdicts = played.verdicts
         if any(verdict.outcome == "Fail" for verdict in verdicts):
             return played, verdicts
     raise AssertionError(bug)
@@ -134,33 +134,33 @@ def guarded(*, guards: bool = True) -> Scenario:
 @pytest.mark.slow
 def test_a_stopped_run_keeps_its_records() -> None:
     """What was played until the abort is what a run without guards does until then; an invariant's say is open at most."""
-    played = attempt(guarded(), KINDS)
+    played = simulate(guarded(), KINDS, catch_abort=True)
     abort = stopped(played)
     assert abort is not None
     with pytest.raises(EngineAbort) as raised:
-        play(guarded(), KINDS)
+        simulate(guarded(), KINDS)
     assert (abort.rule, abort.host, abort.detail) == (raised.value.rule, raised.value.host_id, raised.value.detail)
     assert played.termination.reason == "aborted"
     assert abort.at_ns == played.termination.at_ns >= played.records[-1].virtual_time_ns
-    free = play(guarded(guards=False), KINDS)
+    free = simulate(guarded(guards=False), KINDS)
     held = list(event_lines(played.records))
     assert len(held) > 100
     assert held == list(event_lines(free.records))[: len(held)]
-    assert all(verdict.outcome != "Pass" for verdict in played.verdicts())
-    whole = attempt(guarded(guards=False), KINDS)
-    assert (stopped(whole), whole.digest()) == (None, free.digest())
+    assert all(verdict.outcome != "Pass" for verdict in played.verdicts)
+    whole = simulate(guarded(guards=False), KINDS, catch_abort=True)
+    assert (stopped(whole), whole.digest) == (None, free.digest)
 
 
 def test_a_row_of_a_stopped_run() -> None:
     """Abort, first in words; then what came until then: steps, counters, and the digest of the records that there are."""
-    played = attempt(guarded(), KINDS)
+    played = simulate(guarded(), KINDS, catch_abort=True)
     row = judged(played)
     commits = sum(
         record.event["kind"] == "TrainCommit" for record in played.ordered.events if isinstance(record, EventRecord)
     )
     assert (row["outcome"], row["failed"], row["steps"]) == ("Abort", ["training-guard-hole"], commits)
     assert commits == 7
-    assert row["digest"] == played.digest() != ""
+    assert row["digest"] == played.digest != ""
     assert row["counters"]["uneven step"] > 0
     assert row["notes"] == [SAID]
     assert row["error"] == {
@@ -175,7 +175,9 @@ def test_the_time_is_virtual_whatever_the_clock_of_the_host_shows() -> None:
     """A host whose clock is a second ahead reports its own time; the run stopped when it did."""
     scenario = guarded()
     ahead = tuple([ClockOffset(at_ns=0, peer=peer.id, offset_ns=1_000_000_000) for peer in scenario.peers])
-    found = stopped(attempt(msgspec.structs.replace(scenario, mutations=(*ahead, *scenario.mutations)), KINDS))
+    found = stopped(
+        simulate(msgspec.structs.replace(scenario, mutations=(*ahead, *scenario.mutations)), KINDS, catch_abort=True)
+    )
     assert found is not None
     assert found.at_ns < 1_000_000_000
 
@@ -190,11 +192,11 @@ def test_in_words() -> None:
 
 def test_the_timeline_ends_with_the_abort() -> None:
     """Every record up to there, then when, where and by which rule."""
-    lines = list(timeline(attempt(guarded(), KINDS)))
+    lines = list(timeline(simulate(guarded(), KINDS, catch_abort=True)))
     assert sum("TrainCommit" in line for line in lines) == 7
     assert lines[-1].split(maxsplit=4)[:4] == ["0.180920", "s", "w0", "Abort"]
     assert "rule=training-guard-hole detail=the ring of step 7 ended with 64 of 72 bytes" in lines[-1]
-    assert lines[:-1] == list(timeline(play(guarded(guards=False), KINDS)))[: len(lines) - 1]
+    assert lines[:-1] == list(timeline(simulate(guarded(guards=False), KINDS)))[: len(lines) - 1]
 
 
 @pytest.mark.slow
@@ -215,7 +217,7 @@ def test_the_command_goes_where_the_sweep_sends_you(
     shown = capsys.readouterr().out.splitlines()
     assert " Abort  " in shown[-4]
     assert shown[-3].startswith("Abort        7 steps, ")
-    assert shown[-3].endswith(f"digest {attempt(guarded(), KINDS).digest()}")
+    assert shown[-3].endswith(f"digest {simulate(guarded(), KINDS, catch_abort=True).digest}")
     assert shown[-2].strip() == SAID
 
     clean = str(ROOT / "scenarios" / "training" / "clean_own.toml")

@@ -9,23 +9,23 @@ from simharness.contracts.assertions import Assertion, TrainProgress
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import LossBurst, Mutation, PeerKill, PeerResurrect, ProcessSignal
 from simharness.core.units import NS_PER_MS
-from simharness.properties.run_in_memory import Played, play
 from simharness.registry import Kinds
+from simharness.simulation import Run, simulate
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_job
 
 LEAVE_MS = 203
 PROGRESS = TrainProgress(after_ns=400 * NS_PER_MS, within_ns=400 * NS_PER_MS, min_steps=5)
 
 
-def run(table: dict[str, Any], *mutations: Mutation, more: tuple[Assertion, ...] = (PROGRESS,)) -> Played:
+def run(table: dict[str, Any], *mutations: Mutation, more: tuple[Assertion, ...] = (PROGRESS,)) -> Run:
     """Play 800 ms of a job of three workers; everything that is asserted passes."""
     job = training_job({"pace_ns": 20 * NS_PER_MS, **table}, workers=3, duration_ns=800 * NS_PER_MS)
-    played = play(msgspec.structs.replace(job, mutations=mutations, assertions=(*SIX_INVARIANTS, *more)), Kinds())
-    assert [(one.kind, one.outcome, one.note) for one in played.verdicts() if one.outcome != "Pass"] == []
+    played = simulate(msgspec.structs.replace(job, mutations=mutations, assertions=(*SIX_INVARIANTS, *more)), Kinds())
+    assert [(one.kind, one.outcome, one.note) for one in played.verdicts if one.outcome != "Pass"] == []
     return played
 
 
-def events(played: Played, kind: str, host: str = "") -> list[tuple[int, dict[str, Any]]]:
+def events(played: Run, kind: str, host: str = "") -> list[tuple[int, dict[str, Any]]]:
     """Return the records of a kind with their times, of one host if given."""
     found = [
         (record.virtual_time_ns, getattr(record, "event", {}))
@@ -55,7 +55,7 @@ def test_a_worker_leaves_in_good_order(strategy: str, policy: str) -> None:
     assert computed == used
 
 
-def left_ms(played: Played) -> float:
+def left_ms(played: Run) -> float:
     """Return when the others went on without w1."""
     return next(at_ns for at_ns, event in events(played, "TrainView") if len(event["members"]) == 2) / NS_PER_MS
 

@@ -7,8 +7,8 @@ import pytest
 
 from simharness.contracts.links import LinkPolicy
 from simharness.core.units import NS_PER_MS
-from simharness.properties.run_in_memory import play
 from simharness.registry import Kinds
+from simharness.simulation import simulate
 from simharness.systems.training.kind_config import group_rules
 from simharness.systems.training.strategies import LINK, SIX_INVARIANTS, training_job
 
@@ -27,8 +27,8 @@ KINDS: Final = Kinds()
 def outcomes(table: dict[str, Any], workers: int) -> tuple[str, ...]:
     """What the six invariants say of 200 ms of this job."""
     job = training_job(table | {"compute_ns_per_sample": 1000}, workers=workers, duration_ns=200 * NS_PER_MS)
-    run = play(msgspec.structs.replace(job, assertions=SIX_INVARIANTS), KINDS)
-    return tuple([verdict.outcome for verdict in run.verdicts()])
+    run = simulate(msgspec.structs.replace(job, assertions=SIX_INVARIANTS), KINDS)
+    return tuple([verdict.outcome for verdict in run.verdicts])
 
 
 @pytest.mark.parametrize("strategy", ["ring", "ps"])
@@ -78,6 +78,6 @@ def test_a_job_that_may_miss_a_worker_is_accepted(table: dict[str, Any], link: L
     def outcome(defects: list[str]) -> str:
         job = training_job(table | {"defects": defects}, workers=3, duration_ns=duration_ms * NS_PER_MS, link=link)
         assert not group_rules(job.peers[0].kind_config, 3)
-        return play(msgspec.structs.replace(job, assertions=SIX_INVARIANTS), KINDS).verdicts()[0].outcome
+        return simulate(msgspec.structs.replace(job, assertions=SIX_INVARIANTS), KINDS).verdicts[0].outcome
 
     assert [outcome(defects) for defects in ([], ["OLD_DIVISOR"], ["PLANNED_DIVISOR"])] == ["Pass", "Fail", "Fail"]

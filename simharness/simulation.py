@@ -1,4 +1,4 @@
-"""Runs a scenario in memory, judges its records as a finished bundle and as a stream, and compares runs."""
+"""Runs a scenario in memory, judges its records as those of a bundle, and compares runs."""
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
@@ -6,86 +6,96 @@ from typing import NamedTuple
 
 from simharness.assertions.context import from_scenario
 from simharness.assertions.evaluation import EVENTS, Evaluation
-from simharness.assertions.streaming import StreamingEvaluator
-from simharness.bundle.digest import event_lines, in_time
+from simharness.bundle.digest import event_lines, events_digest, in_time
 from simharness.bundle.event_encoding import snapshot_object
 from simharness.bundle.memory_sink import MemorySink
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.call_trace import CallTrace
+from simharness.contracts.checks import Line, RunTrace
 from simharness.contracts.component_protocols import DeliveryObserver
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.records import Record, SnapshotRecord
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, with_default_assertions
 from simharness.contracts.termination import Termination
 from simharness.core.errors import EngineAbort
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.runner import engine_for
 
 
-class Played:
-    """A finished run with its records in memory, in the order of emission."""
+class Run:
+    """A finished run in memory: its events, verdicts and digest.
+
+    Example:
+        >>> run = sim.run("scenarios/smoke/mesh3.toml")
+        >>> {verdict.outcome for verdict in run.verdicts}
+        {'Pass'}
+    """
 
     def __init__(
-        self, scenario: Scenario, sink: MemorySink, termination: Termination, aborted: EngineAbort | None = None
+        self, scenario: Scenario, records: Sequence[Record], termination: Termination, abort: EngineAbort | None = None
     ) -> None:
         self.scenario, self.termination = scenario, termination
-        self.aborted = aborted
-        """The error that aborted the run. Only `attempt` sets it; else None."""
-        self._sink = sink
-
-    @property
-    def records(self) -> Sequence[Record]:
-        """Every record of the run."""
-        return self._sink.records
+        self.records = records
+        """Events and snapshots, in the order of emission."""
+        self.abort = abort
+        """The error that aborted the run, or None."""
 
     @cached_property
     def ordered(self) -> "Ordered":
         """The records in the order of a bundle."""
         return in_bundle_order(self.records)
 
+    @cached_property
     def verdicts(self) -> tuple[Verdict, ...]:
-        """Return the verdicts that the bundle of this run would have."""
-        return judge(self.scenario, self.ordered, self.termination)
+        """The verdict of each assertion in declared order, as the bundle of this run would have them."""
+        verdicts = evaluate(self.scenario, self.ordered, self.termination).verdicts()
+        return tuple(verdict for verdict in verdicts if verdict is not None)
 
+    @cached_property
     def digest(self) -> str:
-        """Return the digest that its `events.ndjson` would have."""
-        return self._sink.events_digest()
+        """The digest that its `events.ndjson` would have."""
+        return events_digest(self.records)
+
+    @cached_property
+    def trace(self) -> RunTrace:
+        """The scenario and every event, as a check receives them."""
+        lines = [
+            Line(number, record.virtual_time_ns, record.host_id, record.event["kind"], record.event)  # type: ignore[union-attr]  # no snapshot
+            for number, record in enumerate(self.ordered.events)
+        ]
+        return RunTrace(self.scenario, lines)
 
 
-def play(
-    scenario: Scenario, kinds: KindRegistry, *, observer: DeliveryObserver | None = None, limits: Limits = RUNAWAY
-) -> Played:
-    """Run a scenario from beginning to end.
-
-    Raises:
-        EngineAbort: If the run is aborted.
-        InputError: If a kind is not known.
-    """
-    sink = MemorySink()
-    termination = engine_for(scenario, kinds, sink, observer=observer, limits=limits).run()
-    return Played(scenario, sink, termination)
-
-
-def attempt(
+def simulate(
     scenario: Scenario,
     kinds: KindRegistry,
     *,
-    trace: CallTrace | None = None,
+    catch_abort: bool = False,
+    observer: DeliveryObserver | None = None,
     limits: Limits = RUNAWAY,
+    trace: CallTrace | None = None,
     wanted_events: frozenset[str] | None = None,
-) -> Played:
-    """Run a scenario. If it is aborted, return the records up to that time, and the error. The options are those of `engine_for`.
+) -> Run:
+    """Run a scenario from beginning to end. The last four options are those of `engine_for`.
+
+    With `catch_abort`, an aborted run is returned with its error and the records up to that time.
 
     Raises:
+        EngineAbort: If the run is aborted, and `catch_abort` is false.
         InputError: If a kind is not known.
     """
+    scenario = with_default_assertions(scenario)
     sink, engine = MemorySink(), None
     try:
-        engine = engine_for(scenario, kinds, sink, trace=trace, limits=limits, wanted_events=wanted_events)
-        return Played(scenario, sink, engine.run())
-    except EngineAbort as abort:  # the time in the error comes from the host's clock, which may be wrong
-        ended = None if engine is None else engine.termination
-        return Played(scenario, sink, ended or Termination(reason="aborted", at_ns=0, detail=str(abort)), abort)
+        engine = engine_for(
+            scenario, kinds, sink, observer=observer, limits=limits, trace=trace, wanted_events=wanted_events
+        )
+        return Run(scenario, sink.records, engine.run())
+    except EngineAbort as abort:
+        if not catch_abort:
+            raise
+        ended = None if engine is None else engine.termination  # the time in the error is that of the host's clock
+        return Run(scenario, sink.records, ended or Termination(reason="aborted", at_ns=0, detail=str(abort)), abort)
 
 
 class Ordered(NamedTuple):
@@ -114,11 +124,6 @@ def in_bundle_order(records: Iterable[Record]) -> Ordered:
     return Ordered(events, numbered)
 
 
-def judge(scenario: Scenario, ordered: Ordered, termination: Termination) -> tuple[Verdict, ...]:
-    """Judge a finished run in the same way as a bundle."""
-    return tuple(verdict for verdict in evaluate(scenario, ordered, termination).verdicts() if verdict is not None)
-
-
 def evaluate(scenario: Scenario, ordered: Ordered, termination: Termination) -> Evaluation:
     """Pass a finished run to the checkers of its assertions. The snapshots of an instant come after its events."""
     evaluation = Evaluation(from_scenario(scenario))
@@ -141,38 +146,6 @@ def evaluate(scenario: Scenario, ordered: Ordered, termination: Termination) -> 
 def _feed_snapshot(evaluation: Evaluation, record: SnapshotRecord, number: int) -> None:
     if evaluation.router.wants_snapshot(record.host_id):
         evaluation.router.snapshot(record.virtual_time_ns, record.host_id, snapshot_object(record), number)
-
-
-def stream(scenario: Scenario, records: Iterable[Record], termination: Termination) -> tuple[Verdict, ...]:
-    """Judge the records in the order of emission, as during a run."""
-    evaluator = StreamingEvaluator(scenario)
-    for record in records:
-        evaluator.observe(record)
-    return evaluator.close(termination.at_ns, cut=termination.reason != "duration")
-
-
-def disagreements(
-    ordered: Ordered, post_run: Sequence[Verdict], streaming: Sequence[Verdict]
-) -> list[tuple[Verdict, Verdict]]:
-    """Return the pairs of verdicts that differ in outcome, or in time or record of their evidence (ruling V6)."""
-    differing = []
-    for late, early in zip(post_run, streaming, strict=True):
-        meant = [(item.virtual_time_ns, _running_name(item.event_or_snapshot_ref, ordered)) for item in late.evidence]
-        shown = [(item.virtual_time_ns, item.event_or_snapshot_ref) for item in early.evidence]
-        if late.outcome != early.outcome or shown != meant:
-            differing.append((late, early))
-    return differing
-
-
-def _running_name(reference: str, ordered: Ordered) -> str:
-    """Convert a record reference of a bundle to the form that is used during a run."""
-    file, _, line = reference.partition(":")
-    if line:
-        return f"record:{ordered.events[int(line)].sequence}"
-    for record, number in ordered.snapshots:
-        if file == f"snapshots/{record.host_id}/{number}.json":
-            return f"record:{record.sequence}"
-    return reference
 
 
 def first_difference(one: Iterable[Record], two: Iterable[Record]) -> str | None:
