@@ -33,12 +33,12 @@ def test_a_refused_program_leaves_nothing(simharness: Terminal, program: str, ru
 
 
 def test_a_program_that_fails_is_a_fail(tmp_path: Path) -> None:
-    """Also if it fails while its module is imported, and the scenario file says so too."""
+    """Also if it fails while its module is imported, and so does its scenario file."""
     tmp_path.joinpath("breaks.py").write_text("import no_such_module", "utf-8")
     said = run_process(tmp_path, "run", "--program", "breaks", "--peers", "1", "--seconds", "1")
     assert said.returncode == 1
     assert "No module named 'no_such_module'" in said.stdout
-    assert "ProgramFailed" in tmp_path.joinpath(".simharness/programs/breaks.toml").read_text("utf-8")
+    assert run_process(tmp_path, "run", ".simharness/programs/breaks.toml", "--no-page").returncode == 1
 
 
 @pytest.mark.parametrize(
