@@ -48,7 +48,7 @@ from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_MS, PPM
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
-from simharness.properties.number_strategies import ints, logarithmic, pick, pool
+from simharness.properties.number_strategies import favouring, ints, logarithmic, pick, pool
 
 PARTITION: Final = "partition"
 HEAL: Final = "heal"
@@ -94,23 +94,23 @@ class Swarm(msgspec.Struct, frozen=True, kw_only=True):
     """The ids and host kinds of the peers that faults may hit; () for all peers."""
     duration_ms: Ints = logarithmic(100, 5_000)
     factor_x100: Ints = ints(150, 1_000)
-    loss_ppm: Ints = st.sampled_from((PPM, *pool(50_000, PPM)[:-1]))
+    loss_ppm: Ints = favouring((PPM, *pool(50_000, PPM)[:-1]))
     """A loss of 100 % is the simplest value, because it has the same effect under every seed."""
-    duplicate_ppm: Ints = st.sampled_from((PPM, *pool(50_000, PPM)[:-1]))
+    duplicate_ppm: Ints = favouring((PPM, *pool(50_000, PPM)[:-1]))
     """100 % is the simplest value here too."""
     floor_ms: Ints = logarithmic(10, 2_000)
     capacity_bps: Ints = ints(1_000, 1_000_000)
     queue_bytes: Ints = ints(1_000, 100_000)
-    offset_ms: Ints = st.sampled_from((100, -100, 1_000, -1_000, 10_000, -10_000))
-    drift_ppm: Ints = st.sampled_from((100, -100, 1_000, -1_000, 50_000, -50_000))
+    offset_ms: Ints = favouring((100, -100, 1_000, -1_000, 10_000, -10_000))
+    drift_ppm: Ints = favouring((100, -100, 1_000, -1_000, 50_000, -50_000))
     preserve_state: st.SearchStrategy[bool] = st.sampled_from((False, True))
     last_sender_first: st.SearchStrategy[bool | None] = st.sampled_from((None, True))
     """The order in which a process reads its messages after a pause."""
-    down_ms: Ints = st.sampled_from((100, 10, 1_000, 3_000))
+    down_ms: Ints = favouring((100, 10, 30, 1_000, 3_000))
     """How long a restarted peer is down. After a short time, messages that were sent before reach the new process."""
-    change: Ints = st.sampled_from((1, 2, 3, 4, 5, 6, 7, 8, 10, 12, 15, 20))
+    change: Ints = favouring((1, 2, 3, 4, 5, 6, 7, 8, 10, 12, 15, 20))
     """Before which change of its disk a peer loses its power. 2 is often between a write and its sync, 6 between two `put`."""
-    kept_ppm: Ints = st.sampled_from((0, PPM // 2, PPM))
+    kept_ppm: Ints = favouring((0, PPM // 2, PPM))
     """The share of unsynced bytes that a loss of power keeps."""
     events: tuple[str, ...] | None = ()
     """Kinds of events that may trigger faults; () for every kind that the hosts record, None for no such faults."""

@@ -1,10 +1,11 @@
-"""Strategies for numbers: each draws from a list of at most `POOL` values, the simplest first.
+"""Strategies for numbers: each can give every integer of its range, and favours a few of them.
 
-Hypothesis draws and shrinks the index in this list. It sometimes draws constants that it finds in imported modules, but never for
-numbers below 100. So an import cannot change a draw.
+Each draw is an index in a list of less than 100 entries, the simplest first. Hypothesis sometimes draws constants that it finds in
+imported modules, but never for numbers below 100. So an import cannot change a draw.
 """
 
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final, TypeVar
 
 from hypothesis import strategies as st
@@ -12,7 +13,7 @@ from hypothesis import strategies as st
 T = TypeVar("T")
 
 POOL: Final = 64
-"""The most values that one draw can choose from."""
+"""The maximum number of favoured values, and of the parts of a range that one draw chooses from."""
 
 Number = int | st.SearchStrategy[int]
 """A fixed number or a strategy of numbers."""
@@ -20,6 +21,9 @@ Number = int | st.SearchStrategy[int]
 
 def ints(low: int, high: int, *, step: int = 1) -> st.SearchStrategy[int]:
     """Return integers from `low` to `high`, both included, that shrink to `low` and then to round numbers.
+
+    Every integer of the range can be drawn. In a range of more than 64, two of three draws give a boundary value or a round number.
+    Example: `meshes(KIND, link=links(latency_ms=ints(1, 1_000)))`.
 
     Args:
         low: Smallest value, which is also the simplest.
@@ -31,17 +35,41 @@ def ints(low: int, high: int, *, step: int = 1) -> st.SearchStrategy[int]:
     """
     if step < 1 or low > high:
         raise ValueError(f"ints({low}, {high}, step={step}) holds no value")
-    return st.sampled_from(pool(low, high, step=step))
+    return favouring(pool(low, high, step=step), step=step)
+
+
+def favouring(favoured: Sequence[int], *, step: int = 1) -> st.SearchStrategy[int]:
+    """Return integers from the smallest to the largest of `favoured`. Two of three are among these, and they shrink to the first.
+
+    The others are most frequent where the favoured values are closest together.
+    """
+    ordered = sorted(favoured)
+    if ordered[-1] - ordered[0] < len(ordered) * step:
+        return st.sampled_from(favoured)
+    bounds = [*ordered[:-1:2], ordered[-1]]
+    gaps = [(low + step, (high - low) // step - 1) for low, high in pairwise(bounds) if high - low > step]
+    return _from_runs([*((value, 1) for value in favoured), *gaps], step)
+
+
+@st.composite
+def _from_runs(draw: st.DrawFn, runs: Sequence[tuple[int, int]], step: int) -> int:
+    """Draw a run, given as first value and length, and then one of its values, by narrowing it down to one of `POOL` parts."""
+    first, length = draw(st.sampled_from(runs))
+    while length > 1:
+        part = -(-length // POOL)
+        skipped = draw(st.sampled_from(range(-(-length // part)))) * part
+        first, length = first + skipped * step, min(part, length - skipped)
+    return first
 
 
 def logarithmic(low: int, high: int) -> st.SearchStrategy[int]:
-    """Return 1 to 9 times each power of ten, from `low` to `high`. Short times are as likely as long ones."""
+    """Return integers from `low` to `high`, favouring 1 to 9 times each power of ten. Short times are as likely as long ones."""
     values = [digit * 10**power for power in range(len(str(high))) for digit in range(1, 10)]
-    return st.sampled_from([value for value in values if low <= value <= high])
+    return favouring([value for value in values if low <= value <= high])
 
 
 def pool(low: int, high: int, *, step: int = 1) -> tuple[int, ...]:
-    """Return the values of `ints`: `low`, then the numbers from round to less round, and the other boundary values."""
+    """Return the values that `ints` favours: `low`, then the numbers from round to less round, and the other boundary values."""
     values = range(low, high + 1, step)
     edges = [value for value in (values[-1], low + step, values[-1] - step) if value in values]
     inner = _roundest(values) if values[POOL:] else values

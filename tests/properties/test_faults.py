@@ -234,6 +234,15 @@ def test_a_drawn_restart_can_be_written_and_read(whole):
     assert loads(emit(whole), KINDS).mutations == whole.mutations
 
 
+def _by_first_draw(strategy):
+    """Return what a strategy gives for each value of its first draw."""
+    values = []
+    collect = settings(database=None)(given(strategy)(lambda value: values.append(value)))  # noqa: PLW0108  # `given` needs a signature
+    for index in range(100):
+        collect.hypothesis.fuzz_one_input(bytes([index]) + bytes(20))
+    return values
+
+
 def test_the_documented_ranges():
     """docs/properties.md has the smallest and the largest value of each number that is drawn."""
     text = (
@@ -245,6 +254,6 @@ def test_the_documented_ranges():
     rows = re.findall(r"^\| `(\w+)` \| (\S+) \| (\S+) \| ", text, re.MULTILINE)
     drawn = {}
     for name in set(Swarm.__struct_fields__) - {"kinds", "peers", "events"}:
-        values = getattr(swarm(), name).elements
+        values = _by_first_draw(getattr(swarm(), name))  # the ends of a range are favoured, so they take one draw
         drawn[name] = (f"{min(values):,}", f"{max(values):,}") if type(values[0]) is int else ("false", "true")
     assert {name: (low, high) for name, low, high in rows} == drawn

@@ -9,7 +9,8 @@ from hypothesis import find, given, settings
 from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 
-from simharness.properties.number_strategies import POOL, ints, pick, pool, seeds
+from simharness.properties.faults import Swarm
+from simharness.properties.number_strategies import POOL, ints, logarithmic, pick, pool, seeds
 from simharness.systems.swim.strategies import swim_meshes
 
 _RANGES = st.tuples(st.integers(0, 10**12), st.integers(0, 10**12), st.integers(1, 1_000)).map(
@@ -34,6 +35,28 @@ def test_a_pool_holds_its_edges_and_stays_small(drawn):
 def test_a_short_range_is_complete(low, length):
     """Up to 64 values nothing is left out."""
     assert sorted(pool(low, low + length)) == list(range(low, low + length + 1))
+
+
+@pytest.mark.parametrize(
+    ("strategy", "values"),
+    [
+        (ints(-7, 70), range(-7, 71)),
+        (ints(5, 500, step=7), range(5, 501, 7)),
+        (logarithmic(10, 200), range(10, 201)),
+        (Swarm().change, range(1, 21)),
+        pytest.param(ints(1, 1_000), range(1, 1_001), marks=pytest.mark.slow),
+    ],
+)
+def test_every_value_of_a_range_is_drawn(strategy, values):
+    """Hypothesis stops when it has tried all draws. By then it has given each value, and no other."""
+    assert sorted(set(_stream(strategy, 10_000))) == list(values)
+
+
+def test_a_huge_range_gives_favoured_values_and_others():
+    """Its length does not fit into 64 bits."""
+    drawn, favoured = _stream(ints(0, 10**30, step=3), 40), pool(0, 10**30, step=3)
+    assert all(0 <= value <= 10**30 and value % 3 == 0 for value in drawn)
+    assert 0 < sum(value in favoured for value in drawn) < len(drawn)
 
 
 def test_a_long_range_is_spread_evenly():
