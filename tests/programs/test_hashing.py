@@ -22,3 +22,14 @@ def test_the_order_of_a_set_is_the_same_in_every_process(entry: str) -> None:
 def test_objects_without_weak_references_keep_their_hashes() -> None:
     """They are kept in memory for some time, but many of them do not fill it."""
     assert run("hashing:many_slots").printed() == ["True"]
+
+
+def test_no_container_keeps_a_hash_from_before_the_change() -> None:
+    """Each dictionary, set and frozen set of the process finds all its keys, and weak references agree on each hash."""
+    ran = run("hashing:stale_hashes")
+    assert (ran.failures(), ran.printed()) == ([], [])
+
+
+def test_the_caches_of_typing_can_evict_their_entries() -> None:
+    """Evicting an entry that has an outdated hash corrupts the heap."""
+    assert run("hashing:evict_typing_caches").printed() == ["fine"]

@@ -132,3 +132,8 @@ def test_an_error_in_a_thread_is_a_failure() -> None:
     ran = run("waiting:threads_fail")
     assert [event["error"] for event in ran.of("a", "ProgramFailed")] == ["ZeroDivisionError: division by zero"]
     assert ran.printed()[-1] == "goes on"
+
+
+def test_the_objects_of_a_thread_are_finalized_before_it_hands_over() -> None:
+    """Thread-local objects, context variables and arguments are gone when `join` returns, as in plain Python."""
+    assert run("waiting:finalizers").printed() == ["closed joined closed joined closed"]

@@ -2,22 +2,33 @@
 
 CPython hashes an object by its address if its class has no other `__hash__`. A set of such objects then has a different order in
 each process. So this module replaces `object.__hash__`. All classes inherit the new function, also those from C code.
+
+Containers store the hashes of their keys, and not all of them can be rebuilt. So a template loads this module first,
+and it imports as little as possible. `typing`, for example, fills caches and frozen sets with classes.
 """
 
-import contextvars
+from __future__ import annotations
+
+import _contextvars
 import ctypes
 import gc
 import sys
 import types
 from _weakref import ref  # `weakref` imports more modules
-from collections.abc import Callable
 from itertools import count
-from typing import Any, Final
 
 from simharness.programs.inside.type_entries import replace_in_type
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any, Final
+
 _HASH_SLOT: Final = object.__basicsize__ + 13 * ctypes.sizeof(ctypes.c_void_p)
 """Offset of `tp_hash` in a type object: it follows the length and twelve other pointers."""
+_WEAK_HASH: Final = object.__basicsize__ + 2 * ctypes.sizeof(ctypes.c_void_p)
+"""Offset of the cached hash in a weak reference: it follows the object and the callback."""
+_NO_HASH: Final = -1
 _FIRST_NUMBER: Final = 1 << 20
 _LEAST_KEPT: Final = 1_000
 _OWN_REFERENCES: Final = 2
@@ -95,7 +106,7 @@ _REPLACED: Final[tuple[tuple[type, Callable[[Any], int]], ...]] = (
     (types.MethodType, _hash_method),
     (types.BuiltinMethodType, _hash_built_in),
     (types.MethodWrapperType, _hash_built_in),
-    (contextvars.ContextVar, hash_by_number),
+    (_contextvars.ContextVar, hash_by_number),
 )
 
 
@@ -122,13 +133,20 @@ def _hash_slot(kind: type) -> ctypes.c_void_p:
 
 
 def _hash_anew() -> None:
-    """Rebuild all dictionaries and sets, because the hashes of their keys may have changed."""
-    for each in gc.get_objects():
-        if type(each) is dict or type(each) is set:
-            content: Any = list(each.items() if type(each) is dict else each)
-            if any(type(item[0] if type(each) is dict else item) is not str for item in content):
-                each.clear()
-                each.update(content)
+    """Discard the hashes that weak references, caches, dictionaries and sets have stored, because they may have changed."""
+    tracked = gc.get_objects()
+    # The garbage collector does not list a dictionary that holds only built-in classes and constants.
+    objects = [*tracked, *(each for each in gc.get_referents(*tracked) if not gc.is_tracked(each))]
+    for each in objects:
+        if isinstance(each, ref) and each() is not None:
+            ctypes.c_ssize_t.from_address(id(each) + _WEAK_HASH).value = _NO_HASH
+        elif type(each).__name__ == "_lru_cache_wrapper":
+            each.cache_clear()
+    for each in objects:
+        if isinstance(each, dict | set) and any(type(key) is not str for key in each):
+            content: Any = list(each.items() if isinstance(each, dict) else each)
+            each.clear()
+            each.update(content)
 
 
 def start_program() -> None:

@@ -2,6 +2,7 @@
 
 import _thread
 import gc
+import sys
 from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
@@ -54,13 +55,19 @@ class NoEngine:
         self.now_ns = until_ns
 
 
+def _always() -> bool:
+    return True
+
+
 class SimThread:
     """One thread of the program. The real thread is created when it first runs."""
 
-    __slots__ = ("baton", "deadline_ns", "ident", "outcome", "ready", "run")
+    __slots__ = ("baton", "deadline_ns", "end", "ident", "outcome", "ready", "run")
 
-    def __init__(self, ident: int, run: Callable[[], None] | None) -> None:
+    def __init__(self, ident: int, run: Callable[[], None] | None, end: Callable[[], object] = _always) -> None:
         self.ident = ident
+        self.end = end
+        """Called when the thread has ended and its objects are finalized."""
         self.run = run
         """The function that the thread runs."""
         self.baton = _allocate_lock()
@@ -69,9 +76,31 @@ class SimThread:
         self.deadline_ns: int | None = None
         self.outcome = False
 
+    def start(self) -> None:
+        """Call the thread's function, and keep no reference to an object of the program."""
+        run, self.run = self.run, None
+        assert run is not None, "a thread starts once"
+        run()
+        self.ready = _always
 
-def _always() -> bool:
-    return True
+
+def _run_and_join(function: Callable[[], None]) -> None:
+    """Call a function in a new real thread, and wait until Python has deleted the state of that thread."""
+    if sys.version_info >= (3, 13):
+        _thread.start_joinable_thread(function).join()
+    else:
+        started, alive = _allocate_lock(), []
+
+        def run() -> None:
+            alive.append(_thread._set_sentinel())  # type: ignore[attr-defined]  # Python releases it last
+            alive[0].acquire()
+            started.release()
+            function()
+
+        started.acquire()
+        _start_thread(run, ())
+        started.acquire()
+        alive[0].acquire()
 
 
 class ThreadScheduler:
@@ -168,10 +197,10 @@ class ThreadScheduler:
             stop, self.breakpoint = self.breakpoint[1], None
             stop()
 
-    def start_thread(self, run: Callable[[], None]) -> SimThread:
-        """Add a thread that calls `run`; it first runs when another one waits."""
+    def start_thread(self, run: Callable[[], None], end: Callable[[], object] = _always) -> SimThread:
+        """Add a thread that calls `run`, finalizes its objects, and calls `end`. It first runs when another one waits."""
         self._last_ident += 1
-        thread = SimThread(self._last_ident, run)
+        thread = SimThread(self._last_ident, run, end)
         self._waiting.append(thread)
         return thread
 
@@ -184,13 +213,18 @@ class ThreadScheduler:
         if chosen.run is None:
             chosen.baton.release()
         else:
-            run, chosen.run = chosen.run, None
-            _start_thread(self._run_thread, (run,))
+            _start_thread(self._run_thread, (chosen,))
         if thread is not None:
             thread.baton.acquire()
 
-    def _run_thread(self, run: Callable[[], None]) -> None:
-        run()
+    def _run_thread(self, thread: SimThread) -> None:
+        """Run a thread in a further real thread, and hand over when that one is gone.
+
+        Python finalizes the thread-local objects and context variables of a real thread after its function has returned. That runs
+        code of the program, so no other thread may run yet.
+        """
+        _run_and_join(thread.start)
+        thread.end()
         self._hand_over(None)
 
     def _choose(self) -> SimThread:

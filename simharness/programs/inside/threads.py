@@ -213,13 +213,15 @@ class Threads:
                 pass
             except BaseException as error:  # noqa: BLE001  # as the original: reported, never raised
                 sys.excepthook(type(error), error, error.__traceback__)
+
+        def end() -> None:
             sentinel = self._sentinels.pop(self.get_ident(), None)
             if sentinel is not None and sentinel.locked():
                 sentinel.release()
             if handle is not None:
                 handle._set_done()  # `threading` calls it by this name
 
-        return self._scheduler.start_thread(run)
+        return self._scheduler.start_thread(run, end)
 
     def set_sentinel(self) -> Lock:
         """Return a lock that is released when the running thread ends."""

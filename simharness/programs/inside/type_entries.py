@@ -1,9 +1,14 @@
 """Replaces methods of types from C code, which Python code normally cannot change."""
 
+from __future__ import annotations
+
 import ctypes
 import gc
-from collections.abc import Mapping
-from typing import Any
+
+TYPE_CHECKING = False  # `object_hashes` imports this module before `typing` may be loaded
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import Any
 
 
 def replace_in_type(kind: type, entries: Mapping[str, Any]) -> None:

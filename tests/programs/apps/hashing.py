@@ -2,15 +2,22 @@
 
 import _thread
 import asyncio
+import collections.abc
 import concurrent.futures
 import contextvars
 import functools
+import gc
+import os
 import queue
 import re
 import selectors
 import socket
+import sys
 import threading
 import time
+import types
+import typing
+import weakref
 
 
 class Slots:
@@ -83,3 +90,35 @@ def many_slots():
     for _ in range(100_000):
         hash(Slots())
     print([places[each] for each in kept] == list(range(100)))
+
+
+def stale_hashes():
+    """Print each key that its container does not find, and each built-in class that a weak dictionary loses."""
+    objects = {id(each): each for each in (*sys.modules.values(), *gc.get_objects())}
+    pending = list(objects.values())
+    while pending:
+        new = {id(each): each for each in gc.get_referents(pending.pop()) if id(each) not in objects}
+        objects |= new
+        pending += new.values()
+    for each in objects.values():
+        if type(each) is types.CodeType:
+            containers = [constant for constant in each.co_consts if type(constant) is frozenset]
+        else:
+            containers = [each] if issubclass(type(each), (dict, set, frozenset)) else []
+        for container in containers:
+            base = next(base for base in (dict, set, frozenset) if issubclass(type(container), base))
+            for key in list(base.__iter__(container)):
+                if not base.__contains__(container, key):
+                    print("stale", type(container), key)
+    for kind in (dict, list, str, int, range, os.PathLike):
+        if kind not in weakref.WeakKeyDictionary({kind: 1}):
+            print("lost", kind)
+
+
+def evict_typing_caches():
+    for round_ in range(20):
+        for number in range(200):
+            typing.Final[local_class(f"T{round_}_{number}")]
+        typing.Final[collections.abc.Callable[[type], str]], typing.Final[int], typing.Final[typing.Any]
+        gc.collect()
+    print("fine")

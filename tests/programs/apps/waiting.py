@@ -205,3 +205,28 @@ def threads_fail():
     _thread.start_new_thread(int, ("x",))
     time.sleep(1)
     print("goes on")
+
+
+def finalizers():
+    """Each way in which a thread keeps an object until its end. The finalizer releases the GIL, and waits."""
+    import _thread
+    import contextvars
+    import os
+
+    order, local, variable = [], threading.local(), contextvars.ContextVar("connection")
+
+    class Connection:
+        def __del__(self):
+            with open(os.devnull, "w") as file:
+                file.write("bye")
+            time.sleep(0.1)
+            order.append("closed")
+
+    for keep in (lambda: setattr(local, "connection", Connection()), lambda: variable.set(Connection())):
+        thread = threading.Thread(target=keep)
+        thread.start()
+        thread.join()
+        order.append("joined")
+    _thread.start_new_thread(id, (Connection(),))
+    time.sleep(1)
+    print(*order)
