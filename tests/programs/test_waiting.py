@@ -135,5 +135,5 @@ def test_an_error_in_a_thread_is_a_failure() -> None:
 
 
 def test_the_objects_of_a_thread_are_finalized_before_it_hands_over() -> None:
-    """Thread-local objects, context variables and arguments are gone when `join` returns, as in plain Python."""
+    """Thread-local objects, context variables and arguments are gone when `join` returns, as in plain Python (ruling D3)."""
     assert run("waiting:finalizers").printed() == ["closed joined closed joined closed"]

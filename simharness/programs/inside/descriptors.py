@@ -18,6 +18,7 @@ from simharness.programs.inside.file_times import FILE_TIMES
 from simharness.programs.inside.files import FILES
 from simharness.programs.inside.kernel import KERNEL, READABLE, WRITABLE, OpenFile, Pipe, PipeEnd, failure
 from simharness.programs.inside.socket_files import InternetSocket
+from simharness.programs.inside.system_files import simulated_content
 
 _CHUNK: Final = 65_536
 _FIONREAD: Final = 0x541B
@@ -238,6 +239,13 @@ def _open_descriptor(
     return buffered if "b" in mode else io.TextIOWrapper(buffered, encoding, errors, newline, buffering == 1)
 
 
+def _open_content(content: bytes) -> int:
+    """Return a descriptor from which these bytes can be read."""
+    source = Pipe()
+    source.data, source.has_writer = bytearray(content), False
+    return KERNEL.open(PipeEnd(source, None))
+
+
 def _choose(simulated: Callable[..., Any], system: Callable[..., Any]) -> Callable[..., Any]:
     """Return a function that calls `simulated` if its first argument is a simulated descriptor, else `system`."""
 
@@ -264,7 +272,7 @@ def _write_outside(fd: int, data: Any, /) -> int:
     return _SYSTEM_WRITE(fd, data) if stream is None else stream.buffer.write(data)
 
 
-def install() -> None:
+def install() -> None:  # noqa: C901  # it counts the branches of the inner functions
     """Replace the functions in `os` and in `posix`."""
     replaced = {function.__name__: _choose(function, getattr(posix, function.__name__)) for function in _BY_DESCRIPTOR}
     replaced["write"] = _choose(write, _write_outside)
@@ -276,6 +284,8 @@ def install() -> None:
     system_open, system_open_descriptor = io.open, os.open
 
     def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
+        if not flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT) and (content := simulated_content(path)) is not None:
+            return _open_content(content)
         if os.fsdecode(path) in _RANDOM:
             return KERNEL.open(RandomDevice())
         descriptor = system_open_descriptor(path, flags, mode, dir_fd=dir_fd)
@@ -294,6 +304,8 @@ def install() -> None:
         closefd: bool = True,
         opener: Any = None,
     ) -> Any:
+        if "r" in mode and "+" not in mode and (content := simulated_content(file)) is not None:
+            file = _open_content(content)
         if isinstance(file, int) and KERNEL.is_simulated(file):
             return _open_descriptor(file, mode, buffering, encoding, errors, newline, closefd)
         if isinstance(file, int) or opener is not None:

@@ -1,4 +1,4 @@
-"""File times of a program, from its virtual clock.
+"""The status of a program's files: times from its virtual clock, and nothing that depends on the real file system.
 
 The real system gives a changed file its own time. At the end of each turn, the files that were written get the virtual time. Other
 changes, such as those by SQLite, count from the time at which the program first sees them. Files that have not changed since the
@@ -14,11 +14,15 @@ from contextlib import suppress
 from typing import Any, Final
 
 from simharness.programs.inside import real
+from simharness.programs.inside.inodes import INODES
+from simharness.programs.inside.machine import USER_ID
 from simharness.programs.inside.scheduler import WALL_START_NS
+from simharness.programs.inside.system_files import simulated_content
 from simharness.programs.inside.type_entries import replace_in_type
 from simharness.programs.power_loss import path_of
 
 _NS: Final = 1_000_000_000
+_BLOCK_BYTES: Final = 4096
 _stat, _fstat, _utime = os.stat, os.fstat, os.utime
 
 
@@ -42,6 +46,8 @@ class FileTimes:
 
     def stat(self, path: Any, *, dir_fd: int | None = None, follow_symlinks: bool = True) -> os.stat_result:
         """Return the status of a file."""
+        if follow_symlinks and simulated_content(path) is not None:
+            return os.stat_result((stat.S_IFREG | 0o444, 1, 0, 1, 0, 0, 0, *[WALL_START_NS // _NS] * 3))
         status = _stat(path, dir_fd=dir_fd, follow_symlinks=follow_symlinks)
         return self.with_virtual_times(status, path, dir_fd)
 
@@ -86,11 +92,24 @@ class FileTimes:
         if self._is_real(accessed_ns):
             accessed_ns = modified_ns
         reduced: Any = status.__reduce__()
-        items, named = reduced[1]
+        named = reduced[1][1]
         times = {"atime": accessed_ns, "mtime": modified_ns, "ctime": modified_ns}
         for name, time_ns in times.items():
             named |= {f"st_{name}": time_ns / _NS, f"st_{name}_ns": time_ns}
-        return os.stat_result((*items[:7], *(time_ns // _NS for time_ns in times.values())), named)
+        inode = INODES.known_number(status) or INODES.assign(status, self._portable_name(status, path, dir_fd))
+        links, size = (2, _BLOCK_BYTES) if stat.S_ISDIR(status.st_mode) else (status.st_nlink, status.st_size)
+        named |= {"st_blksize": _BLOCK_BYTES, "st_blocks": -(-size // _BLOCK_BYTES) * 8}  # in units of 512 bytes
+        fields = status.st_mode, inode, 1, links, USER_ID, USER_ID, size
+        return os.stat_result((*fields, *(time_ns // _NS for time_ns in times.values())), named)
+
+    def _portable_name(self, status: os.stat_result, path: Any, dir_fd: int | None) -> str:
+        """Return the path of a file below the peer's directory. All other files have one name, because their paths differ."""
+        with suppress(OSError):
+            absolute = f"{_absolute(path, dir_fd)}/"
+            for directory in self._directories:
+                if status.st_nlink and absolute.startswith(directory):
+                    return f"./{absolute.removeprefix(directory)}"
+        return ""
 
     def _set_own(self, path: str, status: os.stat_result, time_ns: int) -> None:
         """Set the time of a file in the peer's directory. Files outside may belong to others."""
@@ -118,6 +137,8 @@ def install() -> None:
     replaced: dict[str, Any] = {name: getattr(FILE_TIMES, name) for name in ("stat", "lstat", "fstat", "utime")}
     for name in ("rename", "replace"):
         replaced[name] = _after_end_of_turn(getattr(os, name))
+    for name in ("remove", "unlink", "rmdir"):
+        replaced[name] = _forgetting_inode(getattr(os, name))
     for name, function in replaced.items():
         for supported in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
             if getattr(os, name) in supported:
@@ -130,7 +151,9 @@ def install() -> None:
         status = entry_status(entry, follow_symlinks=follow_symlinks)
         return FILE_TIMES.with_virtual_times(status, entry.path)
 
-    replace_in_type(os.DirEntry, {"stat": status_of_entry})
+    replace_in_type(
+        os.DirEntry, {"stat": status_of_entry, "inode": lambda entry: entry.stat(follow_symlinks=False).st_ino}
+    )
 
 
 def _after_end_of_turn(function: Callable[..., None]) -> Callable[..., None]:
@@ -138,6 +161,17 @@ def _after_end_of_turn(function: Callable[..., None]) -> Callable[..., None]:
 
     def rename(source: Any, target: Any, **named: Any) -> None:
         FILE_TIMES.end_turn()
-        function(source, target, **named)
+        with INODES.removing(target, named.get("dst_dir_fd")):
+            function(source, target, **named)
 
     return rename
+
+
+def _forgetting_inode(function: Callable[..., None]) -> Callable[..., None]:
+    """Return a function that removes a name, and forgets the inode number of a file that is then gone."""
+
+    def remove(path: Any, *, dir_fd: int | None = None) -> None:
+        with INODES.removing(path, dir_fd):
+            function(path, dir_fd=dir_fd)
+
+    return staticmethod(remove)  # like the original, it does not become a method when a class stores it

@@ -1,15 +1,19 @@
 """Files of a program. Directory listings are sorted, and synced data is copied, so that a power loss can be simulated."""
 
+import glob
 import mmap
 import os
+import posix
 import stat
+import sys
 from collections.abc import Iterator
 from types import TracebackType
 from typing import Any, Final, Self
 
+from simharness.programs.inside.system_files import simulated_content
 from simharness.programs.power_loss import keep_always, keep_synced
 
-_listdir, _scandir, _fstat = os.listdir, os.scandir, os.fstat
+_listdir, _scandir, _fstat, _access = os.listdir, os.scandir, os.fstat, os.access
 
 
 class SortedEntries:
@@ -44,11 +48,20 @@ class Files:
 
     def listdir(self, path: Any = ".") -> list[Any]:
         """Return the names in a directory, sorted."""
+        simulated_content(path)  # raises for a directory of the system
         return sorted(_listdir(path))
 
     def scandir(self, path: Any = ".") -> SortedEntries:
         """Return the entries of a directory, sorted by name."""
+        simulated_content(path)  # raises for a directory of the system
         return SortedEntries(_scandir(path))
+
+    def access(self, path: Any, mode: int, **named: Any) -> bool:
+        """Return whether the program may use a file in this mode."""
+        try:
+            return _access(path, mode, **named) if simulated_content(path) is None else mode in {os.F_OK, os.R_OK}
+        except FileNotFoundError:
+            return False
 
     def opened(self, descriptor: int, flags: int) -> None:
         """Notice a file that was opened for synchronous writes."""
@@ -93,6 +106,9 @@ class DurableMap(mmap.mmap):
 
 def install() -> None:
     """Replace the functions of `os`, and `mmap.mmap`."""
-    os.listdir, os.scandir = FILES.listdir, FILES.scandir  # type: ignore[assignment]
+    for module in (os, posix):
+        vars(module).update(listdir=FILES.listdir, scandir=FILES.scandir, access=FILES.access)
     os.fsync = os.fdatasync = FILES.fsync
+    if sys.version_info[:2] == (3, 13):  # its `Path.glob` has kept the original
+        glob._StringGlobber.scandir = FILES.scandir  # type: ignore[attr-defined]
     mmap.mmap = DurableMap  # type: ignore[misc]
