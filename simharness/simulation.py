@@ -14,6 +14,7 @@ from simharness.contracts.call_trace import CallTrace
 from simharness.contracts.checks import Line, RunTrace
 from simharness.contracts.component_protocols import DeliveryObserver
 from simharness.contracts.host import KindRegistry
+from simharness.contracts.program_events import as_logged
 from simharness.contracts.records import Record, SnapshotRecord
 from simharness.contracts.scenario import Scenario, with_default_assertions
 from simharness.contracts.termination import Termination
@@ -60,8 +61,8 @@ class Run:
     def trace(self) -> RunTrace:
         """The scenario and every event, as a check receives them."""
         lines = [
-            Line(number, record.virtual_time_ns, record.host_id, record.event["kind"], record.event)  # type: ignore[union-attr]  # no snapshot
-            for number, record in enumerate(self.ordered.events)
+            Line(number, item.virtual_time_ns, item.host_id, item.event["kind"], as_logged(item.kind_tag, item.event))  # type: ignore[union-attr]  # no snapshot
+            for number, item in enumerate(self.ordered.events)
         ]
         return RunTrace(self.scenario, lines)
 

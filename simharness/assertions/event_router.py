@@ -10,6 +10,7 @@ from simharness.assertions.checker import Board, Checker, Handler, Payload
 from simharness.assertions.mark import Mark
 from simharness.assertions.snapshot_view import Shown
 from simharness.contracts.checks import Line
+from simharness.contracts.program_events import as_logged
 
 _Routes = dict[str, dict[str, dict[str, list[Handler]]]]
 """Handlers by event kind, field and value."""
@@ -37,7 +38,7 @@ class EventRouter:
             self._present(host, Mark(at_ns, "", key))
         kind = event.get("kind")
         if self._board.lines is not None:
-            self._board.lines.append(Line(key, at_ns, host, str(kind), event))
+            self._board.lines.append(Line(key, at_ns, host, str(kind), as_logged(kind_tag, event)))
         if type(kind) is not str or kind not in self._routes:
             return
         for field, by_value in self._routes[kind].items():

@@ -5,7 +5,7 @@ import re
 import sys
 import tomllib
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -16,6 +16,7 @@ from simharness.bundle.reader import Bundle
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import HostKind
+from simharness.contracts.program_events import PROGRAM_FAILED, program_report
 from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, InputError
@@ -31,6 +32,7 @@ _EVIDENCE_SHOWN: Final = 3
 _LONGEST_QUOTE: Final = 160
 _EVENT_LINE: Final = "events.ndjson:"
 _ABSENT: Final = "absent:"
+_PROGRAMS: Final = "programs"
 _INDENT: Final = " " * 13
 _EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
 
@@ -101,13 +103,16 @@ def print_verdicts(verdicts: Sequence[Verdict], quotes: Mapping[str, str]) -> No
         if len(verdict.evidence) > _EVIDENCE_SHOWN:
             print(f"{_INDENT}and {len(verdict.evidence) - _EVIDENCE_SHOWN} more")
     counts = Counter[str](verdict.outcome for verdict in verdicts)
+    if quotes.get(_PROGRAMS):
+        print(quotes[_PROGRAMS])
     print("verdict      " + ", ".join(f"{counts[outcome]} {outcome}" for outcome in _COLOURS if counts[outcome]))
 
 
-def quotes(verdicts: Iterable[Verdict], bundle: Bundle) -> dict[str, str]:
+def quotes(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:
     """Return the event lines that the printed evidence cites, as `  host kind field=value ...`, by reference.
 
-    The key `absent:<kind>` has a remark if a Pass depends on an event kind that no host is known to record (ruling C10).
+    The key `absent:<kind>` has a remark if a Pass depends on an event kind that no host is known to record (ruling C10). Unless all
+    verdicts pass, the key `programs` has the tracebacks of programs, and where they wait.
     """
     wanted = sorted(
         {
@@ -123,6 +128,10 @@ def quotes(verdicts: Iterable[Verdict], bundle: Bundle) -> dict[str, str]:
         line = next(islice(lines, number - reached, None))
         reached = number + 1
         found[f"{_EVENT_LINE}{number}"] = "  " + _quoted(canonical_json.parse(line))
+    if any(verdict.outcome != "Pass" for verdict in verdicts):
+        records = [canonical_json.parse(line) for line in bundle.lines() if b'{"kind":"Program' in line]
+        report = program_report((record["host_id"], record["event"]) for record in records)
+        found[_PROGRAMS] = "\n".join(f"{_INDENT}{printable(line)}" for line in report)
     named = dict.fromkeys(kind for verdict in verdicts if (kind := bounded_kind(verdict)) is not None)
     return found | {f"{_ABSENT}{kind}": remark for kind, remark in _remarks(tuple(named), bundle).items()}
 
@@ -157,6 +166,8 @@ def _occurred(bundle: Bundle) -> frozenset[str]:
 def _quoted(record: dict[str, Any]) -> str:
     event = record["event"]
     words = [record["host_id"] or record["kind_tag"], str(event.get("kind"))]
+    if event.get("kind") == PROGRAM_FAILED:  # its traceback follows the verdicts
+        event = {"signature": event.get("signature")}
     words += [f"{name}={canonical_json.readable(value)}" for name, value in event.items() if name != "kind"]
     text = " ".join(words)
     return printable(text if len(text) <= _LONGEST_QUOTE else text[:_LONGEST_QUOTE] + "...")

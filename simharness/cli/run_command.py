@@ -15,7 +15,7 @@ from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import complain
 from simharness.cli.waiting_messages import LinkWaits
 from simharness.contracts.assertions import Verdict
-from simharness.contracts.program_events import PROGRAM_KIND, program_output
+from simharness.contracts.program_events import PROGRAM_KIND, PROGRAM_WAITING, program_output
 from simharness.contracts.records import ENGINE_EVENTS
 from simharness.contracts.scenario import Scenario
 from simharness.contracts.termination import Termination
@@ -320,7 +320,7 @@ def _print_output(bundle: Bundle) -> None:
         if line.kind_tag == "mutation":
             fault = {name: value for name, value in line.event["mutation"].items() if name != "at_ns"}
             output: str | None = canonical_json.readable(fault)
-        elif line.kind_tag == PROGRAM_KIND and line.event["kind"] not in ENGINE_EVENTS:
+        elif line.kind_tag == PROGRAM_KIND and line.event["kind"] not in {*ENGINE_EVENTS, PROGRAM_WAITING}:
             output = program_output(line.event)
         else:
             continue

@@ -114,6 +114,8 @@ class Host(Protocol):
 
     - `start(now_ns: int) -> Sequence[Action]`: the first call of an instance, at time 0 or when it is rebuilt;
     - `idle_ticks: IdleTicks`: tells the engine which ticks it may skip;
+    - `last_events(now_ns: int, *, is_killed: bool) -> Sequence[RecordEvent]`: called before a kill of the peer, and at the end of
+      the run (ruling H8);
     - `close() -> None`: the last call, which frees resources. It comes when the peer is killed or rebuilt, and when the
       run ends, even with an error. A closed host is never used again: `peer_resurrect` builds a fresh one (ruling H4).
     """

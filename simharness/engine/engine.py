@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from heapq import heappop, heappush
 from itertools import count
-from typing import Final, assert_never, cast
+from typing import Final, Literal, assert_never, cast
 
 from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
 from simharness.contracts.disk import CrashableDisk, DiskFullError, PowerLostError
@@ -375,11 +375,23 @@ class Engine(HostCalls):
             elif operation == WAKE:
                 self._wake(entry[3])
             else:
-                self._termination = Termination(reason="duration", at_ns=at_ns)
+                self._end("duration")
                 return
             if evaluator is not None and evaluator.all_final(at_ns):
-                self._termination = Termination(reason="early", at_ns=at_ns)
+                self._end("early")
                 return
+
+    def _end(self, reason: Literal["duration", "early"]) -> None:
+        """End the run now."""
+        for slot in self._by_id:
+            self._record_last_events(slot, is_killed=False)
+        self._termination = Termination(reason=reason, at_ns=self._now_ns)
+
+    def _record_last_events(self, slot: PeerState, *, is_killed: bool) -> None:
+        """Record what a host knows only when it is stopped from outside (ruling H8)."""
+        if not slot.dead and hasattr(slot.host, "last_events"):
+            self._current = slot
+            self._perform(slot, slot.host.last_events(self._now_ns, is_killed=is_killed))
 
     def _next_look(self) -> int:
         """Return the dispatch before which the limits are checked next. It does not depend on how the caller drives the run."""
@@ -456,6 +468,7 @@ class Engine(HostCalls):
         now_ns = self._now_ns
         match mutation:
             case PeerKill():
+                self._record_last_events(slot, is_killed=True)
                 self._current = slot
                 slot.kill()
             case PeerResurrect(preserve_state=preserve_state):

@@ -85,6 +85,7 @@ class ProgramHost:
             copies=str(self._files.copies) if config["power_loss"] else "",
             seed=context.rng.substream(f"program {context.instance}").u64(),
             thread_order=config["thread_order"],
+            tolerate=tuple(config["tolerate"]),
             instance=context.instance,
             debug_at_ns=None if self._breakpoint is None else self._breakpoint.at_ns,
             coverage=coverage_settings(f"{self.id}.{self._process.pid}"),
@@ -116,6 +117,13 @@ class ProgramHost:
         """Return how often the program has run and whether it has ended."""
         return canonical_json.compact({"turns": self._turns, "ended": self._ended})
 
+    def last_events(self, now_ns: int, *, is_killed: bool) -> Sequence[Action]:
+        """Return the errors that the program still holds, its deadlock, and at the end of the run where it waits."""
+        if self._process is None or self._ended:
+            return ()
+        actions = self._run(now_ns, last="kill" if is_killed else "end")
+        return [action for action in actions if isinstance(action, RecordEvent)]
+
     def close(self) -> None:
         """Kill the process."""
         if self._process is not None:
@@ -140,13 +148,15 @@ class ProgramHost:
         self._timer += 1
         return [ScheduleTimer(self._wake_ns, self._timer)]
 
-    def _run(self, now_ns: int, *, packets: tuple[tuple[str, bytes], ...] = (), signal: int = 0) -> Sequence[Action]:
+    def _run(
+        self, now_ns: int, *, packets: tuple[tuple[str, bytes], ...] = (), signal: int = 0, last: str = ""
+    ) -> Sequence[Action]:
         """Run the program until it waits again, and return its actions."""
         assert self._process is not None, "a closed host is never called"
         self._turns += 1
         wall_ns = self._context.clock.wall_ns
         try:
-            self._process.channel.send(Turn(now_ns, wall_ns, packets, signal, self._factor_x100))
+            self._process.channel.send(Turn(now_ns, wall_ns, packets, signal, self._factor_x100, last))
             waiting = self._receive(now_ns)
         except BlockingIOError:
             detail = describe_stuck(self._template, self._process, self._context.config["turn_seconds"])

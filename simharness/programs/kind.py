@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary
 
 from simharness.contracts.disk import Disk  # noqa: TC001  # the types of a run are loaded anyway
 from simharness.contracts.host import Complaint, Host, HostContext, PeerFacts, Validated
-from simharness.contracts.program_events import PROGRAM_FAILED, PROGRAM_KIND
+from simharness.contracts.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, PROGRAM_KIND, PROGRAM_WAITING
 from simharness.core.errors import InputError
 from simharness.programs.host import Breakpoint, ProgramHost
 from simharness.programs.module_search import missing_module, packages_imported_by, search_path
@@ -18,10 +18,21 @@ from simharness.programs.peer_files import PeerFiles
 from simharness.programs.template_process import warm_template
 from simharness.scenario.kind_config import ConfigReader
 
-_FIELDS: Final = ("entry", "args", "env", "preload", "thread_order", "power_loss", "turn_seconds", "decoder")
+_FIELDS: Final = (
+    "entry",
+    "args",
+    "env",
+    "preload",
+    "thread_order",
+    "power_loss",
+    "turn_seconds",
+    "decoder",
+    "tolerate",
+)
 _NAME: Final = r"[^\W\d]\w*(\.[^\W\d]\w*)*"
 _ENTRY: Final = re.compile(rf"(?P<module>{_NAME})(:{_NAME})?")
 _MODULE: Final = re.compile(_NAME)
+_TOLERATED: Final = re.compile(rf"({_NAME}|never awaited)( at .+:\d+)?|exit (status|signal) -?\d+")
 _SEARCHED: Final = "in the working directory or on the Python path"
 _ORDERS: Final = ("first", "drawn")
 _PLATFORMS: Final = ("linux", "darwin")
@@ -39,7 +50,8 @@ class ProgramKind:
     - `power_loss`: whether a kill loses file content that was not synced (false);
     - `turn_seconds`: how long the program may compute in real time without waiting (60);
     - `decoder`: `module:function` that describes data of the program in the picture of a run. It returns None for data of another
-    format (none).
+    format (none);
+    - `tolerate`: failures that do not fail the run, such as `ConnectionError` with its subclasses, or `exit status 3` (none).
     """
 
     kind_tag = PROGRAM_KIND
@@ -51,7 +63,14 @@ class ProgramKind:
     live_process = None
     dispatch_cost = 20
     accepts_worker_exit = False
-    event_kinds = ("ProgramPrinted", "ProgramLogged", PROGRAM_FAILED, "ProgramEnded")
+    event_kinds = (
+        "ProgramPrinted",
+        "ProgramLogged",
+        PROGRAM_FAILED,
+        PROGRAM_ERROR_TOLERATED,
+        PROGRAM_WAITING,
+        "ProgramEnded",
+    )
     records_other_events = True
     accepts = (
         *("peer_kill", "peer_resurrect", "peer_pause", "peer_slow", "process_exit", "process_signal"),
@@ -96,6 +115,7 @@ class ProgramKind:
             "thread_order": order,
             "power_loss": reader.boolean("power_loss", default=False),
             "decoder": decoder,
+            "tolerate": _tolerated(reader),
             "turn_seconds": reader.integer("turn_seconds", 60, low=1, high=3600),
         }
         return Validated(resolved, tuple(reader.complaints))
@@ -113,6 +133,15 @@ class ProgramKind:
             files = self._files[context.disk] = PeerFiles(template, context.disk)
         addresses = _addresses(tuple(peer.id for peer in context.peers))
         return ProgramHost(context, template, files, addresses, self.breakpoints.get(context.host_id))
+
+
+def _tolerated(reader: ConfigReader) -> list[str]:
+    names = reader.texts("tolerate")
+    for index, name in enumerate(names):
+        if not _TOLERATED.fullmatch(name):
+            examples = "`ConnectionError`, `KeyError at app.py:15`, `exit status 3` or `deadlock`"
+            reader.complain(f"tolerate[{index}]", f"must name a failure, as in {examples}")
+    return names
 
 
 @lru_cache(maxsize=16)

@@ -46,6 +46,7 @@ class Start(msgspec.Struct, array_like=True, gc=False):
     instance: int
     copies: str
     """Directory for copies of synced files. Empty if the peer never loses power."""
+    tolerate: tuple[str, ...]
     debug_at_ns: int | None = None
     """The virtual time at which a debugger opens."""
     coverage: dict[str, Any] | None = None
@@ -63,6 +64,8 @@ class Turn(msgspec.Struct, array_like=True, gc=False):
     """A signal that arrives now; 0 for none."""
     factor_x100: int = 100
     """Slowdown of the program's own work, in hundredths of its normal time."""
+    last: str = ""
+    """`kill` or `end` if a fault or the end of the run kills the process next. The program does not run in such a turn."""
 
 
 class Waiting(msgspec.Struct, array_like=True, gc=False):

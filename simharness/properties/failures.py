@@ -10,7 +10,8 @@ import msgspec
 from simharness.assertions.claims import claim_of, milliseconds
 from simharness.bundle.event_encoding import encode_line
 from simharness.contracts.assertions import Evidence, Verdict
-from simharness.contracts.records import Record
+from simharness.contracts.program_events import PROGRAM_FAILED, program_report
+from simharness.contracts.records import EventRecord, Record
 from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.safe_repr import printable, without_controls
 from simharness.properties.session_options import Session, short
@@ -178,8 +179,13 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
     about = ", ".join(f"{key}={value}" for key, value in failed.parameters.items() if key != "kind")
     headline = f"{failed.kind}({about}) is Fail at {milliseconds(failed.failed_at_ns)} in {fields['property_name']}"
     shown = failed.evidence[:_MOST_LINES] if ":" in failed.kind else failed.evidence[-_MOST_LINES:]
+    report = program_report((record.host_id, record.event) for record in records if isinstance(record, EventRecord))
     return Failure(
-        kind=failed.kind, headline=headline, evidence=_lines(shown, records), claim=claim_of(failed), **fields
+        kind=failed.kind,
+        headline=headline,
+        evidence=(*_lines(shown, records), *report),
+        claim=claim_of(failed),
+        **fields,
     )
 
 
@@ -189,6 +195,15 @@ def _lines(evidence: Sequence[Evidence], records: Sequence[Record]) -> tuple[str
     shown = []
     for item in evidence:
         file, _, line = item.event_or_snapshot_ref.partition(":")
-        text = f"  {encode_line(events[int(line)]).decode().strip()}" if line else ""  # type: ignore[arg-type]  # no snapshot
-        shown.append(f"{file}:{line}{text}" if line else f"{file} at {milliseconds(item.virtual_time_ns)}")
+        shown.append(
+            f"{file}:{line}  {_quoted(events[int(line)])}"
+            if line
+            else f"{file} at {milliseconds(item.virtual_time_ns)}"
+        )
     return tuple(shown)
+
+
+def _quoted(record: Record) -> str:
+    if isinstance(record, EventRecord) and record.event["kind"] == PROGRAM_FAILED:  # its traceback follows the evidence
+        return f"{record.host_id} {PROGRAM_FAILED} {record.event.get('signature', '')}"
+    return encode_line(record).decode().strip()  # type: ignore[arg-type]  # no snapshot

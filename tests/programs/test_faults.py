@@ -65,7 +65,7 @@ class TalkingUnderFaults(SimulationMachine):
     scenarios = meshes(
         "program",
         peers=ints(2, 3),
-        config={"entry": "tests.programs.apps.talking:echo"},
+        config={"entry": "tests.programs.apps.talking:echo", "tolerate": ["ConnectionError"]},
         link=links(latency_ms=ints(1, 50), loss_ppm=ints(0, 50_000)),
     )
     faults = swarm(

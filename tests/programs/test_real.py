@@ -10,7 +10,7 @@ from tests.scenario_files.library import REAL, finished, header, verdicts
 @pytest.mark.slow
 @pytest.mark.parametrize("name", REAL)
 def test_the_package_has_the_fault(name: str) -> None:
-    """The run fails by its one assertion, and no program ends unasked."""
+    """The run fails by its one assertion, and no program fails or ends unasked."""
     package, wanted = header(name).reproduces.split(",")[0].split()
     try:
         installed = version(package)
@@ -18,5 +18,5 @@ def test_the_package_has_the_fault(name: str) -> None:
         installed = "none"
     if installed != wanted:
         pytest.skip(f"needs {package} {wanted}; installed: {installed}")
-    assert [verdict.outcome for verdict in verdicts(name)] == ["Fail"]
+    assert [verdict.outcome for verdict in verdicts(name)] == ["Fail", "Pass"]
     assert not [record for record in finished(name).records if "ProgramEnded" in str(record)]

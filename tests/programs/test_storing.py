@@ -71,6 +71,7 @@ def test_exit_at_once() -> None:
             "error": "the program ended itself with status 4",
             "signature": "exit status 4",
             "traceback": "",
+            "tolerate": "exit status 4",
         },
         {"kind": "ProgramEnded", "status": 4},
     ]

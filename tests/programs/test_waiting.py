@@ -130,7 +130,10 @@ def test_a_blocked_signal_waits() -> None:
 def test_an_error_in_a_thread_is_a_failure() -> None:
     """The other threads go on."""
     ran = run("waiting:threads_fail")
-    assert [event["error"] for event in ran.of("a", "ProgramFailed")] == ["ZeroDivisionError: division by zero"]
+    assert [event["error"].partition(":")[0] for event in ran.of("a", "ProgramFailed")] == [
+        "ZeroDivisionError",
+        "ValueError",
+    ]
     assert ran.printed()[-1] == "goes on"
 
 

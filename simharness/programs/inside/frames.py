@@ -1,38 +1,100 @@
-"""Finds the line of a program that matters in a stack, and the signature of an error."""
+"""Tells the program's own code from that of libraries, and finds the line of a stack that a report names."""
 
+import linecache
 import os
+import sys
 import traceback
 from collections.abc import Sequence
+from enum import IntEnum
 from pathlib import Path
-from typing import Final
+from types import FrameType
+from typing import Final, NamedTuple
 
 _STANDARD: Final = (f"{Path(os.__file__).parent}/", "<")
+"""Starts of the file names of the standard library. Code made at run time, as by `dataclasses`, counts as part of it."""
 _SIMULATOR: Final = f"{Path(__file__).parents[1]}/"
-
-Line = tuple[str, int]
-"""A file and a line number."""
+_entry_package = [""]
 
 
-def _distance(file: str) -> int:
-    """Return 0 for the program's own code, 1 for an installed package, 2 for the standard library, 3 for the simulator."""
-    if file.startswith(_SIMULATOR):
-        return 3
-    if "/site-packages/" in file or "/dist-packages/" in file:
-        return 1
-    return 2 if file.startswith(_STANDARD) else 0
+class Origin(IntEnum):
+    """Where code comes from. A lower value is nearer to the program."""
+
+    PROJECT = 0
+    ENTRY_PACKAGE = 1
+    """The installed package that has the program's entry."""
+    PACKAGE = 2
+    STANDARD_LIBRARY = 3
+    SIMULATOR = 4
 
 
-def nearest(stack: Sequence[Line]) -> Line:
-    """Return the innermost line of the program's own code; without one, of a package, and then of the standard library.
-
-    The stack is not empty, and its outermost line comes first.
-    """
-    return min(reversed(stack), key=lambda line: _distance(line[0]))
+def set_entry(entry: str) -> None:
+    """Count the package of the entry as the program's own code, also if it is installed."""
+    _entry_package[0] = entry.partition(":")[0].partition(".")[0]
 
 
-def signature(error: BaseException) -> str:
-    """Return the type of an error and where it was raised. A group has the signature of its first error."""
-    if isinstance(error, BaseExceptionGroup):
-        return signature(error.exceptions[0])
-    stack = [(frame.f_code.co_filename, number) for frame, number in traceback.walk_tb(error.__traceback__)]
-    return type(error).__name__ + (" at {}:{}".format(*nearest(stack)) if stack else "")
+class SourceLine(NamedTuple):
+    """A line of code."""
+
+    file: str
+    number: int
+    function: str
+
+    @classmethod
+    def of(cls, frame: FrameType) -> "SourceLine":
+        """Return the line that a frame runs."""
+        return cls(frame.f_code.co_filename, frame.f_lineno or 0, frame.f_code.co_qualname)
+
+    @property
+    def origin(self) -> Origin:
+        """Where the code comes from."""
+        if self.file.startswith(_SIMULATOR):
+            return Origin.SIMULATOR
+        for directory in ("/site-packages/", "/dist-packages/"):
+            if directory in self.file:
+                package = self.file.rpartition(directory)[2].partition("/")[0].removesuffix(".py")
+                return Origin.ENTRY_PACKAGE if package == _entry_package[0] else Origin.PACKAGE
+        return Origin.STANDARD_LIBRARY if self.file.startswith(_STANDARD) else Origin.PROJECT
+
+    @property
+    def is_own(self) -> bool:
+        """Whether the line belongs to the program, and not to a library."""
+        return self.origin <= Origin.ENTRY_PACKAGE
+
+    def __str__(self) -> str:
+        return f"{self.file}:{self.number}"
+
+    def quoted(self) -> str:
+        """Return the line with its function and its text. Of the standard library only the function, as its lines vary."""
+        if self.origin >= Origin.STANDARD_LIBRARY:
+            return f"in {self.function}"
+        source = linecache.getline(self.file, self.number).strip()
+        return f"at {self} in {self.function.rpartition('<locals>.')[2]}: {source}"
+
+
+def nearest(stack: Sequence[SourceLine]) -> SourceLine:
+    """Return the innermost line among those that are nearest to the program. The outermost line of `stack` comes first."""
+    return min(reversed(stack), key=lambda line: line.origin)
+
+
+def frames_of(innermost: FrameType) -> list[FrameType]:
+    """Return a frame and its callers, the outermost first."""
+    return [frame for frame, _ in traceback.walk_stack(innermost)][::-1]
+
+
+def lines_of(error: BaseException) -> list[SourceLine]:
+    """Return the traceback of an error, from where it was caught to where it was raised; then that of a group's first error."""
+    lines = [
+        SourceLine(frame.f_code.co_filename, number or 0, frame.f_code.co_qualname)
+        for frame, number in traceback.walk_tb(error.__traceback__)
+    ]
+    return lines + lines_of(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else lines
+
+
+def caller(*skipped_modules: str) -> SourceLine:
+    """Return the innermost line of the running stack outside the simulator and the given modules or packages."""
+    frame, prefixes = sys._getframe(), tuple(f"{module}." for module in skipped_modules)
+    while frame.f_back is not None and (
+        frame.f_code.co_filename.startswith(_SIMULATOR) or f"{frame.f_globals.get('__name__')}.".startswith(prefixes)
+    ):
+        frame = frame.f_back
+    return SourceLine.of(frame)

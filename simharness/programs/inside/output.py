@@ -2,13 +2,19 @@
 
 import io
 import logging
+import numbers
 import re
 import sys
 import traceback
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
+from simharness.core.tagged_values import OBJECT_TAG, tagged
+
 _ADDRESS: Final = re.compile(r"\b0x[0-9a-fA-F]{6,}\b")
+_HEX_NUMBER: Final = re.compile(r"0x[0-9a-fA-F]+")
+_OBJECT_TEXT: Final = re.compile(r"<.* at 0x\.\.\.>")
 _LEAST: Final = -(2**63)
 _MOST: Final = 2**64 - 1
 
@@ -23,7 +29,7 @@ class EventLog:
         self.directory = "/"
         """The program's directory. Texts show it as a dot."""
 
-    def add(self, kind: str, **fields: Any) -> None:
+    def add(self, kind: str, /, **fields: Any) -> None:
         """Record one event."""
         self._events.append({"kind": kind, **{name: self.plain(value) for name, value in fields.items()}})
 
@@ -31,7 +37,7 @@ class EventLog:
         """Record each complete line."""
         *lines, self._parts[stream] = (self._parts.get(stream, "") + text).split("\n")
         for line in lines:
-            self.add("ProgramPrinted", stream=stream, text=line)
+            self.add("ProgramPrinted", stream=stream, text=self.text(line))
 
     def finish_lines(self) -> None:
         """Record printed text without a final line break."""
@@ -58,18 +64,26 @@ class EventLog:
         return text.encode("utf-8", "backslashreplace").decode()
 
     def plain(self, value: object) -> Any:
-        """Return a value that an event may contain. A float becomes text, because events contain no floats."""
+        """Return a value that an event may contain. Numbers and times that JSON lacks get a tag; other objects become text."""
         if value is None or isinstance(value, bool):
             return value
-        if isinstance(value, int):
-            return int(value) if _LEAST <= value <= _MOST else str(value)
+        if isinstance(value, str):
+            text = str.__str__(value)  # of a member of an enum, its value
+            return text if _HEX_NUMBER.fullmatch(text) else self.text(text)  # a number alone is an id, not an address
+        if isinstance(value, numbers.Integral) and _LEAST <= int(value) <= _MOST:
+            return int(value)
+        if (table := tagged(value)) is not None:
+            return table
         if isinstance(value, Mapping):
             return {self.text(key): self.plain(item) for key, item in value.items()}
-        if isinstance(value, list | tuple):
+        if isinstance(value, Sequence):
             return [self.plain(item) for item in value]
-        if isinstance(value, set | frozenset):
+        if isinstance(value, AbstractSet):
             return sorted((self.plain(item) for item in value), key=repr)
-        return self.text(value)
+        if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
+            return self.plain(value.tolist())
+        text = self.text(value)
+        return {OBJECT_TAG: text} if _OBJECT_TEXT.fullmatch(text) else text
 
 
 class LineWriter(io.TextIOBase):
@@ -140,7 +154,7 @@ def install(log: EventLog, directory: str) -> None:
             text = record.getMessage()
             if record.exc_info and record.exc_info[1] is not None:
                 text += "\n" + "".join(traceback.format_exception(record.exc_info[1])).rstrip()
-            log.add("ProgramLogged", level=record.levelname, logger=record.name, text=text)
+            log.add("ProgramLogged", level=record.levelname, logger=record.name, text=log.text(text))
         before = [stream.muted for stream in streams]
         for stream in streams:
             stream.muted = True

@@ -7,14 +7,18 @@ import importlib
 import inspect
 import os
 import runpy
+import sys
 import threading
 import traceback
-from collections.abc import Callable
-from typing import Any, NoReturn
+from collections.abc import Callable, Iterable
+from types import FrameType
+from typing import Any, Final, NoReturn
 
 import msgspec
 
+from simharness.contracts.program_events import PROGRAM_WAITING
 from simharness.programs.inside import (
+    deadlocks,
     debugger,
     file_times,
     files,
@@ -27,11 +31,17 @@ from simharness.programs.inside import (
     randomness,
     refusals,
     signals,
+    unhandled,
+    waiters,
 )
+from simharness.programs.inside.failures import Failures
 from simharness.programs.inside.scheduler import STEADY_START_NS, ThreadScheduler
 from simharness.programs.inside.turns import Surroundings
 from simharness.programs.net.stack import Stack
 from simharness.programs.process_protocol import Channel, DisconnectedError, Start, Waiting
+
+_SIGNAL_STATUS: Final = 128
+"""By convention, a program that ends because of signal N exits with this status plus N."""
 
 
 class Program:
@@ -49,10 +59,11 @@ class Program:
         self._signals.end = self._end_by_signal
         self.log = output.EventLog()
         self._end_is_explained = False
-        """Whether the program has raised an error, or got a signal of the scenario."""
+        """Whether the program has raised an error, or exits in its handler of a signal of the scenario."""
+        self._scenario_signals: set[int] = set()
+        self._failures = Failures(self.log)
         self._surroundings: Surroundings
         os._exit = self._exit
-        threading.excepthook = self._thread_failed
 
     def run(self, channel: Channel) -> NoReturn:
         """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""
@@ -73,6 +84,11 @@ class Program:
             order = _random.Random(start.seed)
             self._scheduler.draw = lambda count: order.getrandbits(32) % count
         output.install(self.log, start.directory)
+        frames.set_entry(start.entry)
+        self._failures.tolerate = start.tolerate
+        unhandled.install(self._failures)
+        deadlocks.install()
+        self._surroundings.at_last_turn = self._inspect
         refusals.install_in_peer()
         self._surroundings.begin_turn()
         if start.coverage is not None:
@@ -99,27 +115,29 @@ class Program:
         try:
             result = function()
         except SystemExit as exit_:
+            self._excuse_exit_in_handler(frame for frame, _ in traceback.walk_tb(exit_.__traceback__))
             if exit_.code is None or isinstance(exit_.code, int):
                 return exit_.code or 0
-            self.log.add("ProgramPrinted", stream="stderr", text=exit_.code)
+            self.log.add("ProgramPrinted", stream="stderr", text=str(exit_.code))
             return 1
         except BaseException as error:  # noqa: BLE001  # a program that fails is an event, not an error of the run
-            self._record_error(error)
+            self._failures.add_error(error)
             self._end_is_explained = True
             return 1
+        if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+            remedy = "Make the entry an `async def`, or a function that calls `asyncio.run`"
+            self._failures.add(
+                "never awaited", f"the entry returned {result.__qualname__}(), which never ran. {remedy}"
+            )
+            getattr(result, "close", lambda: None)()
         return result if type(result) is int else 0
 
-    def _record_error(self, error: BaseException) -> None:
-        summary = "".join(traceback.format_exception_only(error)).strip()
-        self.log.add("ProgramFailed", error=summary, signature=frames.signature(error), traceback=_own_traceback(error))
-
-    def _thread_failed(self, failure: threading.ExceptHookArgs) -> None:
-        if failure.exc_value is not None and failure.exc_type is not SystemExit:
-            self._record_error(failure.exc_value)
-
     def _deliver_from_scenario(self, signum: int) -> None:
-        self._end_is_explained = True
+        self._scenario_signals.add(signum)
         self._signals.deliver(signum)
+
+    def _excuse_exit_in_handler(self, stack: Iterable[FrameType]) -> None:
+        self._end_is_explained |= not self._scenario_signals.isdisjoint(signals.handled_in(stack))
 
     def _end(self, status: int) -> NoReturn:
         self.log.finish_lines()
@@ -127,26 +145,31 @@ class Program:
 
     def _exit(self, status: int) -> NoReturn:
         """End the program immediately."""
-        self._record_end("status", status)
+        self._excuse_exit_in_handler(frames.frames_of(sys._getframe()))
+        self._record_end("status", status, by_signal=status - _SIGNAL_STATUS)
         self._surroundings.run_without_program()
 
     def _end_by_signal(self, signum: int) -> NoReturn:
-        self._record_end("signal", signum)
+        self._record_end("signal", signum, by_signal=signum)
         self._surroundings.run_without_program()
 
-    def _record_end(self, kind: str, number: int) -> None:
-        if number and not self._end_is_explained:
-            summary = f"the program ended itself with {kind} {number}"
-            self.log.add("ProgramFailed", error=summary, signature=f"exit {kind} {number}", traceback="")
+    def _record_end(self, kind: str, number: int, *, by_signal: int) -> None:
+        is_killed = by_signal in self._scenario_signals
+        if number and not is_killed and not self._end_is_explained:
+            self._failures.add(f"exit {kind} {number}", f"the program ended itself with {kind} {number}")
+        self._inspect("kill" if is_killed else "exit")
         self.log.add("ProgramEnded", **{kind: number})
 
-
-def _own_traceback(error: BaseException) -> str:
-    """Return the traceback of an error, starting with the first frame of the program's code."""
-    entry = error.__traceback__
-    while entry is not None and entry.tb_frame.f_globals.get("__name__") == __name__:
-        entry = entry.tb_next
-    return "".join(traceback.format_exception(error.with_traceback(entry)))
+    def _inspect(self, reason: str) -> None:
+        """Record what only the end shows: unread errors and a deadlock. At the end of the run, also where the program waits."""
+        futures = unhandled.all_futures()
+        unhandled.add_unread_errors(self._failures, futures, is_killed=reason == "kill")
+        threads = waiters.threads_of(self._scheduler)
+        everyone = threads + waiters.tasks_of(futures)
+        is_idle = sum(thread.is_blocked for thread in threads) == max(len(threads), len(self._scheduler.waiting))
+        deadlocks.add_deadlock(self._failures, everyone, is_idle=is_idle)
+        if reason == "end":
+            self.log.add(PROGRAM_WAITING, places=waiters.describe(everyone))
 
 
 def _load(entry: str) -> Callable[[], Any]:

@@ -128,6 +128,11 @@ class ThreadScheduler:
         """Number of threads that have not ended."""
         return len(self._waiting) + 1
 
+    @property
+    def waiting(self) -> tuple[SimThread, ...]:
+        """The threads that wait, or have not started."""
+        return tuple(self._waiting)
+
     def now_ns(self) -> int:
         """Return the steady virtual time of this peer."""
         return self.surroundings.now_ns

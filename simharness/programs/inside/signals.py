@@ -4,6 +4,7 @@ import _signal  # type: ignore[import-not-found]  # typeshed has `signal` only
 import os
 import sys
 from collections.abc import Callable, Iterable
+from types import FrameType
 from typing import Any, Final, NoReturn
 
 from simharness.programs.inside.blocking import block
@@ -14,6 +15,15 @@ _IGNORED_BY_DEFAULT: Final = (_signal.SIGCHLD, _signal.SIGCONT, _signal.SIGURG, 
 _NOT_HANDLED: Final = (_signal.SIGKILL, _signal.SIGSTOP)
 
 Handler = Callable[[int, Any], object] | int | None
+
+
+def _run_handler(handler: Callable[[int, Any], object], signum: int) -> None:
+    handler(signum, sys._getframe())
+
+
+def handled_in(stack: Iterable[FrameType]) -> list[int]:
+    """Return the signals whose handlers run in a stack."""
+    return [frame.f_locals["signum"] for frame in stack if frame.f_code is _run_handler.__code__]
 
 
 class Signals:
@@ -53,7 +63,7 @@ class Signals:
         elif callable(handler):
             if self._wakeup_descriptor >= 0:
                 os.write(self._wakeup_descriptor, bytes((signum,)))
-            self._scheduler.interrupts.append(lambda: handler(signum, sys._getframe()))
+            self._scheduler.interrupts.append(lambda: _run_handler(handler, signum))
 
     def signal(self, signum: int, handler: Handler) -> Handler:
         """Set the handler of a signal, and return the previous one."""

@@ -7,6 +7,7 @@ from types import ModuleType, TracebackType
 from typing import Any, Final
 
 from simharness.programs.inside.blocking import block, count_poll, wake
+from simharness.programs.inside.ownership import Ownership
 from simharness.programs.inside.scheduler import SimThread, ThreadScheduler
 
 _NS: Final = 1_000_000_000
@@ -28,6 +29,7 @@ class Lock:
 
     def __init__(self) -> None:
         self._is_locked = False
+        self.ownership = Ownership()
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
         """Acquire the lock. Return whether this succeeded before the timeout."""
@@ -36,6 +38,14 @@ class Lock:
             if not blocking or not block(self._is_free, deadline_of(self.scheduler, timeout)):
                 return False
         self._is_locked = True
+        self.ownership.acquired(self.scheduler.current.ident, sys._getframe(1))
+        return True
+
+    def __enter__(self) -> bool:
+        if self._is_locked:
+            block(self._is_free)
+        self._is_locked = True
+        self.ownership.acquired(self.scheduler.current.ident, sys._getframe(1), by_with=True)
         return True
 
     def _is_free(self) -> bool:
@@ -46,6 +56,7 @@ class Lock:
         if not self._is_locked:
             raise RuntimeError("release unlocked lock")
         self._is_locked = False
+        self.ownership.released(self.scheduler.current.ident)
         wake()
 
     def locked(self) -> bool:
@@ -55,7 +66,6 @@ class Lock:
     def _at_fork_reinit(self) -> None:
         self._is_locked = False
 
-    __enter__ = acquire
     acquire_lock, release_lock, locked_lock = acquire, release, locked
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
@@ -72,6 +82,7 @@ class RLock:
 
     def __init__(self) -> None:
         self._owner = self._count = 0
+        self.ownership = Ownership()
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
         """Acquire the lock once more. Return whether this succeeded before the timeout."""
@@ -80,6 +91,8 @@ class RLock:
             _check_timeout(blocking, timeout)
             if not blocking or not block(self._is_free, deadline_of(self.scheduler, timeout)):
                 return False
+        if not self._count:
+            self.ownership.acquired(caller, sys._getframe(1))
         self._owner = caller
         self._count += 1
         return True
@@ -93,6 +106,7 @@ class RLock:
             raise RuntimeError("cannot release un-acquired lock")
         self._count -= 1
         if not self._count:
+            self.ownership.released(self._owner)
             self._owner = 0
             wake()
 
@@ -110,6 +124,7 @@ class RLock:
         if not self._count:
             raise RuntimeError("cannot release un-acquired lock")
         state = self._count, self._owner
+        self.ownership.released(self._owner)
         self._count = self._owner = 0
         wake()
         return state
@@ -118,6 +133,7 @@ class RLock:
         if self._owner:
             block(self._is_free)
         self._count, self._owner = state
+        self.ownership.acquired(self._owner, sys._getframe(1))
 
     def _at_fork_reinit(self) -> None:
         self._owner = self._count = 0

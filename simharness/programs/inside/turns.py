@@ -39,6 +39,8 @@ class Surroundings:
         """Whether a debugger has opened."""
         self.at_disconnect: Callable[[], None] = lambda: None
         """Called when the engine has ended the connection, before the process ends."""
+        self.at_last_turn: Callable[[str], None] = lambda _: None
+        """Called with `Turn.last` if the program has not ended."""
 
     def wait(self, until_ns: int | None) -> None:
         """End the turn. The next one begins at `until_ns` or earlier."""
@@ -54,7 +56,9 @@ class Surroundings:
     def begin_turn(self) -> None:
         """Wait for the engine, and process its input."""
         try:
-            turn = _decode_turn(self._channel.receive())
+            while (turn := _decode_turn(self._channel.receive())).last:
+                self.at_last_turn(turn.last)
+                self._channel.send(Waiting([], self._log.take(), None))
         except DisconnectedError:
             self.at_disconnect()
             real.exit_process(0)

@@ -1,0 +1,36 @@
+"""Records which threads or tasks hold a lock or a semaphore, so that a deadlock can be found."""
+
+from types import CodeType, FrameType
+from typing import Literal
+
+
+class Ownership:
+    """The holders of one lock or semaphore.
+
+    Any thread may release a lock, so a program can also use one as a signal. Waiting for a signal is no deadlock.
+    """
+
+    __slots__ = ("holders", "use")
+
+    def __init__(self) -> None:
+        self.holders: list[tuple[object, CodeType, int]] = []
+        """Each holder, with the code and the line number that acquired. A holder is a task, or the number of a thread."""
+        self.use: Literal["unknown", "mutex", "signal"] = "unknown"
+        """`mutex` after a `with` or a release by the holder; `signal` for ever after a release by another thread or task."""
+
+    def acquired(self, holder: object, frame: FrameType, *, by_with: bool = False) -> None:
+        """Add a holder."""
+        if self.use != "signal":
+            self.holders.append((holder, frame.f_code, frame.f_lineno))
+            if by_with:
+                self.use = "mutex"
+
+    def released(self, holder: object) -> None:
+        """Remove a holder."""
+        for index, entry in enumerate(self.holders):
+            if entry[0] == holder:
+                del self.holders[index]
+                self.use = "mutex"
+                return
+        self.holders.clear()
+        self.use = "signal"
