@@ -38,6 +38,10 @@ class StreamingEvaluator:
         """Return the kinds of events that the assertions read; None if they may read any."""
         return self._feed.wanted_events()
 
+    def wants_snapshot(self, host: str) -> bool:
+        """Tell whether an assertion reads the snapshots of a host."""
+        return self._feed.wants_snapshot(host)
+
     def all_final(self, now_ns: int) -> bool:
         """Tell whether every assertion has its final verdict. All dispatches before `now_ns` must be done (ruling V1)."""
         self._feed.advance(now_ns)

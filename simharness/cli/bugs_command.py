@@ -41,7 +41,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Search for the planted bugs, or only list them; exit 1 if one is not found and has no exemption."""
+    """Search for the planted bugs, or only list them; exit 1 if one is not found, or its file fails without it."""
     if args.patches is not None:
         return patched_project.run(args)
     chosen = _chosen(args)
@@ -53,14 +53,14 @@ def run(args: argparse.Namespace) -> int:
     rows, problems = list[BugRow](), list[str]()
     width = max(len(bug.title) for _, bug in chosen)
     if not args.json:
-        print(f"{'system':<10}  {'bug':<{width}}  {'runs':>6}  {'budget':>6}  seconds  found by")
+        print(f"{'system':<10}  {'bug':<{width}}  {'runs':>6}  {'budget':>6}  seconds  without bug   found by")
     for (system, bug), result in zip(chosen, _searched(args, [bug for _, bug in chosen]), strict=True):
         row = _row(system, bug, result)
         rows.append(row)
         problems += bug.problems(result.found)
         if not args.json:
             by = row.by or ("nothing (exempt)" if row.exempt else "NOTHING")
-            figures = f"{row.runs:>6}  {bug.budget:>6}  {row.seconds:>7}"
+            figures = f"{row.runs:>6}  {bug.budget:>6}  {row.seconds:>7}  {row.without_bug or '':<12}"
             print(f"{system:<10}  {bug.title:<{width}}  {figures}  {by}", flush=True)
     if args.json:
         formatting.print_json(msgspec.to_builtins(rows))
@@ -113,6 +113,7 @@ def _row(system: str, bug: PlantedBug, result: _Result) -> BugRow:
         by=found.by,
         runs=found.runs,
         size=found.size,
+        without_bug=found.without_bug,
         seconds=result.seconds,
     )
 

@@ -44,7 +44,7 @@ def run(args: argparse.Namespace) -> int:
     if args.json:
         formatting.print_json(
             {
-                "failure": str(found.failure),
+                "failure": str(found.failure.signature),
                 "needed": [{"faults": needed, "instead": instead} for needed, instead in needed_faults(found)],
                 "others": unneeded_faults(found),
                 "complete": found.is_complete,
@@ -55,7 +55,7 @@ def run(args: argparse.Namespace) -> int:
             }
         )
         return PASSED
-    print(f"failure      {found.failure}")
+    print(f"failure      {found.failure.signature}")
     for needed, instead in needed_faults(found):
         print(f"needed       {printable(needed)}")
         for other in instead:

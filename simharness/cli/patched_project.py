@@ -3,6 +3,7 @@
 import argparse
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -17,7 +18,7 @@ from typing import Final, NamedTuple
 from simharness.bundle.output_paths import structured_io
 from simharness.cli import formatting, progress
 from simharness.cli.child_process import QUIET_PYTEST, run_module
-from simharness.cli.exit_codes import FAILED, PASSED
+from simharness.cli.exit_codes import ABORTED, BAD_INPUT, FAILED, PASSED
 from simharness.core.errors import InputError, Problem, RefusedError
 from simharness.core.units import NS_PER_S
 from simharness.properties.failures import VIEW
@@ -30,6 +31,8 @@ _WRONG_PATH: Final = re.compile(r"invalid path|No such file")
 _HINT: Final = ". The path after `+++` is relative to the project, as in `+++ b/my_project/store.py`"
 _NO_TEST: Final = re.compile(r"no tests ran|not found: ")
 """In the last line of pytest if a patch has removed the tests."""
+_REPLAY: Final = re.compile(r"## Replay\s+(?:PYTHONHASHSEED=(?P<hash_seed>\d+) )?(?P<words>simharness run .*)")
+"""In the report of a failure that one run of its file shows."""
 _TESTS_FAILED: Final = (1, 2)
 """Exit codes of pytest if a test fails, or a test module cannot be imported."""
 _SLOWER: Final = 10
@@ -47,10 +50,17 @@ class Tested(NamedTuple):
     ran: bool = True
     view: str = ""
     """The page of the failed property, if there is one."""
+    shrunk: str = ""
+    """What the shrunk file of the failed property does with the patch and without it; empty if there is no file."""
+
+    @property
+    def is_wrong(self) -> bool:
+        """Whether the shrunk file does not show the bug of the patch."""
+        return self.shrunk.startswith("WRONG")
 
 
 def run(args: argparse.Namespace) -> int:
-    """Run the tests for each patch; exit 1 if they all pass although a patch is applied."""
+    """Run the tests for each patch; exit 1 if they all pass with a patch, or if its shrunk file does not show its bug."""
     planted = {"--system": args.system != "all", "--bug": args.bug, "--list": args.list, "--jobs": args.jobs}
     planted["--out"] = args.out is not None
     for option, given in planted.items():
@@ -68,6 +78,8 @@ def run(args: argparse.Namespace) -> int:
         if not args.json:
             noticed = "yes" if tested.failed else "NO"
             print(f"{patch.name:<{width}}  {noticed:<7}  {tested.seconds:>7}  {tested.detail}".rstrip(), flush=True)
+            if tested.shrunk:
+                print(f"{'':<{width}}  shrunk file: {tested.shrunk}", flush=True)
             if tested.view:
                 print(f"{'':<{width}}  look at: {tested.view}", flush=True)
     noticed_count = sum(tested.failed for _, tested in rows)
@@ -77,7 +89,7 @@ def run(args: argparse.Namespace) -> int:
         print(f"noticed      {noticed_count} of {len(rows)}")
         if noticed_count < len(rows):
             print("A search draws other examples each time. `pytest --sim-profile=nightly` tries twenty times as many.")
-    return PASSED if noticed_count == len(rows) else FAILED
+    return PASSED if noticed_count == len(rows) and not any(tested.is_wrong for _, tested in rows) else FAILED
 
 
 def _as_json(patch: Path, tested: Tested) -> dict[str, object]:
@@ -86,6 +98,7 @@ def _as_json(patch: Path, tested: Tested) -> dict[str, object]:
         "noticed": tested.failed,
         "detail": tested.detail,
         "seconds": tested.seconds,
+        "shrunk": tested.shrunk or None,
         "view": tested.view or None,
     }
 
@@ -189,22 +202,55 @@ def _test_patch(patch: Path, tests: Sequence[str], limit_s: int) -> Tested:
         tested = _test(copy, tests, limit_s, place)
         progress.step("")
         if tested.failed:
-            return tested._replace(view=_keep_failure(copy, place))
+            return tested._replace(view=_keep_failure(copy, place), shrunk=_check_shrunk(copy, place, limit_s))
         return tested._replace(detail=_unused(copy, patch)) if tested.ran else tested
 
 
-def _test(copy: Path, tests: Sequence[str], limit_s: int | None, place: Path | None = None) -> Tested:
-    """Run pytest in the copy. Imports find the packages of the copy before those that are installed.
+def _check_shrunk(copy: Path, artefacts: Path, limit_s: int) -> str:
+    """Replay the file of a failed property with the patch and without it (ruling K14). Return the result in words."""
+    folder = next(iter(sorted(copy.joinpath(artefacts, "failures").glob("*"))), None)
+    if folder is None:
+        return ""
+    replay = _REPLAY.search(folder.joinpath("report.md").read_text("utf-8"))
+    if replay is None:
+        return "not checked: one run of it does not show this failure"
+    words, hash_seed = shlex.split(replay["words"], comments=True), replay["hash_seed"]
 
-    Failed properties write their files to `place`, if pytest has our plugin.
-    """
+    def exit_code(project: Path) -> int:
+        environment = _environment(project) | ({"PYTHONHASHSEED": hash_seed} if hash_seed else {})
+        scratch = str(project.parent)
+        try:
+            return run_module(*words, scratch=scratch, directory=project, environment=environment, limit_s=limit_s).code
+        except subprocess.TimeoutExpired:
+            return ABORTED
+
+    progress.step("replaying the shrunk file with the patch and without it")
+    with _copy() as correct:
+        shutil.copytree(folder, correct / folder.relative_to(copy), dirs_exist_ok=True)
+        with_patch, without_patch = exit_code(copy), exit_code(correct)
+    progress.step("")
+    if BAD_INPUT in (with_patch, without_patch):
+        return f"not checked: `simharness run` refuses it {'with' if with_patch == BAD_INPUT else 'without'} the patch"
+    if with_patch not in (FAILED, ABORTED):
+        return "WRONG: it does not fail with the patch"
+    if without_patch in (FAILED, ABORTED):
+        return "WRONG: it fails without the patch too; the code has another bug, or the property is wrong"
+    return f"fails with the patch, {'passes' if without_patch == PASSED else 'is inconclusive'} without it"
+
+
+def _environment(copy: Path) -> dict[str, str]:
+    """Return the variables with which imports find the packages of the copy before those that are installed."""
     inside = [Path(entry).resolve() for entry in sys.path if Path(entry).resolve().is_relative_to(Path.cwd())]
     roots = [copy, copy.joinpath("src"), *(copy.joinpath(path.relative_to(Path.cwd())) for path in inside)]
-    environment = {
+    return {
         "PYTHONPATH": os.pathsep.join(map(str, dict.fromkeys(roots))),
         "PYTHONDONTWRITEBYTECODE": "",  # `_unused` looks at the bytecode
         "PYTHONPYCACHEPREFIX": "",
     }
+
+
+def _test(copy: Path, tests: Sequence[str], limit_s: int | None, place: Path | None = None) -> Tested:
+    """Run pytest in the copy. Failed properties write their files to `place`, if pytest has our plugin."""
     options: tuple[str, ...] = ("-x", "-q", "-rfE", "--tb=no", "--hypothesis-seed=0")
     if place is not None and entry_points(group="pytest11", name="simharness"):
         options += ("--sim-artefacts", str(place))
@@ -217,7 +263,7 @@ def _test(copy: Path, tests: Sequence[str], limit_s: int | None, place: Path | N
             *tests,
             scratch=str(copy.parent),
             directory=copy,
-            environment=environment,
+            environment=_environment(copy),
             limit_s=limit_s,
         )
     except subprocess.TimeoutExpired:

@@ -10,7 +10,7 @@ from simharness.cli import argument_types, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
-from simharness.contracts.scenario import Scenario, faults_of
+from simharness.contracts.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.core.errors import InputError
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
@@ -56,16 +56,20 @@ def run(args: argparse.Namespace) -> int:
     if args.json:
         report = {
             "file": printable(str(place)),
-            "failure": shrunk.failure._asdict(),
-            "failed_at_ns": shrunk.failed_at_ns,
+            "failure": shrunk.failure.signature._asdict(),
+            "failed_at_ns": shrunk.failure.at_ns,
         }
         counts = {"before": before, "after": after, "runs": shrunk.runs, "complete": shrunk.complete}
         formatting.print_json(report | counts)
     else:
-        print(f"{shrunk}, at {formatting.seconds(shrunk.failed_at_ns)}")
+        print(f"{shrunk}, at {formatting.seconds(shrunk.failure.at_ns)}")
         for what, count in before.items():
             print(f"{what:<12} {count} -> {after[what]}")
         print(f"{'minimum' if shrunk.complete else 'stopped'}      after {formatting.count(shrunk.runs, 'run')}")
+        if scenario.shrink == ShrinkLimits() and len({peer.kind for peer in scenario.peers}) + 1 < len(scenario.peers):
+            print(
+                "note         all peers stay. If correct code passes with N peers, add `min_peers = N` under [shrink]"
+            )
         again = shlex.join(("simharness", "run", printable(str(place))))
         print(f"replay       {again}")
         if not shrunk.complete:
@@ -80,8 +84,8 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _header(file: str, shrunk: Shrunk) -> str:
-    name = printable(Path(file).name)
-    return f"{_MARK}{name}.\n#\n# reproduces: {shrunk.failure}\n# expected: fail-until-fix\n# extends: none\n\n"
+    name, failure = printable(Path(file).name), printable(str(shrunk.failure.signature))
+    return f"{_MARK}{name}.\n#\n# reproduces: {failure}\n# expected: fail-until-fix\n# extends: none\n\n"
 
 
 def _sizes(scenario: Scenario) -> dict[str, int]:

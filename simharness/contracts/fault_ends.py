@@ -39,6 +39,14 @@ def is_fault(mutation: Mutation) -> bool:
     return isinstance(mutation, (*LASTING, Restart)) or hasattr(mutation, "duration_ns")
 
 
+def is_end(mutation: Mutation, scenario: Scenario) -> bool:
+    """Tell whether a mutation only ends faults, as a heal does, or an offset of 0."""
+    if isinstance(mutation, RelayCapacityChange):
+        (end,) = end_of(mutation, mutation.at_ns, scenario)
+        return all(getattr(mutation, field) in (None, getattr(end, field)) for field in mutation.__struct_fields__)
+    return not is_fault(mutation) or mutation in end_of(mutation, mutation.at_ns, scenario)
+
+
 def end_of(fault: Mutation, at_ns: int, scenario: Scenario) -> tuple[Mutation, ...]:
     """Return the mutations that end a fault at `at_ns`; none if it ends by itself, or has no duration."""
     match fault:

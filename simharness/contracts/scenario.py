@@ -47,6 +47,15 @@ class SnapshotDecl(msgspec.Struct, frozen=True, kw_only=True):
     at_ns: int
 
 
+class ShrinkLimits(msgspec.Struct, frozen=True, kw_only=True):
+    """What shrinking may remove from a scenario (ruling K11). A run does not read it."""
+
+    faults: tuple[str, ...] | None = None
+    """The kinds of faults that may go; None for all."""
+    min_peers: int | None = None
+    """The fewest peers with which correct code passes; None if all peers stay."""
+
+
 class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     """A parsed, merged and validated scenario. Order of every tuple is file order, base before child."""
 
@@ -66,6 +75,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     """Mutations that wait for an event; in TOML they are listed with the other mutations."""
     snapshots: tuple[SnapshotDecl, ...] = ()
     assertions: tuple[Assertion, ...] = ()
+    shrink: ShrinkLimits = ShrinkLimits()
 
     @property
     def dials_can_fail(self) -> bool:

@@ -24,6 +24,8 @@ class After(msgspec.Struct, frozen=True, kw_only=True):
     delay_ns: int = 0
     peers: tuple[str, ...] | None = None
     """Only the events of these peers count. None for those of all peers."""
+    until_ns: int | None = None
+    """If the event comes later than this, nothing follows it. None for no limit."""
 
 
 class Triggered(msgspec.Struct, frozen=True, kw_only=True):

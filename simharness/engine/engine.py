@@ -234,6 +234,8 @@ class Engine(HostCalls):
             number = self.event_counts.number(one.after.event, one.after.peers)
             if number < one.after.nth:
                 reasons.append((one, f"the event occurred {'once' if number == 1 else f'{number} times'}"))
+            elif one not in self._without_target and all(one is not triggered for triggered, _ in self._aimed):
+                reasons.append((one, "the event occurred after its until_ns"))
         waiting = [entry[3] for entry in self._heap if entry[2] == MUTATE]
         reasons += [
             (triggered, "it was due after the end of the run")

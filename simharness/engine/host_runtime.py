@@ -337,6 +337,7 @@ class HostCalls:
                 after.event == kind
                 and (after.peers is None or host_id in after.peers)
                 and after.nth == counts.number(kind, after.peers)
+                and (after.until_ns is None or self._now_ns <= after.until_ns)
             ):
                 self._aim(triggered, numbers, self._now_ns, host_id)
 

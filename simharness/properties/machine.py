@@ -13,10 +13,12 @@ from typing import Any, ClassVar, Final
 
 from hypothesis import Phase, Verbosity, event, settings
 from hypothesis import strategies as st
+from hypothesis.control import current_build_context
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from msgspec.structs import replace
 
 from simharness.assertions.typo_hint import bounded_kind, recordable
-from simharness.contracts.fault_ends import LASTING, end_of
+from simharness.contracts.fault_ends import LASTING, end_of, is_end
 from simharness.contracts.mutations import Mutation, kind_of
 from simharness.contracts.scenario import Scenario
 from simharness.contracts.triggers import Triggered
@@ -32,11 +34,13 @@ from simharness.properties.faults import FAULTS, Swarm, swarm
 from simharness.properties.faults_after_events import aimable, triggered
 from simharness.properties.independent_examples import BACKEND
 from simharness.properties.judge_run import Conclusion, aborted, add_to_ledger, conclude
+from simharness.properties.origins import MachineOrigin
 from simharness.properties.profiles import DEFAULT_BUDGET
 from simharness.properties.shrink_failure import shrink_failure
 from simharness.properties.stepwise_run import DrivenRun
 from simharness.properties.validate_property import slip_in
 from simharness.scenario.emit import emit
+from simharness.shrink.origin import Choices, Origin
 
 _FAULTS_AT_ONCE: Final = 2
 """Faults between two steps of time: enough to make them overlap, and few enough that time advances."""
@@ -71,8 +75,10 @@ class _EveryRule:
 class Base:
     """A base scenario with a short repr, for the printed steps of a failing example."""
 
-    def __init__(self, scenario: Scenario) -> None:
+    def __init__(self, scenario: Scenario, choices: Choices = ()) -> None:
         self.scenario = scenario
+        self.choices = choices
+        """The choices from which the strategy drew it."""
 
     def __repr__(self) -> str:
         """Return a short description of its size."""
@@ -83,7 +89,9 @@ class Base:
 @st.composite
 def bases(draw: st.DrawFn, scenarios: st.SearchStrategy[Scenario]) -> Base:
     """Return base scenarios for a machine."""
-    return Base(draw(scenarios))
+    data = current_build_context().data
+    first = len(data.choices)
+    return Base(draw(scenarios), tuple(data.choices[first:]))
 
 
 def _own(get: "Callable[[SimulationMachine], st.SearchStrategy[Any]]") -> st.SearchStrategy[Any]:
@@ -95,6 +103,7 @@ def _fault(kind: str) -> Any:
     """Return the rule that injects faults of one kind."""
 
     def inject(self: "SimulationMachine", fault: Mutation, lasts_ms: int = 0) -> None:
+        self._drawn_faults.append(fault)
         self.inject(fault, lasts_ms)
 
     inject.__name__, inject.__doc__ = kind, f"Inject a `{kind}` now (§5.5)."
@@ -172,6 +181,8 @@ class SimulationMachine(RuleBasedStateMachine):
         self._spacing_ns = self._next_fault_ns = 0
         self._ends: list[tuple[int, Mutation]] = []
         """When lasting faults end, the next one first."""
+        self._drawn_faults: list[Mutation] = []
+        """The faults of the built-in rules."""
         self._snapped_at_ns = -1
         self._again = self._concluded = False
         self._outer_error = sys.exc_info()[1]
@@ -191,7 +202,7 @@ class SimulationMachine(RuleBasedStateMachine):
         """Start a run of a drawn scenario with a drawn subset of the faults, in half of the examples only after events."""
         ledger = self._ledger
         self._again = again or self._session.options.twice or ledger.diverged or ledger.examples == 0
-        self._enabled = enabled
+        self._base, self._enabled = base, enabled
         self._spacing_ns = self._last_ns // spacing
         delays = self._delays if needs_observer(enabled) or self.quiet_ms else None
         kinds, exposed = self._session.kinds, self.faults.peers
@@ -349,13 +360,34 @@ class SimulationMachine(RuleBasedStateMachine):
             raise raised(self._shrunk(conclusion.failure), self._session)
         self._session.observer.searching(self.name, self._session.options.profile.examples(self.budget), self._ledger)
 
+    def origin(self) -> Origin:
+        """Return what this property could have drawn in place of the example.
+
+        A subclass that injects faults or limits them by its own code may rely on its peers. Then these faults and the base stay.
+        """
+        base = self._base.scenario
+        own = {
+            kind_of(fault) for fault in self.run.mutations if not (fault in self._drawn_faults or is_end(fault, base))
+        }
+        is_custom = own or type(self).may is not SimulationMachine.may
+        return MachineOrigin(
+            scenarios=self.scenarios,
+            declared=self.assertions,
+            choices=() if is_custom else self._base.choices,
+            base=base,
+            faults=replace(self.faults, kinds=tuple([kind for kind in self.faults.kinds if kind not in own])),
+            quiet_from_ns=self.run.quiet_from_ns,
+        )
+
     def _shrunk(self, failure: Failure) -> Failure:
         """Report a failure at once, then return it with the smallest scenario that is found."""
         known, text = self._ledger.shrunk, emit(failure.scenario)
         if text not in known:
+            origin = self.origin()
+            failure = replace(failure, scenario=origin.with_limits(failure.scenario))
             self._session.observer.failed(failure)
             shrinks = self._session.options.profile.shrinks
-            known[text] = shrink_failure(failure, self._session, self._limits) if shrinks else failure
+            known[text] = shrink_failure(failure, origin, self._session, self._limits) if shrinks else failure
         self._ledger.failures[failure.kind] = small = known[text]
         return small  # type: ignore[no-any-return]
 

@@ -3,8 +3,8 @@
 A property that never fails may be unable to find anything. Each system registers a table of `PlantedBug` in `simharness.registry`.
 """
 
-from collections.abc import Iterable
-from typing import Annotated, Final
+from collections.abc import Iterable, Mapping
+from typing import Annotated, Any, Final
 
 import msgspec
 from hypothesis import seed as with_seed
@@ -12,6 +12,7 @@ from hypothesis import settings
 from hypothesis.errors import Flaky
 from hypothesis.stateful import run_state_machine_as_test
 
+from simharness.contracts.scenario import Scenario
 from simharness.core.code_reference import load_reference
 from simharness.core.units import U63_MAX
 from simharness.properties import session_options
@@ -21,11 +22,12 @@ from simharness.properties.machine import SimulationMachine, machine_settings
 from simharness.properties.session_options import KINDS, Options
 from simharness.registry import PLANTED_BUGS
 from simharness.scenario.loader import loads
-from simharness.simulation import Run, simulate
+from simharness.simulation import simulate
 
 _SEED: Final = 0
 _RUNS: Final = 8
 """How often a file is run again if its runs should differ. With two members, a random order is the same in half of the runs."""
+_FAILING: Final = ("Fail", "Abort")
 _Count = Annotated[int, msgspec.Meta(ge=0, le=U63_MAX)]
 
 
@@ -40,6 +42,8 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
     """The number of mutations after shrinking; None if the failure was not shrunk."""
     scenario: str = ""
     """The scenario file that shows the failure."""
+    without_bug: str | None = None
+    """The outcome of that file without the bug: Pass, Inconclusive, Fail or Abort. None if it is no scenario file."""
     problems: tuple[str, ...] = ()
     """How the failure differs from the expected one."""
 
@@ -80,6 +84,8 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
             return () if found.by is None else (f"{self.title} was found: remove the exemption",)
         if found.by is None:
             return (f"{self.title} was not found by {self.searched_with} in {found.runs} runs",)
+        if found.without_bug in _FAILING:
+            return *found.problems, f"the shrunk file of {self.title} also fails without the bug"
         return found.problems
 
 
@@ -94,6 +100,7 @@ class BugRow(msgspec.Struct, frozen=True, kw_only=True):
     by: str | None
     runs: _Count
     size: _Count | None
+    without_bug: str | None = None
     seconds: _Count = 0
 
     def __post_init__(self) -> None:
@@ -145,19 +152,31 @@ def _first_failure(machine: type[SimulationMachine]) -> Failure | None:
     return None
 
 
-def replay_fault(failure: Failure) -> str | None:
-    """Run the scenario file of the failure; return how the run differs from the original one, or None."""
-    first = _replay(failure)
-    if failure.kind == "nondeterminism":
-        runs = {first.digest, *(_replay(failure).digest for _ in range(_RUNS))}
-        return None if len(runs) > 1 else "runs of the file give one digest"
-    if failure.digest and first.digest != failure.digest:
-        return "the file's run has another digest than the run that was found"
-    verdicts = [verdict for verdict in first.verdicts if verdict.kind == failure.kind]
-    return (
-        None if any(verdict.outcome == "Fail" for verdict in verdicts) else f"{failure.kind} does not fail on the file"
-    )
+def with_file(found: Found, no_bug: Mapping[str, Any], digest: str = "") -> Found:
+    """Return a result with the outcome of its scenario file without the bug. It has a problem if the file does not fail with it.
+
+    Args:
+        found: The result of a search, with its scenario file.
+        no_bug: The fields of a `kind_config` that switch the bug off.
+        digest: The digest that a run of the file must have, if it is known.
+    """
+
+    def repaired(_kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
+        return {name: no_bug.get(name, value) for name, value in config.items()}
+
+    faulty, correct = loads(found.scenario, KINDS), loads(found.scenario, KINDS, reconfigure=repaired)
+    outcome = _outcome_of_reruns if found.by == "nondeterminism" else _outcome
+    problems = [] if outcome(faulty) in _FAILING else [f"the shrunk file does not show {found.by}"]
+    if digest and simulate(faulty, KINDS).digest != digest:
+        problems.append("the file's run has another digest than the run that was found")
+    return msgspec.structs.replace(found, without_bug=outcome(correct), problems=(*found.problems, *problems))
 
 
-def _replay(failure: Failure) -> Run:
-    return simulate(loads(failure.toml(), KINDS, name=failure.scenario.name), KINDS)
+def _outcome(scenario: Scenario) -> str:
+    run = simulate(scenario, KINDS, catch_abort=True)
+    outcomes = ["Abort"] if run.abort else [verdict.outcome for verdict in run.verdicts]
+    return next((outcome for outcome in (*_FAILING, "Inconclusive") if outcome in outcomes), "Pass")
+
+
+def _outcome_of_reruns(scenario: Scenario) -> str:
+    return "Fail" if len({simulate(scenario, KINDS).digest for _ in range(_RUNS + 1)}) > 1 else "Pass"

@@ -15,6 +15,7 @@ from simharness.core.limits import Limits
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.judge_run import aborted, first_difference_again
 from simharness.properties.session_options import Session
+from simharness.shrink.origin import Origin
 from simharness.shrink.shrinker import Progress, Shrinker
 from simharness.simulation import simulate
 
@@ -25,11 +26,12 @@ _RERUNS: Final = 4
 """How often a scenario is run twice, to see a difference that appears in some runs only."""
 
 
-def shrink_failure(failure: Failure, session: Session, limits: Limits) -> Failure:
+def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: Limits) -> Failure:
     """Return the failure with a smaller scenario, as far as the limits allow. The observer gets every smaller one.
 
     Args:
         failure: The failing example.
+        origin: What the property could have drawn instead.
         session: Its observer is notified.
         limits: The property's limits of one run.
     """
@@ -48,6 +50,7 @@ def shrink_failure(failure: Failure, session: Session, limits: Limits) -> Failur
         shrunk = Shrinker(
             failure.scenario,
             kinds,
+            origin=origin,
             most_runs=MOST_RUNS,
             most_dispatches=MOST_DISPATCHES,
             limits=limits,

@@ -8,6 +8,7 @@ from hypothesis.stateful import initialize
 
 from simharness.core.units import NS_PER_S
 from simharness.properties.machine import ONE_IN_TWENTY, Base, SimulationMachine, bases
+from simharness.properties.origins import SpaceOrigin
 from simharness.properties.spaces import Space, drawn
 
 _STEP_NS: Final = NS_PER_S
@@ -32,11 +33,15 @@ class SpaceMachine(SimulationMachine):
         """Run a scenario to its end, or until an assertion fails."""
         scenario = base.scenario
         bare = msgspec.structs.replace(scenario, mutations=())
-        super().begin(base=Base(bare), enabled=(), again=again)
+        super().begin(base=Base(bare, base.choices), enabled=(), again=again)
         for mutation in scenario.mutations:
             self._play_until(mutation.at_ns)
             self.inject(mutation)
         self._play_until(scenario.duration_ns)
+
+    def origin(self) -> SpaceOrigin:
+        """Return what this property could have drawn in place of the example: the scenarios of other numbers."""
+        return SpaceOrigin(scenarios=self.scenarios, declared=self.assertions, choices=self._base.choices)
 
     def _play_until(self, at_ns: int) -> None:
         while self.now_ns < at_ns:

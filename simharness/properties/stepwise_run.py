@@ -1,17 +1,18 @@
 """A run that advances step by step, and the equivalent scenario file."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import msgspec
 
 from simharness.assertions.streaming import StreamingEvaluator
 from simharness.bundle.memory_sink import MemorySink
 from simharness.contracts.assertions import Verdict
+from simharness.contracts.fault_ends import end_of, ends, is_end, over_ns
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import Mutation
 from simharness.contracts.records import MutationRecord, Record
 from simharness.contracts.scenario import Scenario, SnapshotDecl
-from simharness.contracts.triggers import Triggered
+from simharness.contracts.triggers import Triggered, aimed
 from simharness.core.errors import InputError
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.units import NS_PER_S
@@ -66,7 +67,7 @@ class DrivenRun:
         self.triggered: tuple[Triggered, ...] = ()
         self._followed = 0  # the number of records whose mutations are in `fault_state`
         self._snapshots: list[SnapshotDecl] = []
-        self._quiet_from_ns: int | None = None
+        self.quiet_from_ns: int | None = None
 
     @property
     def base(self) -> Scenario:
@@ -133,15 +134,47 @@ class DrivenRun:
         """End every fault, wait for the timed ones, then advance by `quiet_ns`, with a snapshot every second and at the end."""
         self.triggered = self._engine.forget_triggered()
         self.advance(max(self.now_ns, self._engine.triggered_until_ns + 1))
-        for mutation in self.fault_state.ends_of_all(self.now_ns):
+        ended_ns = self.now_ns
+        for mutation in dict.fromkeys((*self.fault_state.ends_of_all(ended_ns), *self._ends_of_triggered())):
             self.inject(mutation)
         self.advance(max(self.now_ns, self.fault_state.busy_until_ns))
-        self._quiet_from_ns = self.now_ns
+        self.quiet_from_ns = self.now_ns
+        self._keep_triggered_before(ended_ns, self.now_ns)
         end_ns = self.now_ns + quiet_ns
         for at_ns in range(self.now_ns + NS_PER_S, end_ns, NS_PER_S):
             self.snapshot(at_ns)
         self.snapshot(end_ns)
         self.advance(end_ns)
+
+    def _ends_of_triggered(self) -> Iterator[Mutation]:
+        """Yield the ends of faults that follow an event and have no end of their own.
+
+        The file must also hold for changed code. There another peer may record the event, so these are the ends for all peers.
+        """
+        own = [entry.mutation for entry in self.triggered if is_end(entry.mutation, self._base)]
+        for entry in self.triggered:
+            if entry.mutation not in own and not any(ends(end, entry.mutation, self._base) for end in own):
+                for fault in self._possible_faults(entry):
+                    yield from end_of(fault, self.now_ns, self._base)
+
+    def _keep_triggered_before(self, ended_ns: int, quiet_from_ns: int) -> None:
+        """Limit how late each event may trigger its faults. In changed code it may come in the quiet phase."""
+        latest: dict[tuple[str, int], int] = {}
+        for entry in self.triggered:
+            lasts_ns = max(map(over_ns, self._possible_faults(entry)), default=0)
+            event_ns = min(ended_ns - 1, quiet_from_ns - lasts_ns) - entry.after.delay_ns
+            key = entry.after.event, entry.after.nth
+            latest[key] = max(0, min(event_ns, latest.get(key, event_ns)))
+        replace = msgspec.structs.replace
+        self.triggered = tuple(
+            replace(entry, after=replace(entry.after, until_ns=latest[entry.after.event, entry.after.nth]))
+            for entry in self.triggered
+        )
+
+    def _possible_faults(self, entry: Triggered) -> list[Mutation]:
+        """Return what a mutation becomes at time 0, for each peer that may record its event."""
+        kinds = {peer.id: peer.kind for peer in self._base.peers}
+        return [fault for peer in self.fault_state.exposed for fault in aimed(entry.mutation, 0, peer, kinds)]
 
     def scenario(self, name: str) -> Scenario:
         """Return a scenario that reproduces this run so far.
@@ -163,7 +196,7 @@ class DrivenRun:
 
     def _facts(self, end_ns: int) -> Facts:
         return Facts(
-            scenario=self._base, end_ns=end_ns, quiet_from_ns=self._quiet_from_ns, mutations=tuple(self.mutations)
+            scenario=self._base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(self.mutations)
         )
 
     def close(self) -> None:

@@ -27,7 +27,15 @@ from simharness.contracts.mutations import (
     RelayCapacityChange,
     RelayPeerConnDown,
 )
-from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl, default_assertions
+from simharness.contracts.scenario import (
+    LinkDecl,
+    MeshDecl,
+    PeerDecl,
+    Scenario,
+    ShrinkLimits,
+    SnapshotDecl,
+    default_assertions,
+)
 from simharness.contracts.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, aimed
 from simharness.core.errors import InputError
 from simharness.scenario.error_text import shown, type_word, unknown
@@ -44,7 +52,7 @@ from simharness.scenario.rules import (
     check_partition,
     check_window,
 )
-from simharness.scenario.schema import HEAD, TICK, Complain, Spec, read, spec_of, split_overrides
+from simharness.scenario.schema import HEAD, SHRINK, TICK, Complain, Spec, read, spec_of, split_overrides
 
 Reconfigure = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
 """A function that takes a peer's kind and raw `kind_config`, with the kind's table merged, and returns a replacement."""
@@ -95,6 +103,7 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
     found = tuple(_mutations(document, names, routes, peer_kinds, head.duration_ns))
     snapshots = tuple(_snapshots(document, head.duration_ns))
     assertions = tuple(_assertions(document, names, head.duration_ns))
+    shrink, _ = _named_table(document, "shrink", SHRINK, {})
     document.refuse_if_wrong()
     assert head.tick_ns is not None
     assert head.link is not None
@@ -110,6 +119,7 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
         triggered=tuple([one for one in found if isinstance(one, Triggered)]),
         snapshots=snapshots,
         assertions=(*assertions, *default_assertions(peers, assertions)),
+        shrink=ShrinkLimits(**shrink),
     )
 
 
@@ -284,7 +294,7 @@ def _after(entry: dict[str, Any], names: Names, complain: Complain) -> tuple[Aft
     """Read the event that a mutation waits for. Tell whether it is valid."""
     table, unknown_event = entry["after"], After(event="")
     if not isinstance(table, dict):
-        complain("after", f"must be a table {{ event, nth, delay_ns, peers }}, not {type_word(table)}")
+        complain("after", f"must be a table {{ event, nth, delay_ns, peers, until_ns }}, not {type_word(table)}")
         return unknown_event, False
     if "at_ns" in entry:
         complain("after", "stands in place of at_ns; give one of them")

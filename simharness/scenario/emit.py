@@ -63,6 +63,7 @@ def _as_document(scenario: Scenario) -> dict[str, Any]:
         ],
         "snapshots": [_given(snapshot) for snapshot in scenario.snapshots],
         "assertions": [_given(assertion) for assertion in scenario.assertions],
+        "shrink": _given(scenario.shrink),
     }
     return head | {key: entries for key, entries in arrays.items() if entries}
 

@@ -12,6 +12,7 @@ from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin
 import msgspec
 
 from simharness.contracts.links import LinkOverrides, LinkRef
+from simharness.contracts.mutations import MUTATION_TYPES
 from simharness.contracts.scenario import LinkDecl, MeshDecl
 from simharness.core.units import PPM, U64_MAX
 from simharness.scenario.error_text import key_shown, type_word, unknown
@@ -111,13 +112,13 @@ def _text(value: Any) -> _Mistakes | None:
     return [("", "must not be empty")] if value == "" else _string(value)
 
 
-def array(of: Check) -> Check:
-    """Check a list. An empty one is refused, because a fault or an assertion without a subject is a mistake."""
+def array(of: Check, *, may_be_empty: bool = False) -> Check:
+    """Check a list. An empty one is refused by default, because a fault or an assertion without a subject is a mistake."""
 
     def check(value: Any) -> _Mistakes | None:
         if type(value) is not list:
             return [("", f"must be an array, not {type_word(value)}")]
-        if not value:
+        if not (value or may_be_empty):
             return [("", "must not be empty")]
         wrong = [(f"[{place}]{suffix}", rule) for place, item in enumerate(value) for suffix, rule in of(item) or ()]
         return wrong or None
@@ -190,6 +191,17 @@ HEAD: Final = Spec(
     ("name", "seed", "duration_ns"),
 )
 TICK: Final = Spec({"period_ns": _field("period_ns", int)}, ("period_ns",))
+SHRINK: Final = Spec(
+    {
+        "faults": Field(
+            "faults",
+            array(choice([str(of.__struct_config__.tag) for of in MUTATION_TYPES], {}), may_be_empty=True),
+            tuple,
+        ),
+        "min_peers": Field("min_peers", integer(1, U64_MAX)),
+    },
+    (),
+)
 
 
 def read(spec: Spec, table: Mapping[str, Any], complain: Complain) -> tuple[dict[str, Any], bool]:

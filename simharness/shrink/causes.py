@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.contracts.fault_ends import is_fault
+from simharness.contracts.fault_ends import is_end
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import Mutation
 from simharness.contracts.scenario import Scenario, faults_of
@@ -17,9 +17,9 @@ from simharness.contracts.triggers import Triggered, mutation_of
 from simharness.core.rng import RedrawnRoot
 from simharness.core.units import NS_PER_MS
 from simharness.engine.engine import Engine
-from simharness.shrink.passes import faults_with_ends, sublists, with_mutations
-from simharness.shrink.rules import keeps_cause
-from simharness.shrink.shrinker import Failure, Seen, Shrinker, find_failure
+from simharness.shrink.passes import faults_with_ends, is_presumed, sublists, with_mutations
+from simharness.shrink.shrinker import Shrinker
+from simharness.shrink.signature import FailureSignature, Reproduction, first_failure
 
 _IMPAIRMENTS: Final = (
     *("loss_prob_ppm", "reorder_prob_ppm", "jitter_stddev_ns", "cold_dial_penalty_ns"),
@@ -54,8 +54,7 @@ class Needed(NamedTuple):
 class Explanation(NamedTuple):
     """Why a scenario fails."""
 
-    failure: Failure
-    seen: Seen
+    failure: Reproduction
     needed: Sequence[Needed]
     """A smallest set of faults with which the scenario fails."""
     others: Sequence[Cause]
@@ -136,19 +135,21 @@ def explain(
     Raises:
         InputError: If nothing fails.
     """
-    found = Shrinker(scenario, kinds)
-    failing, failure, seen = found.best, found.failure, found.seen
+    shrinker = Shrinker(scenario, kinds)
+    failing, failure = (
+        replace(shrinker.best.scenario, early_terminate_on_all_assertions_resolved=True),
+        shrinker.failure,
+    )
+    presumed = {entry for entry in faults_of(failing) if is_presumed(entry, failing)}
 
     def fails(candidate: Scenario) -> bool:
-        left = replace(failing, mutations=candidate.mutations, triggered=candidate.triggered)
-        progress(f"a run with {len(faults_of(left))} of {len(faults_of(failing))} mutations")
-        allowed = all(keeps_cause(claim, failing, left, by_mutations=True) for claim in failing.assertions)
-        return allowed and find_failure(candidate, kinds, failure) is not None
+        progress(f"a run with {len(faults_of(candidate))} of {len(faults_of(failing))} mutations")
+        return presumed.issubset(faults_of(candidate)) and _is_same(first_failure(candidate, kinds), failure.signature)
 
     def count_from(at_ns: int) -> int:
         """Return how many runs fail if all random numbers are new from a time on."""
         progress(f"runs with new random numbers from {at_ns // NS_PER_MS} ms on")
-        return sum(_fails_redrawn(failing, kinds, failure, at_ns, draw) for draw in range(REDRAWN_RUNS))
+        return sum(_fails_redrawn(failing, kinds, failure.signature, at_ns, draw) for draw in range(REDRAWN_RUNS))
 
     subsets, causes = _Subsets(failing, most_runs, fails), tuple(causes_of(failing))
     smallest = subsets.smallest(causes)
@@ -159,18 +160,18 @@ def explain(
     for cause in smallest:
         rest = [one for one in smallest if one != cause]
         needed.append(Needed(cause, [one for one in others if subsets.can_fail((*rest, one), seeds)]))
-    over_time = {at_ns: count_from(at_ns) for at_ns in (seen.at_ns * part // _TIMES for part in range(_TIMES))}
+    over_time = {at_ns: count_from(at_ns) for at_ns in (failure.at_ns * part // _TIMES for part in range(_TIMES))}
     for _ in range(_HALVINGS):
         uncertain_ns = max((at_ns for at_ns, fails in over_time.items() if fails < REDRAWN_RUNS), default=None)
         if uncertain_ns is None:
             break
-        next_ns = min((at_ns for at_ns in over_time if at_ns > uncertain_ns), default=seen.at_ns)
+        next_ns = min((at_ns for at_ns in over_time if at_ns > uncertain_ns), default=failure.at_ns)
         middle_ns = (uncertain_ns + next_ns) // 2
         over_time[middle_ns] = count_from(middle_ns)
-    return Explanation(failure, seen, needed, others, is_complete, subsets.count(smallest), sorted(over_time.items()))
+    return Explanation(failure, needed, others, is_complete, subsets.count(smallest), sorted(over_time.items()))
 
 
-def _fails_redrawn(scenario: Scenario, kinds: KindRegistry, failure: Failure, at_ns: int, draw: int) -> bool:
+def _fails_redrawn(scenario: Scenario, kinds: KindRegistry, signature: FailureSignature, at_ns: int, draw: int) -> bool:
     root = RedrawnRoot(scenario.seed)
 
     def drive(engine: Engine) -> Termination:
@@ -178,17 +179,17 @@ def _fails_redrawn(scenario: Scenario, kinds: KindRegistry, failure: Failure, at
         root.redraw(draw)
         return engine.run()
 
-    return find_failure(scenario, kinds, failure, root=root, drive=drive) is not None
+    return _is_same(first_failure(scenario, kinds, root=root, drive=drive), signature)
+
+
+def _is_same(failure: Reproduction | None, signature: FailureSignature) -> bool:
+    return failure is not None and failure.signature == signature
 
 
 def causes_of(scenario: Scenario) -> Iterator[Cause]:
     """Yield the faults of a scenario, and the names of the impairments of its links."""
-    yield from (one for one in faults_of(scenario) if _is_fault(one))
+    yield from (one for one in faults_of(scenario) if not is_end(mutation_of(one), scenario))
     yield from (name for name in (*_IMPAIRMENTS, *_CAPACITIES) if _without_impairment(scenario, name) != scenario)
-
-
-def _is_fault(one: Mutation | Triggered) -> bool:
-    return is_fault(mutation_of(one))
 
 
 def with_only(scenario: Scenario, causes: frozenset[Cause]) -> Scenario:
@@ -198,7 +199,7 @@ def with_only(scenario: Scenario, causes: frozenset[Cause]) -> Scenario:
             scenario = _without_impairment(scenario, name)
     injected = faults_of(scenario)
     kept = {place for fault in faults_with_ends(scenario) if injected[fault[0]] in causes for place in fault}
-    kept |= {place for place, one in enumerate(injected) if not _is_fault(one)}
+    kept |= {place for place, one in enumerate(injected) if is_end(mutation_of(one), scenario)}
     return with_mutations(scenario, [injected[place] for place in sorted(kept)])
 
 

@@ -1,156 +1,89 @@
-"""Shrinks a failing scenario to a local minimum: no pass can remove anything more.
+"""Shrinks a failing scenario to a local minimum.
 
-The failure is an assertion of one kind about one subject, or an abort by one rule at one kind of host. A candidate is accepted if
-it follows the rules (`shrink.rules`, ruling K11), loads, and fails in the same way. If the scenario passes without its mutations,
-so must the candidate (ruling K10). The order of all steps is fixed, so the same file always gives the same result. A shrunk file
-does not shrink further, unless more than two faults or two peers are left: then other seeds are tried (ruling K13).
+A candidate comes from the scenario's origin (ruling K11). It is accepted if its `measure` is lower, it loads, and its first failure
+has the same signature (ruling K10). The order of all steps is fixed, so the same input always gives the same result.
 """
 
-import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
-from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts.assertions import Assertion, EventCount, Verdict
+from simharness.contracts.assertions import Assertion, EventCount
 from simharness.contracts.host import KindRegistry
-from simharness.contracts.mutations import kind_of
-from simharness.contracts.records import Record
 from simharness.contracts.scenario import Scenario, faults_of
 from simharness.contracts.termination import Termination
-from simharness.contracts.triggers import Triggered
-from simharness.core.errors import EngineAbort, InputError, ScenarioError
+from simharness.contracts.triggers import mutation_of
+from simharness.core.errors import InputError, RefusedError
 from simharness.core.limits import RUNAWAY, Limits
-from simharness.core.rng import Root
+from simharness.core.rng import Stream
+from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.engine.engine import Engine
-from simharness.runner import engine_for
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.shrink import passes
-from simharness.shrink.rules import may_become
+from simharness.shrink.origin import Candidate, Choices, Origin
+from simharness.shrink.signature import (
+    FailureSignature,
+    Reproduction,
+    counts_program_failures,
+    first_failure,
+    signature_of,
+)
 
-_SUBJECTS: Final = ("peer", "relay", "name", "message_kind", "event_kind")
-_FEW: Final = 2
-"""With more faults, other seeds are tried too."""
-_FEWEST_PEERS: Final = 2
-"""With more peers, other seeds are tried too."""
-_SEEDS_FOR_PEERS: Final = 100
-"""The seeds that are tried for fewer peers."""
-_WORD: Final = re.compile(r"\w+")
+_FEW_FAULTS: Final = 2
+"""With more faults, random parts of them are tried with other choices."""
+_MAX_TRIES_FOR_FAULTS: Final = 1_000
+_MAX_TRIES_FOR_PEERS: Final = 100
+_MAX_SIZE_CHOICES: Final = 32
+"""The number of peers is looked for among the first choices. Strategies draw it before what depends on it."""
+_SMALL_CHOICES: Final = range(8)
+_CHOICE_VALUES: Final = 64
+"""Our strategies choose among at most this many values. A strategy replaces a choice that is too high by its simplest one."""
 
-
-class Failure(NamedTuple):
-    """The failure that must stay the same while a scenario shrinks."""
-
-    kind: str
-    """An assertion's kind, or the rule of an abort."""
-    subject: str | None
-    """The subject of the assertion, or the kind of the host at which the run was aborted."""
-    aborts: bool = False
-
-    def __str__(self) -> str:
-        """Return a description of the failure."""
-        if self.aborts:
-            return f"abort {self.kind}" + ("" if self.subject is None else f" at a host of kind {self.subject}")
-        return self.kind if self.subject is None else f"{self.kind} about {self.subject}"
+_Pass = Callable[[], Iterable[Candidate]]
 
 
-class Seen(NamedTuple):
-    """A failure of one run."""
+def measure(candidate: Candidate) -> tuple[Any, ...]:
+    """Return the size of a candidate. Each step lowers it, and no sequence of sizes falls for ever: so shrinking ends."""
+    scenario, choices = candidate.scenario, candidate.origin.choices
+    injected = faults_of(scenario)
+    return (
+        len(scenario.peers),
+        len(injected),
+        len(choices),
+        tuple(map(_size, choices)),
+        sum(_size(value) for entry in injected for value in asdict(mutation_of(entry)).values()),
+        sum(entry.after.nth for entry in scenario.triggered),
+        len(scenario.snapshots),
+        scenario.duration_ns,
+    )
 
-    at_ns: int
-    host: str | None = None
-    """The host at which the run was aborted."""
-    applied: tuple[Triggered, ...] | None = None
-    """The faults that followed their event before the run ended; None if that is not known."""
+
+def _size(value: object) -> int:
+    if isinstance(value, int):
+        return abs(value)
+    return len(value) if isinstance(value, tuple | str | bytes) else int(bool(value))
 
 
 class Shrunk(NamedTuple):
     """The outcome of a shrink."""
 
     scenario: Scenario
-    failure: Failure
-    seen: Seen
+    failure: Reproduction
     runs: int
     complete: bool
     """Whether a local minimum was reached within the limit of runs."""
 
-    @property
-    def failed_at_ns(self) -> int:
-        """The time of the failure."""
-        return self.seen.at_ns
-
     def __str__(self) -> str:
         """Return a description of the remaining failure."""
-        if not self.failure.aborts:
-            return f"still fails  {self.failure}"
-        return f"still aborts  {self.failure.kind}" + ("" if self.seen.host is None else f" at {self.seen.host}")
-
-
-def failure_of(assertion: Assertion) -> Failure:
-    """Return the failure of an assertion."""
-    subjects = (getattr(assertion, name, None) for name in _SUBJECTS)
-    return Failure(kind_of(assertion), next((subject for subject in subjects if subject is not None), None))
-
-
-def abort_of(abort: EngineAbort, scenario: Scenario) -> Failure:
-    """Return the failure of an abort. For an exception in a host, it includes the exception type."""
-    kinds = {peer.id: peer.kind for peer in scenario.peers}
-    rule = abort.rule
-    if rule == "host-raised" and (raised := _WORD.match(abort.detail)) is not None:
-        rule = f"{rule} {raised.group()}"
-    return Failure(rule, None if abort.host_id is None else kinds.get(abort.host_id), aborts=True)
-
-
-def find_failure(
-    scenario: Scenario,
-    kinds: KindRegistry,
-    failure: Failure,
-    *,
-    root: Root | None = None,
-    drive: Callable[[Engine], Termination] = Engine.run,
-    limits: Limits = RUNAWAY,
-) -> Seen | None:
-    """Run a scenario; return its failure, or None if it does not fail in this way.
-
-    Args:
-        scenario: Its first assertion is the one that may fail.
-        kinds: The host kinds.
-        failure: The expected failure.
-        root: The source of random numbers; None for that of the scenario's seed.
-        drive: Runs the engine to its end.
-        limits: The limits after which the run is aborted.
-    """
-    try:
-        engine, evaluator = judging_engine(scenario, kinds, limits, root)
-        end = drive(engine)
-    except EngineAbort as abort:
-        same = abort_of(abort, scenario) == failure
-        return Seen(abort.at_ns or 0, abort.host_id) if same else None
-    verdicts = evaluator.close(end.at_ns, cut=end.reason == "early")
-    fails = not failure.aborts and verdicts[0].outcome == "Fail"
-    return Seen(verdicts[0].failed_at_ns, applied=engine.applied_triggers()) if fails else None
-
-
-def judging_engine(
-    scenario: Scenario, kinds: KindRegistry, limits: Limits = RUNAWAY, root: Root | None = None
-) -> tuple[Engine, StreamingEvaluator]:
-    """Create a run whose only result is its verdicts. Events that no assertion reads are not built."""
-    evaluator = StreamingEvaluator(scenario)
-    wanted = evaluator.wanted_events()
-    engine = engine_for(
-        scenario, kinds, _Nowhere(), evaluator=evaluator, root=root, limits=limits, wanted_events=wanted
-    )
-    return engine, evaluator
-
-
-class _Nowhere:
-    """A sink that stores nothing, because the evaluator reads each record during the run."""
-
-    def write_record(self, record: Record) -> None:
-        """Ignore the record."""
+        signature, host = self.failure.signature, self.failure.host
+        if not signature.aborts:
+            return f"still fails  {signature}"
+        return " ".join(filter(None, ("still aborts ", signature.kind, signature.error, host and f"at {host}")))
 
 
 class Progress(NamedTuple):
@@ -168,6 +101,7 @@ class Shrinker:
     Args:
         scenario: A scenario with at least one failing assertion, or whose run is aborted.
         kinds: The host kinds.
+        origin: The property that drew the scenario. None for a file.
         most_runs: Stop after this many candidate runs.
         most_dispatches: Stop after this many dispatches in all candidate runs. Those of expensive kinds count several times.
         limits: The limits after which a candidate run is aborted.
@@ -183,6 +117,7 @@ class Shrinker:
         scenario: Scenario,
         kinds: KindRegistry,
         *,
+        origin: Origin | None = None,
         most_runs: int = 5_000,
         most_dispatches: int = 1 << 62,
         limits: Limits = RUNAWAY,
@@ -193,160 +128,196 @@ class Shrinker:
         self._most_runs, self._most_dispatches = most_runs, most_dispatches
         self._runs = self._dispatches = 0
         self._cost = max(getattr(kinds.get(peer.kind), "dispatch_cost", 1) for peer in scenario.peers)
-        self._known: dict[str, Seen | None] = {}
-        self.best = scenario
-        if differs is not None:
-            self.failure = Failure("nondeterminism", None)
-        else:
-            try:
-                self.failure, self.best = self._failing(scenario, self._judge(scenario))
-            except EngineAbort as abort:
-                self.failure = abort_of(abort, scenario)
-                self.best = self._aborting(scenario)
-        seen = self._fails(self.best)
-        if seen is None:
-            rule = f"{self.failure} fails in one run and not in the next; a result must depend on the events alone"
-            raise InputError(file=scenario.name, field="assertions", rule=rule)
-        self.seen = seen
-        self._by_mutations = not self._fails_untouched(self.best)
-        self._start = self.best
-        self._needs_end = self._is_about_end()
-
-    @property
-    def _is_spent(self) -> bool:
-        """Whether a limit is reached."""
-        return self._runs >= self._most_runs or self._dispatches >= self._most_dispatches
-
-    def _failing(self, scenario: Scenario, verdicts: tuple[Verdict, ...]) -> tuple[Failure, Scenario]:
-        """Keep only the assertion that fails first, and let the candidate runs stop when it is decided.
-
-        If a count is too high, remove its lower bound. Else a candidate could fail because its count is too low.
-        """
-        failing = [index for index, verdict in enumerate(verdicts) if verdict.outcome == "Fail"]
-        if not failing:
+        self._known: dict[str, Reproduction | None] = {}
+        self._written, origin = scenario, origin or Origin()
+        self.best = Candidate(origin.start(scenario), origin)
+        failure = self._first_failure(self.best.scenario)
+        if failure is None:
             rule = "no assertion fails on this scenario"
             if not scenario.assertions:
                 rule = (
                     "no assertion is declared and the run comes to its end; what a law finds is shrunk by its property"
                 )
             raise InputError(file=scenario.name, field="assertions", rule=rule)
-        self.failure = failure_of(scenario.assertions[failing[0]])
-        target = scenario.assertions[failing[0]]
-        lone = replace(scenario, assertions=(target,), early_terminate_on_all_assertions_resolved=True)
-        if isinstance(target, EventCount) and target.min is not None and target.max is not None:
-            most = replace(lone, assertions=(replace(target, min=None),))
-            lone = most if self._fails(most) is not None else replace(lone, assertions=(replace(target, max=None),))
-        return self.failure, lone
+        self.failure = failure
+        if not self._accept(self.best, self.best.scenario.assertions):
+            rule = f"{failure.signature} fails in one run and not in the next; a result must depend on the events alone"
+            raise InputError(file=scenario.name, field="assertions", rule=rule)
 
-    def _aborting(self, scenario: Scenario) -> Scenario:
-        """Remove all assertions, unless the run is aborted only because an assertion reads its snapshots."""
-        whole = replace(scenario, early_terminate_on_all_assertions_resolved=False)
-        alone = replace(whole, assertions=())
-        return alone if self._fails(alone) is not None else whole
+    def run(self) -> Shrunk:
+        """Shrink until no pass finds a smaller scenario, or a limit is reached."""
+        self._keep_presumed_faults()
+        removals: list[_Pass] = [
+            self._edits(lambda scenario: passes.without_unused(scenario, self.failure.applied or scenario.triggered)),
+            self._edits(passes.without_series),
+            self._edits(passes.without_faults),
+            self._edits(passes.without_peers),
+            self._with_fewer_peers,
+        ]
+        self._minimise(removals)
+        # Half of the runs that are left stay for the other passes.
+        while self._accept_first(islice(self._resampled(), self._runs_left // 2)):
+            self._minimise(removals)
+        while self._accept_first(islice(self._resampled_with_fewer_peers(), self._runs_left // 4)):
+            self._minimise(removals)
+        milder = self._edits(lambda scenario: self.best.origin.milder(scenario))  # noqa: PLW0108  # the origin changes
+        simpler = [partial(self._with_lower_choice, index) for index in range(len(self.best.origin.choices))]
+        complete = self._minimise([*removals, milder, *simpler])
+        self._trim()
+        return self.so_far()._replace(complete=complete)
 
-    def _judge(self, scenario: Scenario) -> tuple[Verdict, ...]:
-        """Run a scenario in memory and judge it."""
-        engine, evaluator = judging_engine(scenario, self._kinds, self._limits)
-        end = self._run(engine)
-        return evaluator.close(end.at_ns, cut=end.reason == "early")
+    def so_far(self) -> Shrunk:
+        """Return the smallest scenario that has been found."""
+        return Shrunk(self._written, self.failure, self._runs, complete=False)
 
-    def _run(self, engine: Engine) -> Termination:
-        """Run an engine to its end and count its dispatches."""
+    # --- passes ----------------------------------------------------------------------------------------------------
+
+    def _keep_presumed_faults(self) -> None:
+        """Keep all faults of a file without limits if events are missing without them too. The events may be their effect."""
+        scenario, origin = self.best
+        is_too_few = isinstance(self.failure.assertion, EventCount) and self.failure.decided_ns is None
+        if is_too_few and scenario.shrink.faults is None and self._reproduce(passes.with_mutations(scenario, ())):
+            self.best = Candidate(replace(scenario, shrink=replace(scenario.shrink, faults=())), origin)
+
+    def _edits(self, edit: Callable[[Scenario], Iterable[Scenario]]) -> _Pass:
+        return lambda: (Candidate(scenario, self.best.origin) for scenario in edit(self.best.scenario))
+
+    def _with_lower_choice(self, index: int) -> Iterator[Candidate]:
+        """Draw again, with one choice that is the simplest of its type, or a number that is half as large or one less."""
+        scenario, origin = self.best
+        for value in origin.choices[index : index + 1]:  # an earlier step may have made the choices fewer
+            nearer = (value // 2, value - 1) if type(value) is int and value > 0 else ()
+            for lower in dict.fromkeys((type(value)(), *nearer)):
+                if lower != value:
+                    yield from origin.redrawn(scenario, _replaced(origin.choices, index, lower))
+
+    def _with_fewer_peers(self) -> list[Candidate]:
+        """Draw again with one other choice, and return the candidates with fewer peers, the fewest first."""
+        scenario, origin = self.best
+        candidates = [
+            candidate
+            for index, value in enumerate(origin.choices[:_MAX_SIZE_CHOICES])
+            for other in (dict.fromkeys((*_SMALL_CHOICES, value - 1)) if type(value) is int else (type(value)(),))
+            for candidate in origin.redrawn(scenario, _replaced(origin.choices, index, other))
+            if len(candidate.scenario.peers) < len(scenario.peers)
+        ]
+        return sorted(candidates, key=measure)
+
+    def _resampled(self) -> Iterator[Candidate]:
+        """Yield random parts of the faults with other choices, such as another seed (ruling K13).
+
+        Without a fault the hosts draw other random numbers, so the failure may disappear by chance. Another seed may show it.
+        """
+        (scenario, origin), random = self.best, Stream(b"shrink")
+        if origin.choices and len(passes.removable(scenario)) > _FEW_FAULTS:
+            for _ in range(_MAX_TRIES_FOR_FAULTS):
+                yield from origin.redrawn(passes.random_part(scenario, random), _varied(origin.choices, random))
+
+    def _resampled_with_fewer_peers(self) -> Iterator[Candidate]:
+        """Yield scenarios with fewer peers and other choices. Fewer peers record fewer events, so faults follow earlier ones."""
+        smaller, random = self._with_fewer_peers(), Stream(b"shrink peers")
+        for _ in range(_MAX_TRIES_FOR_PEERS if smaller else 0):
+            scenario, origin = smaller[random.below(len(smaller))]
+            earlier = {nth: 1 + random.below(nth) for nth in passes.event_numbers(scenario)}
+            for candidate in origin.redrawn(passes.after_events(scenario, earlier), _varied(origin.choices, random)):
+                if len(candidate.scenario.peers) < len(self.best.scenario.peers):
+                    yield candidate
+
+    def _trim(self) -> None:
+        """End the run after its failure, and remove snapshots that nothing reads. This step has runs beyond the limits.
+
+        Correct code that passes a run breaks no assertion in a prefix of it. But a check at the end of a prefix may miss what
+        correct code does later. So only a run whose failure is decided before its end gets shorter.
+        """
+        origin, decided_ns = self.best.origin, self.failure.decided_ns
+        # Other assertions are Inconclusive until their precondition occurs. In correct code that may take a little longer.
+        unit_ns = NS_PER_MS if isinstance(self.failure.assertion, EventCount | None) else NS_PER_S
+        for at_ns in () if decided_ns is None else (self.failure.at_ns, decided_ns):
+            cut = Candidate(passes.cut_at(self.best.scenario, (at_ns // unit_ns + 1) * unit_ns), origin)
+            failure = self._reproduce(cut.scenario) if measure(cut) < measure(self.best) else None
+            if failure is not None and failure.decided_ns is not None:
+                self._accept(cut, cut.scenario.assertions)
+        for scenario in passes.without_snapshots(self.best.scenario):
+            self._accept(Candidate(scenario, origin), scenario.assertions)
+
+    # --- accepting -------------------------------------------------------------------------------------------------
+
+    def _minimise(self, attempts: Sequence[_Pass]) -> bool:
+        """Apply passes until none finds a smaller scenario. Return False if a limit is reached before."""
+        improved = True
+        while improved and self._runs_left:
+            improved = False
+            for attempt in attempts:
+                while self._runs_left and self._accept_first(attempt()):
+                    improved = True
+        return not improved and self._runs_left > 0
+
+    def _accept_first(self, candidates: Iterable[Candidate]) -> bool:
+        """Accept the first candidate that is smaller and still fails; tell whether there was one."""
+        size = measure(self.best)
+        for candidate in candidates:
+            if not self._runs_left:
+                break
+            if measure(candidate) < size and self._accept(candidate, candidate.origin.assertions(candidate.scenario)):
+                return True
+        return False
+
+    def _accept(self, candidate: Candidate, assertions: Sequence[Assertion]) -> bool:
+        """Make a candidate the best one if it has the failure. It keeps only the assertion that fails."""
+        claims = self._claims(assertions)
+        if self.failure.assertion is not None and not claims:
+            return False
+        failure = self._reproduce(_claiming(candidate.scenario, claims, assertions))
+        if failure is None:
+            return False
+        scenario = _claiming(candidate.scenario, [failure.assertion] if failure.assertion else [], assertions)
+        self.best, self.failure = Candidate(scenario, candidate.origin), failure
+        self._written = candidate.origin.with_limits(scenario)
+        return True
+
+    def _claims(self, assertions: Sequence[Assertion]) -> list[Assertion]:
+        """Return the assertions that may show the failure. Their subject changes only if the origin no longer has it."""
+        failed = self.failure.assertion
+        alike = [claim for claim in assertions if failed and _topic(claim) == _topic(failed)]
+        same = [claim for claim in alike if signature_of(claim).subject == self.failure.signature.subject]
+        # A count keeps only the bound that it breaks. Too many events are known before the end of the run, too few are not.
+        broken, other = ("min", "max") if self.failure.decided_ns is None else ("max", "min")
+        return [
+            replace(claim, **{other: None}) if isinstance(claim, EventCount) else claim
+            for claim in same or alike
+            if getattr(claim, broken, 0) is not None
+        ]
+
+    def _reproduce(self, scenario: Scenario) -> Reproduction | None:
+        """Run the file of a candidate; return its failure if that is the same one."""
+        text = emit(scenario)
+        if text not in self._known:
+            self._known[text] = None
+            with suppress(RefusedError):  # the file is invalid, or a check cannot judge its run
+                self._known[text] = self._first_failure(loads(text, self._kinds))
+            if self._progress is not None:
+                used = max(self._runs * 100 // self._most_runs, self._dispatches * 100 // self._most_dispatches)
+                self._progress(Progress(self._runs, self._written, min(used, 100)))
+        failure, wanted = self._known[text], self.failure
+        if failure is None or failure.signature.error != wanted.signature.error:
+            return None
+        if failure.assertion is None or wanted.assertion is None:
+            return failure if failure.signature == wanted.signature else None
+        return failure if _topic(failure.assertion) == _topic(wanted.assertion) else None
+
+    def _first_failure(self, scenario: Scenario) -> Reproduction | None:
+        self._runs += 1
+        if self._differs is not None:
+            signature, end_ns = FailureSignature("nondeterminism", None), scenario.duration_ns
+            return Reproduction(signature, end_ns // 8, decided_ns=end_ns // 2) if self._differs(scenario) else None
+        early = replace(scenario, early_terminate_on_all_assertions_resolved=True)
+        return first_failure(early, self._kinds, drive=self._drive, limits=self._limits)
+
+    def _drive(self, engine: Engine) -> Termination:
         try:
             return engine.run()
         finally:
             self._dispatches += engine.dispatches * self._cost
-
-    def _fails(self, scenario: Scenario) -> Seen | None:
-        """Return the failure of a candidate, or None if it does not fail in the same way or does not load."""
-        text = emit(scenario)
-        if text not in self._known:
-            self._runs += 1
-            self._known[text] = self._try(text)
-            if self._progress is not None:
-                used = max(self._runs * 100 // self._most_runs, self._dispatches * 100 // self._most_dispatches)
-                self._progress(Progress(self._runs, self._final(self.best), min(used, 100)))
-        return self._known[text]
-
-    def _fails_untouched(self, scenario: Scenario) -> bool:
-        """Tell whether a scenario also fails without its mutations, so that they are not the cause."""
-        if not (scenario.mutations or scenario.triggered):
-            return True
-        return self._fails(replace(scenario, mutations=(), triggered=())) is not None
-
-    def _is_about_end(self) -> bool:
-        """Tell whether a check judges what is done by the end of the run, such as "every job is done".
-
-        Such a check also fails without faults if the run ends right after the event that it cites. So the run must keep its length:
-        correct code needs time after a fault.
-        """
-        if not self._by_mutations or ":" not in self.failure.kind:
-            return False
-        end_ns = next(passes.ends_to_try(self.seen.at_ns))
-        cut = next(passes.cut_at(self.best, end_ns), None)
-        return cut is not None and self._fails(replace(cut, mutations=(), triggered=())) is not None
-
-    def _try(self, text: str) -> Seen | None:
-        try:
-            scenario = loads(text, self._kinds)
-        except ScenarioError:
-            return None
-        if self._differs is not None:
-            return Seen(scenario.duration_ns) if self._differs(scenario) else None
-        return find_failure(scenario, self._kinds, self.failure, drive=self._run, limits=self._limits)
-
-    def _accept_first(self, candidates: Iterator[Scenario]) -> bool:
-        """Accept the first candidate that follows the rules and still fails; tell whether there was one."""
-        for candidate in candidates:
-            if self._is_spent:
-                return False
-            if self._by_mutations and not faults_of(candidate):
-                continue
-            if self._needs_end and candidate.duration_ns < self._start.duration_ns:
-                continue
-            if not may_become(self._start, candidate, by_mutations=self._by_mutations):
-                continue
-            seen = self._fails(candidate)
-            if seen is not None and not (self._by_mutations and self._fails_untouched(candidate)):
-                self.best, self.seen = candidate, seen
-                return True
-        return False
-
-    def _end_early(self, scenario: Scenario) -> Iterator[Scenario]:
-        for end_ns in passes.ends_to_try(self.seen.at_ns):
-            yield from passes.cut_at(scenario, end_ns)
-
-    def _without_unused(self, scenario: Scenario) -> Iterator[Scenario]:
-        if self.seen.applied is not None:
-            yield from passes.without_unused(scenario, self.seen.applied)
-
-    def run(self) -> Shrunk:
-        """Shrink until no pass finds a smaller scenario, or the limit of runs is reached.
-
-        Faults come first, because a run with fewer faults is shorter and easier to read.
-        """
-        steps: tuple[passes.Pass, ...] = (
-            self._end_early,
-            self._without_unused,
-            passes.without_series,
-            passes.without_faults,
-            passes.joined_faults,
-        )
-        self._minimise(steps)
-        while len(faults_of(self.best)) > _FEW:
-            tries = self._runs_left // 2  # the other half is for the other passes
-            if not self._accept_first(islice(passes.resampled(self.best, self._later_end_ns), tries)):
-                break
-            self._minimise(steps)
-        steps = (*steps, passes.without_peers)
-        self._minimise(steps)
-        while len(self.best.peers) > _FEWEST_PEERS:
-            fewer = passes.reseeded_without_peers(self.best, self._later_end_ns)
-            if not self._accept_first(islice(fewer, min(_SEEDS_FOR_PEERS, self._runs_left // 4))):
-                break
-            self._minimise(steps)
-        minimal = self._minimise((self._end_early, *passes.PASSES))
-        return self.so_far()._replace(complete=minimal)
 
     @property
     def _runs_left(self) -> int:
@@ -354,26 +325,27 @@ class Shrinker:
         by_dispatches = (self._most_dispatches - self._dispatches) * self._runs // max(1, self._dispatches)
         return max(0, min(self._most_runs - self._runs, by_dispatches))
 
-    @property
-    def _later_end_ns(self) -> int:
-        """The end of candidates with another seed, which may fail later."""
-        return min(self._start.duration_ns, self.best.duration_ns * 3 // 2)
 
-    def so_far(self) -> Shrunk:
-        """Return the smallest scenario that has been found."""
-        return Shrunk(self._final(self.best), self.failure, self.seen, self._runs, complete=False)
+def _topic(assertion: Assertion) -> tuple[object, ...]:
+    """Return what an assertion claims, without its peers and times. Those depend on the scenario."""
+    fields = ("event_kind", "message_kind", "parameters")
+    return signature_of(assertion).kind, *[getattr(assertion, field, None) for field in fields]
 
-    @staticmethod
-    def _final(scenario: Scenario) -> Scenario:
-        """Return a candidate in the form in which it is written."""
-        return replace(scenario, early_terminate_on_all_assertions_resolved=False)
 
-    def _minimise(self, attempts: Sequence[passes.Pass]) -> bool:
-        """Apply passes until none finds a smaller scenario. Return False if the limit of runs is reached before."""
-        improved = True
-        while improved and not self._is_spent:
-            improved = False
-            for attempt in attempts:
-                while self._accept_first(attempt(self.best)):
-                    improved = True
-        return not improved
+def _claiming(scenario: Scenario, claims: Sequence[Assertion], before: Sequence[Assertion]) -> Scenario:
+    """Return the scenario with these assertions. It still tolerates as many failures of programs as it did with those before."""
+    tolerances = [
+        EventCount(event_kind=count.event_kind, min=0 if count.max is None else None, max=count.max)
+        for count in before
+        if isinstance(count, EventCount) and counts_program_failures(count) and count.peer is None
+    ]
+    assertions = (*claims, *[count for count in tolerances if count not in claims])
+    return replace(scenario, assertions=assertions, early_terminate_on_all_assertions_resolved=False)
+
+
+def _replaced(choices: Choices, index: int, value: object) -> Choices:
+    return (*choices[:index], value, *choices[index + 1 :])
+
+
+def _varied(choices: Choices, random: Stream) -> Choices:
+    return _replaced(choices, random.below(len(choices)), random.below(_CHOICE_VALUES))

@@ -123,7 +123,7 @@ def causes_section(found: Explanation, *, width: int) -> str:
 
 
 def _curve(found: Explanation, width: int) -> str:
-    axis = TimeAxis(0, max(found.seen.at_ns, 1), _LEFT, width - _RIGHT)
+    axis = TimeAxis(0, max(found.failure.at_ns, 1), _LEFT, width - _RIGHT)
 
     def y(failing: int) -> int:
         return 10 + (_HEIGHT - 10) * (REDRAWN_RUNS - failing) // REDRAWN_RUNS

@@ -30,7 +30,7 @@ def test_the_table(simharness: Terminal) -> None:
     said = simharness("bugs", "--bug", "own_pause_counted", "--bug", "UNGATED_START", "--jobs", "1", "--out", "d")
     assert said.code == 0
     head, supervisor, swim, last = said.out.splitlines()
-    assert head.split() == ["system", "bug", "runs", "budget", "seconds", "found", "by"]
+    assert head.split() == ["system", "bug", "runs", "budget", "seconds", "without", "bug", "found", "by"]
     assert supervisor.split()[:4] == ["supervisor", "UNGATED_START", "1", "100"]
     assert (swim.split()[1], swim.rpartition(":")[2]) == ("OWN_PAUSE_COUNTED", "pause_is_excused")
     assert last == "found        2 of 2"

@@ -22,9 +22,24 @@ import simharness as sim
 from math2 import double
 
 
+class Doubler:
+    def __init__(self, context):
+        pass
+
+    def tick(self, now_ns):
+        return [sim.RecordEvent({"kind": "Right" if double(1) == 2 else "Wrong"})]
+
+    def recv(self, message, now_ns):
+        return []
+
+
+KIND = sim.JsonKind("test_small:KIND", Doubler)
+
+
 class Small(sim.SimulationMachine):
-    scenarios = sim.meshes("echo", peers=2)
-    assertions = (sim.EventCount(event_kind="EchoReceived", max={2: 100_000, 3: 1}[double(1)]),)
+    scenarios = sim.meshes(KIND, peers=2)
+    assertions = (sim.EventCount(event_kind="Wrong", max=0),)
+    max_duration_ms = 1_000
     budget = 5
 
 
@@ -122,14 +137,26 @@ def test_the_failure_of_a_property_is_kept(simharness: Terminal, project: Path) 
     """The command names its page, which is that of the run with the patch."""
     folder = project / "tests"
     folder.joinpath("test_double.py").unlink()
-    folder.joinpath("test_small.py").write_text(PROPERTY, "utf-8")
+    project.joinpath("test_small.py").write_text(PROPERTY, "utf-8")
     said = simharness("bugs", "bugs")
     assert said.code == 0, said.err
-    page = Path(said.out.splitlines()[2].partition("look at: ")[2])
+    assert said.out.splitlines()[2].strip() == "shrunk file: fails with the patch, passes without it"
+    page = Path(said.out.splitlines()[3].partition("look at: ")[2])
     assert page.is_relative_to(".simharness/bugs/wrong.patch")
     assert str(page.parent) in page.read_text("utf-8")
     assert page.with_name("scenario.toml").is_file()
     assert simharness("bugs", "bugs", "--json").json[0]["view"] == str(page)
+
+
+@pytest.mark.slow
+def test_a_shrunk_file_must_pass_without_the_patch(simharness: Terminal, project: Path) -> None:
+    """This patch changes the claim and not the host, so the file fails on the correct code too (ruling K14)."""
+    changed = PROPERTY.replace('"Right" if double(1) == 2 else "Wrong"', '"Wrong"')
+    changed = changed.replace("max=0", "max={2: 100_000, 3: 1}[double(1)]")
+    project.joinpath("test_small.py").write_text(changed, "utf-8")
+    said = simharness("bugs", "bugs", "test_small.py", "--json")
+    assert (said.code, said.json[0]["noticed"]) == (1, True)
+    assert said.json[0]["shrunk"].startswith("WRONG: it fails without the patch too")
 
 
 @pytest.mark.slow

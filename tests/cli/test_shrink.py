@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from simharness.shrink import shrinker
-from simharness.shrink.shrinker import find_failure
+from simharness.shrink.signature import first_failure
 from tests.cli.support import BREAKS, Terminal
 
 
@@ -13,15 +13,15 @@ def test_ctrl_c_during_a_shrink(simharness: Terminal, monkeypatch: pytest.Monkey
     """`shrink` writes the smallest scenario so far. It fails like the original one, and shrinks further."""
     more = '[[mutations]]\nat_ns = 900_000_000\nkind = "peer_pause"\npeer = "a"\nduration_ns = 1_000_000\n'
     file = simharness.write("big.toml", BREAKS, more * 3)
-    runs = iter(range(5))
+    runs = iter(range(3))
 
     def find_or_interrupt(*arguments: Any, **options: Any) -> Any:
         if next(runs, None) is None:
             raise KeyboardInterrupt
-        return find_failure(*arguments, **options)
+        return first_failure(*arguments, **options)
 
     with monkeypatch.context() as patch:
-        patch.setattr(shrinker, "find_failure", find_or_interrupt)
+        patch.setattr(shrinker, "first_failure", find_or_interrupt)
         said = simharness("shrink", file, "--out", "small.toml")
     assert (said.code, said.err) == (130, "interrupted\n")
     assert "mutations    3 -> 0" in said.out

@@ -3,9 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.properties.planted_bugs import bugs_of, replay_fault, search_with_property
+from simharness.properties.planted_bugs import bugs_of, with_file
 from simharness.properties.registry import property_named
-from simharness.properties.session_options import Options
 from simharness.registry import PLANTED_BUGS
 from simharness.systems.supervisor.config import SupervisorDefect
 from simharness.systems.swim.config import Defect
@@ -55,8 +54,16 @@ def test_what_is_wrong_with_a_result() -> None:
     strict = replace(PAUSE, found_by=("no_flap_while_probes_ok",), most_mutations=0)
     found = strict.search(strict.budget)
     assert [text.split(" ", 2)[1] for text in strict.problems(found)] == ["was", "shrank"]
-    options = Options(swim_defects=(PAUSE.name,))
-    _, failure = search_with_property(property_named(PAUSE.searched_with), options, PAUSE.budget)
-    assert failure is not None
-    assert replay_fault(replace(failure, digest="0")) == "the file's run has another digest than the run that was found"
-    assert replay_fault(replace(failure, kind="back_in_two_refutes")) is not None
+    assert found.without_bug == "Pass"
+    sound, no_bug = replace(found, problems=()), {"defects": []}
+    assert with_file(sound, no_bug, "0").problems == ("the file's run has another digest than the run that was found",)
+    repaired = replace(sound, scenario=sound.scenario.replace(f'"{PAUSE.name}",', ""))
+    assert with_file(repaired, no_bug).problems == (f"the shrunk file does not show {found.by}",)
+
+
+def test_a_file_that_fails_without_its_bug_is_wrong() -> None:
+    """The claim is about the shrunk file as it is written (ruling K14)."""
+    found = PAUSE.search(PAUSE.budget)
+    always = 'assertions = [\n    { kind = "event_count", event_kind = "MessageSent", max = 0 },'
+    wrong = with_file(replace(found, scenario=found.scenario.replace("assertions = [", always)), {"defects": []})
+    assert PAUSE.problems(wrong) == (f"the shrunk file of {PAUSE.name} also fails without the bug",)

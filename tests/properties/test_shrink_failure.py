@@ -2,6 +2,7 @@
 
 import pytest
 from hypothesis import seed as with_seed
+from hypothesis import strategies as st
 
 from simharness.contracts.assertions import EventCount
 from simharness.properties import LOSS_BURST, SimulationMachine, meshes, session_options, shrink_failure, swarm
@@ -14,7 +15,7 @@ from tests.properties.toy import StreamKind
 class Lossy(SimulationMachine):
     """A lost message leaves a gap."""
 
-    scenarios = meshes(StreamKind(), peers=4)
+    scenarios = meshes(StreamKind(), peers=st.sampled_from((4, 4, 4, 4, 4, 2)))
     faults = swarm(LOSS_BURST)
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 3_000

@@ -1,13 +1,16 @@
-"""Shrinking: the same failure, nothing left to take away, the same answer every time."""
+"""Shrinking: the same failure, nothing left to take away, the same answer every time. These scenarios are files."""
 
-from itertools import islice
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.contracts.assertions import EventCount
+import simharness as sim
+from simharness.contracts.assertions import EventCount, PeerDetectedDeadWithin
 from simharness.contracts.checks import Finding, RunTrace, check, with_parameters
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import (
@@ -15,21 +18,21 @@ from simharness.contracts.mutations import (
     ClockOffset,
     Heal,
     LossBurst,
-    MessageDelay,
     Partition,
     PeerKill,
     PeerPause,
-    PeerSlow,
 )
-from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
+from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
 from simharness.contracts.triggers import After, Triggered
-from simharness.core.errors import EngineAbort, InputError
+from simharness.core.errors import EngineAbort, InputError, ScenarioError
+from simharness.properties.scenario_strategies import scenarios
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from simharness.shrink import passes as smaller
-from simharness.shrink.rules import may_become
-from simharness.shrink.shrinker import Failure, Shrinker, Shrunk
+from simharness.shrink.origin import Candidate, Origin
+from simharness.shrink.shrinker import Shrinker, Shrunk, measure
+from simharness.shrink.signature import FailureSignature, first_failure
 from simharness.simulation import simulate
 from tests.engine.scripted import MS, POLICY
 
@@ -72,37 +75,78 @@ def noisy() -> Scenario:
 
 
 def test_shrinks_to_what_matters() -> None:
-    """Of five peers, eleven mutations, eight snapshots and three assertions, one cut and its end are left."""
+    """Of eleven mutations, eight snapshots and three assertions, one cut is left. Peers, links and the seed stay (ruling K9)."""
     shrunk = shrink(noisy())
-    small = shrunk.scenario
     assert shrunk.complete
-    assert shrunk.runs <= 40  # a run of an expensive system takes seconds
-    assert shrunk.failure == Failure("event_count", "a")  # the first that failed, about the same peer
-    assert [type(m) for m in small.mutations] == [Partition, Heal]  # a cut that lasts for ever would be harsher
-    assert len(small.peers) == 2
-    assert small.peers[0].id == "a"
-    assert small.snapshots == ()
-    assert len(small.assertions) == 1
-    assert small.seed == 900  # another seed is another run
-    assert small.mutations[0].at_ns == 200 * MS
-    assert small.mutations[1].at_ns == small.duration_ns == 201 * MS
-    assert small.default_link.latency_ns < 30 * MS
-    assert small.default_link.jitter_stddev_ns == 0
-    assert (small.default_link.dial_timeout_ns, small.default_link.dial_retries) == (0, 0)
+    assert shrunk.runs <= 20  # a run of an expensive system takes seconds
+    assert shrunk.failure.signature == FailureSignature("event_count", "b")  # it fails first
+    cut, lost = noisy().mutations[8], noisy().assertions[2]
+    assert shrunk.scenario == replace(noisy(), duration_ns=201 * MS, mutations=(cut,), snapshots=(), assertions=(lost,))
 
 
-def test_local_minimum() -> None:
-    """On the result, no candidate of any pass that keeps to the rules fails in the same way: checked here by running them all."""
-    shrunk = shrink(noisy())
-    again = Shrinker(shrunk.scenario, Kinds())
-    start = noisy()
-    tried = 0
-    for attempt in smaller.PASSES:
-        for candidate in attempt(again.best):
-            if may_become(start, candidate, by_mutations=True):
-                tried += 1
-                assert again._fails(candidate) is None, emit(candidate)
-    assert tried
+def test_a_file_may_allow_fewer_peers() -> None:
+    """Peers go with everything that names them, down to `min_peers`. The peer of the assertion stays."""
+    small = shrink(replace(noisy(), shrink=ShrinkLimits(min_peers=3))).scenario
+    assert [peer.id for peer in small.peers] == ["a", "b", "c"]
+    assert small.peers[0].kind_config["targets"] == ["b", "c"]
+    assert small.mutations == (Partition(at_ns=200 * MS, peers_a=("a", "b"), peers_b=("c",)),)
+    assert loads(emit(small), Kinds()).shrink == ShrinkLimits(min_peers=3)
+
+
+def test_only_the_listed_kinds_of_faults_go() -> None:
+    """The other faults stay, also if the failure does not need them."""
+    small = shrink(replace(noisy(), shrink=ShrinkLimits(faults=("peer_kill",)))).scenario
+    assert [type(mutation) for mutation in small.mutations] == [LossBurst] * 6 + [Partition]
+
+
+@pytest.mark.parametrize(
+    ("line", "rule"),
+    [('faults = ["partiton"]', "partition"), ("min_peers = 0", "from 1"), ("peers = 2", "unknown field")],
+)
+def test_wrong_limits_are_refused(line: str, rule: str) -> None:
+    """The error names the field in its table."""
+    with pytest.raises(ScenarioError, match=f"(?s)field: shrink.*{rule}"):
+        loads(f"{emit(noisy())}\n[shrink]\n{line}\n", Kinds())
+
+
+def test_a_fault_that_also_ends_another() -> None:
+    """The second offset replaces the first. Shrinking ends although no fault can go."""
+    mutations = (
+        ClockOffset(at_ns=100 * MS, peer="a", offset_ns=100 * MS),
+        ClockOffset(at_ns=200 * MS, peer="a", offset_ns=1_000 * MS),
+        ClockDrift(at_ns=300 * MS, peer="a", drift_ppm=0),
+        ClockOffset(at_ns=300 * MS, peer="a", offset_ns=0),
+    )
+    shrunk = shrink(replace(noisy(), mutations=mutations, assertions=(EventCount(event_kind="Mutation", max=3),)))
+    assert (shrunk.complete, shrunk.scenario.mutations) == (True, mutations)
+
+
+_TOO_FEW = EventCount(event_kind="Mutation", min=1)
+_LASTING = sim.swarm(
+    *(sim.CLOCK_OFFSET, sim.CLOCK_DRIFT, sim.PARTITION, sim.HEAL, sim.PEER_KILL, sim.PEER_RESURRECT, sim.LOSS_BURST)
+)
+
+
+@pytest.mark.slow
+@settings(max_examples=40, deadline=None, derandomize=True, database=None)
+@given(scenarios(sim.meshes("echo", peers=sim.ints(2, 4)), faults=_LASTING, duration_ms=300), st.data())
+def test_each_step_lowers_the_measure(scenario: Scenario, data: st.DataObject) -> None:
+    """For any faults and limits, shrinking ends by itself, and each step gives a smaller scenario that fails (ruling K10)."""
+    count = len(scenario.mutations)
+    claim = EventCount(event_kind="Mutation", max=data.draw(st.integers(0, count - 1))) if count else _TOO_FEW
+    limits = ShrinkLimits(min_peers=data.draw(st.none() | st.integers(1, 4)))
+    steps: list[Candidate] = []
+
+    class Watched(Origin):
+        def with_limits(self, scenario: Scenario) -> Scenario:
+            steps.append(Candidate(scenario, self))
+            assert len(steps) < 100, "it does not end"
+            return scenario
+
+    shrunk = Shrinker(replace(scenario, assertions=(claim,), shrink=limits), Kinds(), origin=Watched()).run()
+    assert shrunk.complete
+    assert all(measure(after) < measure(before) for before, after in pairwise(steps))
+    assert all(first_failure(step.scenario, Kinds()) is not None for step in steps)
 
 
 def test_idempotent_and_repeatable() -> None:
@@ -114,16 +158,16 @@ def test_idempotent_and_repeatable() -> None:
 
 @pytest.mark.slow
 def test_the_flap_becomes_small() -> None:
-    """The gossip flap needs at most four peers and no mutation, keeps its assertion and peer, and replays from its file."""
+    """The gossip flap needs at most four peers and no mutation, keeps its assertion, and replays from its file."""
     kinds = Kinds()
     shrunk = shrink(load(FLAP, kinds).scenario)
-    assert shrunk.failure == Failure("no_flap_while_probes_ok", "orchestrator")
+    assert shrunk.failure.signature.kind == "no_flap_while_probes_ok"
     assert len(shrunk.scenario.peers) <= 4
     assert len(shrunk.scenario.mutations) == 0
     assert shrunk.scenario.duration_ns < 60_000 * MS
     assert loads(emit(shrunk.scenario), kinds) == shrunk.scenario
     replayed = shrink(shrunk.scenario)
-    assert (replayed.failure, replayed.failed_at_ns) == (shrunk.failure, shrunk.failed_at_ns)
+    assert replayed.failure[:2] == shrunk.failure[:2]
 
 
 @check
@@ -131,26 +175,6 @@ def ten_echoes(run: RunTrace) -> Finding:
     """The peer a receives ten echoes by the end of the run."""
     received = [line for line in run.of_kind("EchoReceived") if line.host == "a"]
     return Finding(1, received[:1] if len(received) < 10 else [])
-
-
-@check
-def few_late_echoes(run: RunTrace) -> Finding:
-    """The peer a receives 85 echoes by the end of the run. Undisturbed, it receives 103."""
-    received = [line for line in run.of_kind("EchoReceived") if line.host == "a"]
-    return Finding(1, received[:1] if len(received) < 85 else [])
-
-
-@pytest.mark.slow
-def test_several_delays_become_one() -> None:
-    """None of them is long enough. One that lasts as long as all of them is."""
-    calm = replace(noisy(), mutations=(), assertions=(with_parameters(few_late_echoes),))
-    delays = tuple(
-        MessageDelay(at_ns=at * MS, message_kind="Ping", delay_ns=900 * MS, duration_ns=60 * MS) for at in (100, 300)
-    )
-    assert [verdict.outcome for verdict in simulate(calm, Kinds()).verdicts] == ["Pass"]
-    (one,) = shrink(replace(calm, mutations=delays)).scenario.mutations
-    assert isinstance(one, MessageDelay)
-    assert 60 * MS < one.duration_ns <= 120 * MS
 
 
 def test_a_claim_about_the_end_keeps_the_end() -> None:
@@ -168,88 +192,47 @@ def test_nothing_to_shrink() -> None:
         shrink(passing)
 
 
-def test_many_faults_take_another_seed() -> None:
-    """A smaller scenario may fail under other seeds only (ruling K13). Faults then follow earlier events."""
-    cuts = [
-        Triggered(
-            after=After(event="EchoReceived", nth=nth),
-            mutation=PeerPause(at_ns=0, peer="@recorder", duration_ns=50 * MS),
-        )
-        for nth in (3, 8, 13, 18, 23)
-    ]
-    base = replace(noisy(), mutations=(), triggered=tuple(cuts))
-    found = list(islice(smaller.resampled(base, 100 * MS), 40))
-    assert {len(one.triggered) for one in found} == {1, 2, 3, 4}
-    events = {one.after.nth for small in found for one in small.triggered}
-    assert events == {*(3, 8, 13, 18, 23), *(2, 7, 12, 17, 22), *(1, 2, 3, 4)}
-    assert [small.seed for small in found] == list(range(1, 41))
-    assert {small.duration_ns for small in found} == {100 * MS}
+def test_a_decided_failure_comes_before_one_at_the_end() -> None:
+    """A property ends its run at the first failure. Correct code may fail the checks at the end of such a run (ruling K10)."""
+    too_few = EventCount(event_kind="EchoReceived", min=10_000)
+    assert shrink(replace(noisy(), assertions=(too_few, noisy().assertions[1]))).failure.signature.subject == "a"
+
+
+def test_what_must_be_noticed_must_happen() -> None:
+    """A peer that has to be detected as dead stays dead. Without its kill, correct code would fail."""
+    kill, other = PeerKill(at_ns=5, peer="a"), PeerKill(at_ns=5, peer="c")
+    claim = PeerDetectedDeadWithin(peer="a", after_ns=6, within_ns=30)
+    scenario = replace(noisy(), mutations=(kill, other), assertions=(claim,))
+    assert [candidate.mutations for candidate in smaller.without_faults(scenario)] == [(kill,)]
 
 
 def test_events_of_a_removed_peer_no_longer_count() -> None:
     """A fault that follows the events of that peer only is removed with it."""
     pause = PeerPause(at_ns=0, peer="@recorder", duration_ns=50 * MS)
     afters = [After(event="EchoReceived", peers=peers) for peers in (("c",), ("b", "c"), None)]
-    base = replace(noisy(), triggered=tuple(Triggered(after=after, mutation=pause) for after in afters))
+    triggered = tuple(Triggered(after=after, mutation=pause) for after in afters)
+    base = replace(noisy(), triggered=triggered, shrink=ShrinkLimits(min_peers=2))
     found = [small for small in smaller.without_peers(base) if "c" not in [peer.id for peer in small.peers]]
     assert [[one.after.peers for one in small.triggered] for small in found] == [[("b",), None]]
 
 
-def test_many_peers_take_another_seed() -> None:
-    """With fewer peers a failure may need another seed (ruling K13). The peer that the assertion names stays."""
-    base = replace(noisy(), assertions=(EventCount(event_kind="DropOnDelivery", max=0, peer="a"),))
-    found = list(islice(smaller.reseeded_without_peers(base, 100 * MS), 40))
-    assert {len(one.peers) for one in found} == set(range(2, len(base.peers)))
-    assert len({one.seed for one in found}) == 40
-    assert all("a" in [peer.id for peer in one.peers] for one in found)
-    assert {one.duration_ns for one in found} == {100 * MS}
-
-
 def test_a_check_without_a_stable_answer_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """A failure that a second run does not show is a mistake of the check."""
-    monkeypatch.setattr(Shrinker, "_fails", lambda *_: None)
+    monkeypatch.setattr(Shrinker, "_reproduce", lambda *_: None)
     with pytest.raises(InputError, match="fails in one run and not in the next"):
         shrink(noisy())
 
 
 def test_budget() -> None:
     """When the runs are used up the best so far is returned, and is said not to be a minimum."""
-    shrunk = shrink(noisy(), most_runs=6)
+    shrunk = shrink(noisy(), most_runs=4)
     assert not shrunk.complete
-    assert shrunk.runs <= 6
+    assert shrunk.runs <= 4 + 3  # the last runs cut off what follows the failure
     assert len(emit(shrunk.scenario)) <= len(emit(noisy()))
 
 
-def test_judging_and_judged_stay() -> None:
-    """No pass weakens a bound, changes a protocol's configuration, or takes capacity away."""
-    scenario = noisy()
-    passes = (smaller.shorter, smaller.milder, smaller.without_peers, smaller.without_faults)
-    for candidate in (candidate for attempt in passes for candidate in attempt(scenario)):
-        assert candidate.default_link.bandwidth_bps == scenario.default_link.bandwidth_bps
-        assert [a.max for a in candidate.assertions] == [a.max for a in scenario.assertions]  # type: ignore[union-attr]
-        for peer in candidate.peers:
-            (before,) = (p for p in scenario.peers if p.id == peer.id)
-            assert set(peer.kind_config["targets"]) <= set(before.kind_config["targets"])
-
-
-def test_mutations_of_hosts_become_milder() -> None:
-    """A wrong clock goes towards the right time from either side, a pause gets shorter, a slow peer faster."""
-    clocks = (ClockOffset(at_ns=MS, peer="e", offset_ns=-750), ClockDrift(at_ns=MS, peer="e", drift_ppm=300))
-    process = (
-        PeerPause(at_ns=MS, peer="e", duration_ns=90),
-        PeerSlow(at_ns=MS, peer="e", factor_x100=500, duration_ns=1),
-    )
-    base = replace(noisy(), mutations=(*clocks, *process))
-    changed = [candidate.mutations for candidate in smaller.milder(base) if candidate.mutations != base.mutations]
-    assert [mutations[0].offset_ns for mutations in changed if mutations[0] != clocks[0]] == [0, -375, -700]
-    assert [mutations[1].drift_ppm for mutations in changed if mutations[1] != clocks[1]] == [0, 150]
-    assert [mutations[2].duration_ns for mutations in changed if mutations[2] != process[0]] == [1, 45]
-    assert [mutations[3].factor_x100 for mutations in changed if mutations[3] != process[1]] == [100, 250]
-    assert () in [candidate.mutations for candidate in smaller.without_peers(base)]  # gone with the peer
-
-
 def test_a_failure_by_a_mutation_stays_one() -> None:
-    """A cut does not shrink to peers that were never linked, though the same assertion fails on them too (ruling K10)."""
+    """Too few events shrink to the fault that is their cause."""
     cut = Partition(at_ns=200 * MS, peers_a=("a", "b"), peers_b=("c", "d", "e"))
     few = EventCount(event_kind="EchoReceived", min=400)
     scenario = replace(noisy(), mutations=(Heal(at_ns=100 * MS), cut), assertions=(few,))
@@ -275,6 +258,15 @@ def test_a_count_that_is_too_high_stays_one() -> None:
     assert (len(kept.peers), kept.duration_ns, kept.mutations) == (5, 800 * MS, noisy().mutations)
 
 
+def fragile(message: Any, now_ns: int) -> Any:
+    if now_ns < 150 * MS:
+        raise KeyError(message, now_ns)
+    raise KeyError(message)
+
+
+FRAGILE_LINE = fragile.__code__.co_firstlineno + 2
+
+
 class Fragile:
     """A kind like echo, which breaks at the first message that it gets."""
 
@@ -294,10 +286,6 @@ class Fragile:
     def new(self, context: Any) -> Any:
         """Build an echo that cannot hear."""
         host = self._echo.new(context)
-
-        def fragile(message: Any, now_ns: int) -> Any:
-            raise KeyError(message, now_ns)
-
         host.recv = fragile
         return host
 
@@ -319,11 +307,20 @@ def test_an_abort_shrinks() -> None:
     base = noisy()
     peers = tuple(replace(peer, kind="fragile") if peer.id == "c" else peer for peer in base.peers)
     shrunk = Shrinker(replace(base, peers=peers), WithFragile()).run()
-    assert shrunk.failure == Failure("host-raised KeyError", "fragile", aborts=True)
-    assert str(shrunk) == "still aborts  host-raised KeyError at c"
-    assert str(shrunk.failure) == "abort host-raised KeyError at a host of kind fragile"
+    error = f"KeyError (test_shrinker.py, line {FRAGILE_LINE})"
+    assert shrunk.failure.signature == FailureSignature("host-raised", "fragile", aborts=True, error=error)
+    assert str(shrunk) == f"still aborts  host-raised {error} at c"
+    assert str(shrunk.failure.signature) == f"abort host-raised at a host of kind fragile: {error}"
     small = shrunk.scenario
-    assert (len(small.peers), small.mutations, small.snapshots, small.assertions) == (2, (), (), ())
-    assert shrunk.failed_at_ns <= small.duration_ns < 100 * MS
+    assert (small.mutations, small.snapshots, small.assertions) == ((), (), ())
+    assert shrunk.failure.at_ns <= small.duration_ns < 100 * MS
     with pytest.raises(EngineAbort, match="host-raised"):
         simulate(small, WithFragile())
+
+
+def test_an_abort_keeps_its_line() -> None:
+    """Without the pause the host raises the same type of exception in another line. That is another failure (ruling K12)."""
+    peers = tuple(replace(peer, kind="fragile") if peer.id == "c" else peer for peer in noisy().peers)
+    pause = (PeerPause(at_ns=0, peer="c", duration_ns=200 * MS),)
+    small = Shrinker(replace(noisy(), peers=peers, mutations=pause, assertions=()), WithFragile()).run().scenario
+    assert small.mutations == pause

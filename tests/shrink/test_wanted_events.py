@@ -8,7 +8,6 @@ from simharness.bundle.memory_sink import MemorySink
 from simharness.contracts.assertions import EventCount
 from simharness.contracts.records import EventRecord
 from simharness.runner import engine_for
-from simharness.shrink.shrinker import judging_engine
 from tests.scenario_files.library import FILES, KINDS, declared
 
 FLAP = "reproduction/gossip_flap.toml"
@@ -28,7 +27,9 @@ def test_verdicts_are_those_of_a_run_with_all_events(name: str) -> None:
     scenario = replace(declared(name), assertions=declared(name).assertions[:1])
     evaluator = StreamingEvaluator(scenario)
     whole = results(engine_for(scenario, KINDS, MemorySink(), evaluator=evaluator), evaluator)
-    assert results(*judging_engine(scenario, KINDS)) == whole
+    evaluator = StreamingEvaluator(scenario)
+    sparse = engine_for(scenario, KINDS, MemorySink(), evaluator=evaluator, wanted_events=evaluator.wanted_events())
+    assert results(sparse, evaluator) == whole
 
 
 @pytest.mark.parametrize("kind", ["SwimTransition", "MessageSent", "MessageReceived"])

@@ -2,10 +2,8 @@
 
 from typing import Final
 
-from msgspec.structs import replace
-
-from simharness.properties.planted_bugs import Found, PlantedBug, search_with_property
-from simharness.properties.profiles import DEV
+from simharness.contracts.scenario import faults_of
+from simharness.properties.planted_bugs import Found, PlantedBug, search_with_property, with_file
 from simharness.properties.registry import property_named
 from simharness.properties.session_options import Options
 from simharness.systems.raft.strategies import LINK, clusters
@@ -18,17 +16,19 @@ class RaftBug(PlantedBug, frozen=True, kw_only=True):
     budget: int = 1_000
 
     def search(self, budget: int) -> Found:
-        """Run the property over clusters with the bug. Its failure is not shrunk."""
+        """Run the property over clusters with the bug, and shrink its failure."""
         correct = property_named(self.searched_with)
         machine = type(
             correct.__name__, (correct,), {"scenarios": clusters(LINK, self.name), "__doc__": correct.__doc__}
         )
-        runs, failure = search_with_property(machine, Options(profile=replace(DEV, shrinks=False)), budget)
+        runs, failure = search_with_property(machine, Options(), budget)
         if failure is None:
             return Found(runs=runs)
         kind = failure.kind.rpartition(":")[2]
         problems = () if kind in self.found_by else (f"{self.name} was found by {kind}, not by {self.found_by[0]}",)
-        return Found(runs=runs, by=failure.kind, scenario=failure.toml(), problems=problems)
+        size = len(faults_of(failure.scenario))
+        found = Found(runs=runs, by=failure.kind, size=size, scenario=failure.toml(), problems=problems)
+        return with_file(found, {"planted_bug": ""}, failure.digest)
 
 
 BUGS: Final = (

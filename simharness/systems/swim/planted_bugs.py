@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
-from simharness.properties.planted_bugs import Found, PlantedBug, replay_fault, search_with_property
+from simharness.properties.planted_bugs import Found, PlantedBug, search_with_property, with_file
 from simharness.properties.registry import property_named
 from simharness.properties.session_options import Options
 from simharness.systems.swim.config import Defect
@@ -29,10 +29,8 @@ class SwimBug(PlantedBug, frozen=True, kw_only=True):
         if size > self.most_mutations or peers > self.most_peers:
             allowed = f"{self.most_mutations} mutations and {self.most_peers} peers"
             problems.append(f"{self.name} shrank to {size} mutations and {peers} peers; {allowed} are allowed")
-        fault = replay_fault(failure)
-        if fault is not None:
-            problems.append(fault)
-        return Found(runs=runs, by=failure.kind, size=size, scenario=failure.toml(), problems=tuple(problems))
+        found = Found(runs=runs, by=failure.kind, size=size, scenario=failure.toml(), problems=tuple(problems))
+        return with_file(found, {"defects": []}, failure.digest)
 
 
 _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {

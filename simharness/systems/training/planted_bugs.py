@@ -14,7 +14,7 @@ from simharness.contracts.mutations import Mutation, PeerKill, PeerResurrect, Pe
 from simharness.contracts.scenario import Scenario
 from simharness.core.errors import EngineAbort
 from simharness.core.units import NS_PER_MS
-from simharness.properties.planted_bugs import Found, PlantedBug
+from simharness.properties.planted_bugs import Found, PlantedBug, with_file
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
 from simharness.shrink.shrinker import Shrinker
@@ -50,15 +50,16 @@ class TrainingBug(PlantedBug, frozen=True, kw_only=True):
         require_numpy()
 
     def search(self, budget: int) -> Found:
-        """Run scenarios until one shows the bug. Without guards, shrink that one."""
+        """Run scenarios until one shows the bug, and shrink that one."""
         runs = 0
         for scenario in tries_of(self, budget):
             runs += 1
             failing = failing_in(scenario)
             by = next((kind for kind in failing if self.guards or kind in self.found_by), None)
             if by is not None:
-                small = scenario if self.guards else smallest(scenario, by)
-                return Found(runs=runs, by=by, size=None if self.guards else len(small.mutations), scenario=emit(small))
+                small = smallest(scenario, by)
+                found = Found(runs=runs, by=by, size=len(small.mutations), scenario=emit(small))
+                return with_file(found, {"defects": []})
         return Found(runs=runs)
 
 
@@ -263,7 +264,7 @@ def failing_in(scenario: Scenario) -> tuple[str, ...]:
 
 
 def smallest(scenario: Scenario, by: str) -> Scenario:
-    """Shrink a run in which the assertion `by` fails."""
+    """Shrink a run in which the assertion `by` fails, or that is aborted."""
     kept = tuple([one for one in scenario.assertions if one.__struct_config__.tag == by])
     alone = msgspec.structs.replace(scenario, assertions=kept)
     return Shrinker(alone, KINDS, most_runs=_SHRINKING_RUNS).run().scenario

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from simharness.properties.number_strategies import ints
-from simharness.properties.planted_bugs import replay_fault
+from simharness.properties.planted_bugs import Found, with_file
 from simharness.properties.profiles import FIX
 from simharness.properties.registry import property_named
 from simharness.properties.session_options import KINDS
@@ -35,11 +35,12 @@ def test_a_defect_is_found_and_its_file_replays(base: Any, strategy: str, defect
     assert error is not None
     failure = error.failure
     assert failure.kind == caught_by
-    assert replay_fault(failure) is None
+    found = with_file(Found(runs=1, by=caught_by, scenario=failure.toml()), {"defects": []}, failure.digest)
+    assert found.problems == ()
     kept = tuple([one for one in failure.scenario.assertions if one.__struct_config__.tag == caught_by])
     small = Shrinker(msgspec.structs.replace(failure.scenario, assertions=kept), KINDS, most_runs=40).run()
     assert small.scenario.mutations == ()
-    assert small.failure.kind == caught_by
+    assert small.failure.signature.kind == caught_by
 
 
 def test_the_job_that_strategies_build() -> None:

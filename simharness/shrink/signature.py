@@ -1,0 +1,146 @@
+"""The first failure of a run, and its signature: what must stay the same while a scenario shrinks (ruling K10)."""
+
+import re
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from simharness.assertions.streaming import StreamingEvaluator
+from simharness.bundle.event_encoding import snapshot_object
+from simharness.contracts.assertions import Assertion, EventCount
+from simharness.contracts.host import KindRegistry
+from simharness.contracts.mutations import kind_of
+from simharness.contracts.program_events import PROGRAM_FAILED
+from simharness.contracts.records import EventRecord, Record, SnapshotRecord
+from simharness.contracts.scenario import Scenario
+from simharness.contracts.termination import Termination
+from simharness.contracts.triggers import Triggered
+from simharness.core.errors import EngineAbort
+from simharness.core.limits import RUNAWAY, Limits
+from simharness.core.rng import Root
+from simharness.engine.engine import Engine
+from simharness.runner import engine_for
+
+_SUBJECTS: Final = ("peer", "relay", "name", "message_kind", "event_kind")
+_EXCEPTION: Final = re.compile(r"(\w+).*?( \([^()]+, line \d+\))?")
+"""The type and the line in the text of `describe_exception`. The message between them may hold times and ids."""
+
+
+class FailureSignature(NamedTuple):
+    """What makes two failures the same one."""
+
+    kind: str
+    """The kind of an assertion, or the rule of an abort."""
+    subject: str | None
+    """What the assertion is about, or the kind of the host at which the run was aborted."""
+    aborts: bool = False
+    error: str | None = None
+    """The type and the line of the exception, if a host or a program raised one."""
+
+    def __str__(self) -> str:
+        """Return a description of the failure."""
+        subject = "" if self.subject is None else f"{' at a host of kind' if self.aborts else ' about'} {self.subject}"
+        return f"{'abort ' if self.aborts else ''}{self.kind}{subject}{f': {self.error}' if self.error else ''}"
+
+
+class Reproduction(NamedTuple):
+    """The first failure of one run."""
+
+    signature: FailureSignature
+    at_ns: int
+    assertion: Assertion | None = None
+    """The assertion that failed; None for an abort."""
+    decided_ns: int | None = None
+    """A time after which nothing could change the failure. None if it was judged at the end of the run."""
+    host: str | None = None
+    """The host at which the run was aborted."""
+    applied: tuple[Triggered, ...] | None = None
+    """The faults that followed their event before the failure; None if that is not known."""
+
+
+def signature_of(assertion: Assertion) -> FailureSignature:
+    """Return the signature of a failure of this assertion, without an exception."""
+    subjects = (getattr(assertion, name, None) for name in _SUBJECTS)
+    return FailureSignature(kind_of(assertion), next((subject for subject in subjects if subject is not None), None))
+
+
+def counts_program_failures(assertion: Assertion) -> bool:
+    """Tell whether an assertion counts the failures of programs."""
+    return isinstance(assertion, EventCount) and assertion.event_kind == PROGRAM_FAILED
+
+
+def first_failure(
+    scenario: Scenario,
+    kinds: KindRegistry,
+    *,
+    root: Root | None = None,
+    drive: Callable[[Engine], Termination] = Engine.run,
+    limits: Limits = RUNAWAY,
+) -> Reproduction | None:
+    """Run a scenario and return its first failure, or None.
+
+    The first failure is an abort or the first assertion that is decided as Fail. Assertions that only the end of the run decides
+    come after those, in declared order. A run that a property ended early can fail them on correct code too.
+
+    Args:
+        scenario: With `early_terminate_on_all_assertions_resolved`, the run ends at its first failure.
+        kinds: The host kinds.
+        root: The source of random numbers; None for that of the scenario's seed.
+        drive: Runs the engine to its end.
+        limits: The limits after which the run is aborted.
+    """
+    judge, engine = _Judge(scenario), None
+    try:
+        wanted = judge.evaluator.wanted_events()  # hosts need not build the others (ruling H7)
+        engine = engine_for(scenario, kinds, judge, evaluator=judge, root=root, limits=limits, wanted_events=wanted)
+        end = drive(engine)
+    except EngineAbort as abort:
+        at_ns = 0 if engine is None else engine.now_ns  # the time in the error is that of the host's clock
+        return Reproduction(_abort_signature(abort, scenario), at_ns, decided_ns=at_ns, host=abort.host_id)
+    judge.all_final(end.at_ns)
+    verdicts = judge.evaluator.close(end.at_ns, cut=end.reason == "early")
+    failing = [index for index, verdict in enumerate(verdicts) if verdict.outcome == "Fail"]
+    if not failing:
+        return None
+    index = failing[0] if judge.first_failed is None else judge.first_failed
+    assertion, verdict = scenario.assertions[index], verdicts[index]
+    error = judge.errors.get(verdict.evidence[-1].event_or_snapshot_ref) if counts_program_failures(assertion) else None
+    return Reproduction(
+        signature_of(assertion)._replace(error=error),
+        verdict.failed_at_ns,
+        assertion,
+        decided_ns=None if judge.first_failed is None else end.at_ns,
+        applied=engine.applied_triggers(),
+    )
+
+
+def _abort_signature(abort: EngineAbort, scenario: Scenario) -> FailureSignature:
+    kind = next((peer.kind for peer in scenario.peers if peer.id == abort.host_id), None)
+    raised = _EXCEPTION.fullmatch(abort.detail) if abort.rule == "host-raised" else None
+    return FailureSignature(abort.rule, kind, aborts=True, error=raised and raised[1] + (raised[2] or ""))
+
+
+class _Judge:
+    """The sink and the evaluator of a run whose only result is its first failure."""
+
+    def __init__(self, scenario: Scenario) -> None:
+        self.evaluator = StreamingEvaluator(scenario)
+        self.observe = self.evaluator.observe
+        self.first_failed: int | None = None
+        self.errors: dict[str, str] = {}
+        """The signature of each failure of a program, by the reference that evidence has for its event."""
+
+    def write_record(self, record: Record) -> None:
+        """Store no record, but note the failures of programs."""
+        if type(record) is SnapshotRecord:
+            snapshot_object(record)  # aborts as a bundle does, even if no assertion reads the snapshot
+        elif type(record) is EventRecord and record.event.get("kind") == PROGRAM_FAILED:
+            self.errors[f"record:{record.sequence}"] = str(record.event.get("signature"))
+
+    def all_final(self, now_ns: int) -> bool:
+        """Tell whether an assertion has failed. A run in which all have passed goes on, because it may still abort."""
+        self.evaluator.all_final(now_ns)
+        for index in self.evaluator.newly_final():
+            verdict = self.evaluator.verdict(index)
+            if self.first_failed is None and verdict is not None and verdict.outcome == "Fail":
+                self.first_failed = index
+        return self.first_failed is not None
