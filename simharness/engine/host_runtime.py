@@ -167,7 +167,7 @@ class HostCalls:
     def _close_host(self, slot: PeerState) -> None:
         try:
             slot.close()
-        except KeyboardInterrupt:
+        except (EngineAbort, KeyboardInterrupt):
             raise
         except BaseException as error:
             raise host_raised(error, slot.id, self._now_ns) from error

@@ -26,16 +26,19 @@ from simharness.contracts.host import (
 from simharness.contracts.program_events import PROGRAM_KIND
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, InputError
-from simharness.programs.coverage_settings import coverage_settings
+from simharness.programs.call_monitor import EscapeError
+from simharness.programs.coverage_settings import collect_coverage, coverage_settings, is_measuring
 from simharness.programs.packets import TAG_LENGTH, Addresses, Packet
 from simharness.programs.peer_files import PeerFiles
 from simharness.programs.process_protocol import DisconnectedError, Start, Turn, Waiting
-from simharness.programs.stuck import describe_stuck
+from simharness.programs.stuck import describe_stuck, read_location
 from simharness.programs.template_process import ProgramProcess, Template
+from simharness.programs.write_access import TERMINAL, describe_escape
 
 _SIGKILL: Final = 9
 _SIGTERM: Final = 15
 _FULL_PACE: Final = 100
+_ESCAPED: Final = "program-leaves-simulation"
 _decode = msgspec.msgpack.Decoder(Waiting).decode
 
 
@@ -69,12 +72,15 @@ class ProgramHost:
         self._armed_ns: int | None = None
         self._timer = 0
         self._turns = 0
-        self._ended = False
+        self._ended = self._is_aborted = False
+        self._now_ns = 0
 
     def start(self, now_ns: int) -> Sequence[Action]:
         """Start the process, and run the program until it first waits."""
         config, context = self._context.config, self._context
         self._process = self._template.fork(config["turn_seconds"])
+        writable = (*self._files.paths, *self._template.paths, *(() if self._breakpoint is None else (TERMINAL,)))
+        self._template.monitor.allow(self._process.pid, writable)
         start = Start(
             peer=self.id,
             peers=tuple(peer.id for peer in context.peers),
@@ -87,8 +93,9 @@ class ProgramHost:
             thread_order=config["thread_order"],
             tolerate=tuple(config["tolerate"]),
             instance=context.instance,
+            writable=writable,
             debug_at_ns=None if self._breakpoint is None else self._breakpoint.at_ns,
-            coverage=coverage_settings(f"{self.id}.{self._process.pid}"),
+            coverage=coverage_settings(self._files.coverage, f"{self.id}.{self._process.pid}"),
         )
         self._process.channel.send(start)
         return self._run(now_ns)
@@ -126,11 +133,20 @@ class ProgramHost:
 
     def close(self) -> None:
         """Kill the process."""
-        if self._process is not None:
-            if coverage_settings(""):
-                self._process.let_finish()
-            self._template.kill(self._process)
-            self._process = None
+        process, self._process = self._process, None
+        if process is None:
+            return
+        try:
+            if not self._is_aborted:
+                self._template.monitor.settle(process.pid)
+            if is_measuring():
+                self._template.let_finish(process)
+                collect_coverage(self._files.coverage)
+        except EscapeError as escape:
+            detail = describe_escape(escape.call, " in a thread of a C library", escape.objection)
+            raise self._abort(_ESCAPED, detail, self._now_ns) from None
+        finally:
+            self._template.kill(process)
 
     def _fire(self, token: int, now_ns: int) -> Sequence[Action]:
         if token != self._timer:
@@ -154,6 +170,7 @@ class ProgramHost:
         """Run the program until it waits again, and return its actions."""
         assert self._process is not None, "a closed host is never called"
         self._turns += 1
+        self._now_ns = now_ns
         wall_ns = self._context.clock.wall_ns
         try:
             self._process.channel.send(Turn(now_ns, wall_ns, packets, signal, self._factor_x100, last))
@@ -161,9 +178,14 @@ class ProgramHost:
         except BlockingIOError:
             detail = describe_stuck(self._template, self._process, self._context.config["turn_seconds"])
             raise self._abort("program-does-not-wait", detail, now_ns) from None
+        except EscapeError as escape:
+            detail = describe_escape(escape.call, read_location(self._process), escape.objection)
+            raise self._abort(_ESCAPED, detail, now_ns) from None
         except DisconnectedError:
             detail = "its process has crashed; a C extension may have failed. Its last words are on standard error"
             raise self._abort("program-crashed", detail, now_ns) from None
+        if waiting.escaped:
+            raise self._abort(_ESCAPED, waiting.escaped, now_ns)
         if waiting.refused and not self._context.instance:
             raise InputError(file=self._context.config["entry"], field="(code)", rule=waiting.refused)
         if waiting.refused or waiting.error:
@@ -184,6 +206,8 @@ class ProgramHost:
         assert self._process is not None
         while True:
             try:
+                seconds = self._context.config["turn_seconds"]
+                self._template.monitor.wait(self._process.pid, self._process.channel.descriptor, seconds)
                 return _decode(self._process.channel.receive())
             except BlockingIOError:
                 if self._breakpoint is None or now_ns < self._breakpoint.at_ns:
@@ -193,4 +217,5 @@ class ProgramHost:
         return Wire(data[:TAG_LENGTH].decode(), self._addresses.of[self.id] + data[TAG_LENGTH:])
 
     def _abort(self, rule: str, detail: str, now_ns: int) -> EngineAbort:
+        self._is_aborted = True
         return EngineAbort(rule=rule, detail=detail, host_id=self.id, at_ns=now_ns)

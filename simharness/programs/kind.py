@@ -1,5 +1,6 @@
 """The host kind `program`: it validates the configuration and builds hosts."""
 
+import os
 import re
 import sys
 from collections.abc import Mapping
@@ -15,7 +16,7 @@ from simharness.programs.host import Breakpoint, ProgramHost
 from simharness.programs.module_search import missing_module, packages_imported_by, search_path
 from simharness.programs.packets import Addresses, PacketCodec
 from simharness.programs.peer_files import PeerFiles
-from simharness.programs.template_process import warm_template
+from simharness.programs.template_process import TemplateKey, warm_template
 from simharness.scenario.kind_config import ConfigReader
 
 _FIELDS: Final = (
@@ -23,6 +24,7 @@ _FIELDS: Final = (
     "args",
     "env",
     "preload",
+    "writable",
     "thread_order",
     "power_loss",
     "turn_seconds",
@@ -46,6 +48,7 @@ class ProgramKind:
     - `env`: environment variables (none);
     - `preload`: modules that are imported once for all peers (none). Installed modules that the program imports at the top of its
     modules are always included;
+    - `writable`: real files and directories that the program may change (none);
     - `thread_order`: which thread runs next. `first` is the one that has waited longest, `drawn` a random one (`first`);
     - `power_loss`: whether a kill loses file content that was not synced (false);
     - `turn_seconds`: how long the program may compute in real time without waiting (60);
@@ -112,6 +115,7 @@ class ProgramKind:
             "args": args,
             "env": env,
             "preload": preload,
+            "writable": _existing_paths(reader, "writable"),
             "thread_order": order,
             "power_loss": reader.boolean("power_loss", default=False),
             "decoder": decoder,
@@ -123,9 +127,7 @@ class ProgramKind:
     def new(self, context: HostContext) -> Host:
         """Build the host of one process. The process starts with `start`."""
         try:
-            template = warm_template(
-                tuple(context.config["preload"]), _imports(context.config["entry"], tuple(search_path()))
-            )
+            template = warm_template(_template_key(context))
         except ImportError as error:
             raise InputError(file=context.config["entry"], field="preload", rule=f"cannot import {error}") from None
         files = self._files.get(context.disk)
@@ -142,6 +144,31 @@ def _tolerated(reader: ConfigReader) -> list[str]:
             examples = "`ConnectionError`, `KeyError at app.py:15`, `exit status 3` or `deadlock`"
             reader.complain(f"tolerate[{index}]", f"must name a failure, as in {examples}")
     return names
+
+
+def _existing_paths(reader: ConfigReader, field: str) -> list[str]:
+    """Read a list of paths. They must exist, because Landlock grants rights to files, not to names."""
+    paths = reader.texts(field)
+    for index, path in enumerate(paths):
+        if not os.path.exists(path):  # noqa: PTH110  # it raises no error for any text
+            reader.complain(f"{field}[{index}]", f"there is no file or directory {path!r}. Create it before the run")
+    return paths
+
+
+def _template_key(context: HostContext) -> TemplateKey:
+    """Return the template of a peer. Peers that differ only in the values of `env` share one."""
+    config, env = context.config, context.config["env"]
+    others = [peer.kind_config.get("env", {}) for peer in context.peers if peer.kind == PROGRAM_KIND]
+    # The time zone always belongs to the template, because C code reads it.
+    names = sorted({name for other in (env, *others) for name in other} - {"TZ"})
+    differing = tuple(name for name in names if any(other.get(name) != env.get(name) for other in others))
+    return TemplateKey(
+        preload=tuple(config["preload"]),
+        optional=_imports(config["entry"], tuple(search_path())),
+        env=tuple((name, value) for name, value in env.items() if name not in differing),
+        peer_variables=differing,
+        writable=tuple(os.path.realpath(path) for path in config["writable"]),
+    )
 
 
 @lru_cache(maxsize=16)

@@ -2,10 +2,17 @@
 
 import ast
 import os
+import re
 import sys
 from collections.abc import Iterator
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
+from typing import Final
+
+_ENVIRONMENT_CHANGED: Final = "(the environment is changed)"
+_ENVIRONMENT_CHANGE: Final = re.compile(
+    r"\b(environ(\[.*\] \|?= |\.(setdefault|update|pop)\()|(putenv|load_dotenv|read_env)\()"
+)
 
 
 def search_path() -> list[str]:
@@ -25,13 +32,14 @@ def packages_imported_by(module: str) -> tuple[str, ...]:
 
     A module belongs to the program if it is outside the Python installation. The result also has the attributes of installed
     modules that the program uses, such as `websockets.connect`: some packages import a submodule on the first use of an attribute.
+
+    The result ends where the program changes its environment, because the modules after that point must see the change.
     """
     installed = tuple({f"{prefix}{os.sep}": None for prefix in (sys.prefix, sys.base_prefix)})
     found: dict[str, None] = {}
     seen: dict[str, None] = {}
     pending = [module]
-    while pending:
-        name = pending.pop()
+    while pending and (name := pending.pop()) != _ENVIRONMENT_CHANGED:
         if name in seen:
             continue
         seen[name] = None
@@ -63,8 +71,7 @@ def _imports(path: Path, package: str) -> Iterator[str]:
     except (OSError, SyntaxError, ValueError):
         return
     modules: dict[str, str] = {}
-    statements: list[ast.AST] = list(tree.body)
-    for node in statements:
+    for node in _statements(tree.body):
         if isinstance(node, ast.Import):
             modules |= {alias.asname or alias.name: alias.name for alias in node.names}
             yield from (alias.name for alias in node.names)
@@ -74,11 +81,17 @@ def _imports(path: Path, package: str) -> Iterator[str]:
             stem = ".".join(part for part in (base, node.module) if part)
             yield stem
             yield from (f"{stem}.{alias.name}" for alias in node.names)
-        elif isinstance(node, ast.If | ast.Try):
-            statements += node.body
+        elif isinstance(node, ast.Expr | ast.Assign) and _ENVIRONMENT_CHANGE.search(ast.unparse(node)):
+            yield _ENVIRONMENT_CHANGED
     for used in ast.walk(tree):
         if isinstance(used, ast.Attribute) and isinstance(used.value, ast.Name) and used.value.id in modules:
             yield f"{modules[used.value.id]}.{used.attr}"
+
+
+def _statements(body: list[ast.stmt]) -> Iterator[ast.stmt]:
+    """Yield the statements of a module, also those directly below `if` and `try`."""
+    for node in body:
+        yield from _statements(node.body) if isinstance(node, ast.If | ast.Try) else (node,)
 
 
 def _is_built_in(name: str) -> bool:

@@ -11,7 +11,7 @@ from simharness.programs.template_process import Template
 
 
 class PeerFiles:
-    """A real directory for the program, and one for copies of its synced files.
+    """A real directory for the program, one for copies of its synced files, and one for its coverage data.
 
     Args:
         template: It removes all directories of its programs when this process ends.
@@ -20,11 +20,13 @@ class PeerFiles:
 
     def __init__(self, template: Template, disk: Disk) -> None:
         self._template = template  # keeps the template alive as long as this object
-        root = Path(tempfile.mkdtemp(dir=template.directory))
+        root = Path(tempfile.mkdtemp(prefix="peer-", dir=template.directory))
         weakref.finalize(disk, shutil.rmtree, root, ignore_errors=True)
-        self.directory, self.copies = root / "files", root / "synced"
-        self.directory.mkdir()
-        self.copies.mkdir()
+        self.directory, self.copies, self.coverage = root / "files", root / "synced", root / "coverage"
+        self.paths = str(self.directory), str(self.copies), str(self.coverage)
+        for directory in map(Path, self.paths):
+            directory.mkdir()
+            directory.chmod(0o755)  # whatever the umask of the shell is
         self._epoch = disk.epoch
 
     def boot(self, epoch: int, *, loses_power: bool) -> None:

@@ -25,6 +25,8 @@ def keep_synced(descriptor: int, copies: str) -> None:
     """
     inode = _fstat(descriptor).st_ino
     path = path_of(descriptor)
+    if not path.startswith(f"{copies.rpartition('/')[0]}/"):  # a real file loses nothing
+        return
     if not os.path.lexists(f"{copies}/{inode}.file"):
         _link(path, f"{copies}/{inode}.file")
     source = _open(path, os.O_RDONLY)

@@ -2,6 +2,7 @@
 
 import struct
 from os import close, read, write  # programs get replacements for these functions
+from types import MappingProxyType
 from typing import Any, Final
 
 import msgspec
@@ -11,24 +12,54 @@ COMMAND: Final = struct.Struct(">4sI")
 
 The template answers in the same format, with the process id.
 """
+DUMP_SIGNAL: Final = 12
+"""SIGUSR2 on Linux. The process of a program then writes its stack traces to the engine."""
+BASE_ENVIRONMENT: Final = MappingProxyType(
+    {
+        "LANG": "C.UTF-8",
+        "PATH": "/usr/local/bin:/usr/bin:/bin",
+        "PYTHONHASHSEED": "0",
+        "TZ": "UTC",
+        # A peer sets these two to its working directory. C code may keep the value that it read in a template, as SQLite does.
+        "HOME": ".",
+        "TMPDIR": ".",
+    }
+)
+"""The environment variables with which a template starts."""
 _HEADER: Final = 4
 _CHUNK: Final = 1 << 16
 
 
-class Preload(msgspec.Struct, array_like=True, gc=False):
-    """The first frame to a template: the modules to import before it forks programs."""
+class TemplateSetup(msgspec.Struct, array_like=True, gc=False):
+    """The first frame to a template. It answers with one byte, and with the listener of its seccomp filter if it has one."""
 
-    modules: tuple[str, ...]
-    directory: str
-    """The directory with the files of all programs. The template removes it when the engine has ended, even after a crash."""
-    optional: tuple[str, ...]
-    """Modules and attributes of modules that may fail to import."""
+    env: dict[str, str]
+    peer_variables: tuple[str, ...]
+    """The names of the variables in which its programs differ."""
+    paths: tuple[str, ...]
+    """What the template may change while it imports modules."""
+    paths_of_programs: tuple[str, ...]
+    """Covers all that its programs may change. A forked process can only give up rights."""
 
 
-class Preloaded(msgspec.Struct, array_like=True, gc=False):
-    """The answer of a template. `error` names a module that could not be imported."""
+class Import(msgspec.Struct, array_like=True, gc=False):
+    """Lets a template import a module. After an empty name, it waits for commands."""
+
+    name: str
+    is_optional: bool = False
+    """Whether the import may fail. The name may then also be that of an attribute of a module."""
+
+
+class Imported(msgspec.Struct, array_like=True, gc=False):
+    """The answer of a template to `Import`."""
 
     error: str = ""
+    not_shared: str = ""
+    """What the import has used that only a peer has. The template has then ended."""
+    running: list[str] = []
+    """The modules whose import was in progress at that moment."""
+    finished: list[str] = []
+    """The modules that this request had loaded by then."""
 
 
 class Start(msgspec.Struct, array_like=True, gc=False):
@@ -47,6 +78,8 @@ class Start(msgspec.Struct, array_like=True, gc=False):
     copies: str
     """Directory for copies of synced files. Empty if the peer never loses power."""
     tolerate: tuple[str, ...]
+    writable: tuple[str, ...]
+    """All files and directories that the process may change."""
     debug_at_ns: int | None = None
     """The virtual time at which a debugger opens."""
     coverage: dict[str, Any] | None = None
@@ -83,6 +116,8 @@ class Waiting(msgspec.Struct, array_like=True, gc=False):
     """An error in the code around the program."""
     debugged: bool = False
     """A debugger has opened."""
+    escaped: str = ""
+    """The report of a call that would have had an effect outside the simulation. The process has ended."""
 
 
 class DisconnectedError(Exception):

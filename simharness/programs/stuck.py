@@ -19,6 +19,15 @@ _OURS: Final = "simharness/programs/"
 def describe_stuck(template: Template, process: ProgramProcess, seconds: int) -> str:
     """Return a description of where a process is that has computed for `seconds` of real time without waiting."""
     template.dump_stacks(process)
+    return (
+        f"the program has not waited for {seconds} s of real time{read_location(process)}. It computes without end, or a C library "
+        "waits there for the real world. Let the loop sleep or wait for something, use a package written in Python for the call, "
+        "or raise `turn_seconds` if the work is that long"
+    )
+
+
+def read_location(process: ProgramProcess) -> str:
+    """Read the stack traces that a process writes after `DUMP_SIGNAL`. Return ` at FILE:LINE ...`, or an empty text."""
     text = ""
     poll = select.poll()
     poll.register(process.channel.descriptor, select.POLLIN)
@@ -26,15 +35,10 @@ def describe_stuck(template: Template, process: ProgramProcess, seconds: int) ->
         while poll.poll(_SILENCE_MS if text else _FIRST_MS):
             text += process.channel.receive_text()
     frame = _running_frame(text)
-    where = ""
-    if frame is not None:
-        source = linecache.getline(frame["file"], int(frame["line"])).strip()
-        where = f" at {frame['file']}:{frame['line']} in {frame['function']}: `{source}`"
-    return (
-        f"the program has not waited for {seconds} s of real time{where}. It computes without end, or a C library waits there for "
-        "the real world. Let the loop sleep or wait for something, use a package written in Python for the call, or raise "
-        "`turn_seconds` if the work is that long"
-    )
+    if frame is None:
+        return ""
+    source = linecache.getline(frame["file"], int(frame["line"])).strip()
+    return f" at {frame['file']}:{frame['line']} in {frame['function']}: `{source}`"
 
 
 def _running_frame(text: str) -> dict[str, str] | None:

@@ -1,7 +1,13 @@
-"""Controls template processes from the engine. A template imports modules once, and then forks a process for each program."""
+"""Controls the processes of programs from the engine.
+
+One fork server starts Python and installs the replacement modules. It forks a template for each set of modules and settings. A
+template imports these modules once, and then forks a process for each program.
+"""
 
 import os
 import shutil
+import signal
+import site
 import socket
 import struct
 import subprocess
@@ -16,13 +22,25 @@ from typing import Final, NamedTuple
 import msgspec
 
 from simharness.core.signals import signals_blocked
+from simharness.programs.call_monitor import CallMonitor, EscapeError
 from simharness.programs.module_search import search_path
-from simharness.programs.process_protocol import COMMAND, Channel, Preload, Preloaded
+from simharness.programs.process_protocol import (
+    BASE_ENVIRONMENT,
+    COMMAND,
+    Channel,
+    DisconnectedError,
+    Import,
+    Imported,
+    TemplateSetup,
+)
+from simharness.programs.write_access import TERMINAL
 
-_BOOT: Final = """import sys; sys.path[:] = sys.argv[2:]
+_BOOT: Final = """import sys; sys.path[:] = sys.argv[3:]
 from simharness.programs.inside import object_hashes; object_hashes.install()
 from simharness.programs.inside.bootstrap import main; main()"""
 _TIMEVAL: Final = struct.Struct("@ll")
+_INSTALLATION_VARIABLES: Final = ("PYTHONHOME", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "DYLD_FALLBACK_LIBRARY_PATH")
+"""Some installations of Python do not start without these. The fork server removes them after its start."""
 
 
 class ProgramProcess(NamedTuple):
@@ -31,58 +49,143 @@ class ProgramProcess(NamedTuple):
     pid: int
     channel: Channel
 
-    def let_finish(self) -> None:
-        """End the connection, and wait until the process has stored its coverage data and ended."""
-        with suppress(OSError), socket.socket(fileno=os.dup(self.channel.descriptor)) as connection:
-            connection.shutdown(socket.SHUT_WR)
-            while connection.recv(1 << 16):
-                pass
+
+class TemplateKey(NamedTuple):
+    """Everything in which templates differ."""
+
+    preload: tuple[str, ...]
+    optional: tuple[str, ...]
+    """Modules and attributes of modules that may fail to import."""
+    env: tuple[tuple[str, str], ...]
+    """The variables of `env` that all its programs have."""
+    peer_variables: tuple[str, ...]
+    """The names of the other variables."""
+    writable: tuple[str, ...]
+
+
+class ForkServer:
+    """The parent of all templates. It has nothing of the shell: no variable, working directory or umask."""
+
+    def __init__(self) -> None:
+        self.directory = Path(tempfile.mkdtemp(prefix="simharness-")).resolve()
+        """Holds the files of all programs. The server removes it when the engine has ended, even after a crash."""
+        weakref.finalize(self, shutil.rmtree, self.directory, ignore_errors=True)
+        self.bytecode, empty = self.directory / "bytecode", self.directory / "empty"
+        self.bytecode.mkdir()
+        empty.mkdir()
+        environment = {name: os.environ[name] for name in _INSTALLATION_VARIABLES if name in os.environ}
+        environment |= {"PYTHONUSERBASE": site.getuserbase()} if site.ENABLE_USER_SITE else {"PYTHONNOUSERSITE": "1"}
+        self._control, theirs = socket.socketpair()
+        with signals_blocked(), theirs:
+            process = subprocess.Popen(  # noqa: S603  # our own interpreter
+                [
+                    sys.executable,
+                    "-S",
+                    "-P",
+                    "-X",
+                    "utf8",
+                    "-c",
+                    _BOOT,
+                    str(theirs.fileno()),
+                    self.directory,
+                    *search_path(),
+                ],
+                stdin=subprocess.DEVNULL,
+                pass_fds=(theirs.fileno(),),
+                env={**environment, **BASE_ENVIRONMENT},
+                cwd=empty,
+                umask=0o022,
+            )
+            weakref.finalize(self, _end, process, self._control)
+
+    def fork(self) -> tuple[int, socket.socket]:
+        """Start the process of a template, and return its id and the connection to it."""
+        connection = _request_fork(self._control)
+        return _read_answer(self._control), connection
 
 
 class Template:
     """A process with imported modules. Forked copies of it start in milliseconds."""
 
-    def __init__(self, preload: tuple[str, ...], optional: tuple[str, ...] = ()) -> None:
-        """Start the process. `optional` modules may fail to import.
+    def __init__(self, server: ForkServer, key: TemplateKey) -> None:
+        """Start the process. A module that the peers cannot share is left out, see `inside/sharing.py`.
 
         Raises:
-            ImportError: If another module cannot be imported.
+            ImportError: If a module of `key.preload` cannot be imported.
         """
-        self.directory = Path(tempfile.mkdtemp(prefix="simharness-"))
-        weakref.finalize(self, shutil.rmtree, self.directory, ignore_errors=True)
-        self._control, theirs = socket.socketpair()
-        with signals_blocked():
-            process = subprocess.Popen(  # noqa: S603  # our own interpreter
-                [sys.executable, "-S", "-P", "-c", _BOOT, str(theirs.fileno()), *search_path()],
-                stdin=subprocess.DEVNULL,
-                pass_fds=(theirs.fileno(),),
-                env={**os.environ, "PYTHONHASHSEED": "0", "PYTHONUTF8": "1"},
-            )
-            weakref.finalize(self, _end, process, self._control)
-        theirs.close()
-        channel = Channel(self._control.fileno())
-        channel.send(Preload(preload, str(self.directory), optional))
-        error = msgspec.msgpack.decode(channel.receive(), type=Preloaded).error
-        if error:
-            raise ImportError(error)
+        self._server = server
+        self.directory = server.directory
+        self.paths = (str(server.bytecode), *key.writable)
+        """What each program may change, besides its own directories."""
+        self.not_shared: dict[str, str] = {}
+        """The modules that were left out, each with what it has used."""
+        imports = [Import(name, is_optional=True) for name in key.optional] + [Import(name) for name in key.preload]
+        while (retry := self._start(key, imports)) is not None:
+            imports = retry
+
+    def _start(self, key: TemplateKey, imports: list[Import]) -> list[Import] | None:
+        """Start a process that imports modules. If one cannot be shared, return the imports for the next attempt."""
+        self._pid, self._control = self._server.fork()
+        close = weakref.finalize(self, self._control.close)
+        channel, own_paths = Channel(self._control.fileno()), (str(self._server.bytecode),)
+        all_paths = (str(self.directory), TERMINAL, "/proc", *key.writable)
+        channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths))
+        _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)
+        self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, own_paths)
+        for index, request in enumerate([*imports, Import("")]):
+            answer = self._import(channel, request)
+            if answer.error:
+                close()
+                raise ImportError(answer.error)
+            if answer.not_shared:
+                close()
+                if not request.name:
+                    raise RuntimeError(f"the template process of the programs has failed: {answer.not_shared}")
+                self.not_shared |= dict.fromkeys((request.name, *answer.running), answer.not_shared)
+                # The packages that it has imported up to that point can still be shared.
+                finished = [Import(name, is_optional=True) for name in answer.finished]
+                dropped = tuple(f"{name}." for name in self.not_shared)
+                retry = [*imports[:index], *finished, *imports[index:]]
+                return [request for request in retry if not f"{request.name}.".startswith(dropped)]
+        self.monitor.template_may_fork = True
+        return None
+
+    def _import(self, channel: Channel, request: Import) -> Imported:
+        try:
+            channel.send(request)
+            self.monitor.wait(self._pid, channel.descriptor)
+            return msgspec.msgpack.decode(channel.receive(), type=Imported)
+        except EscapeError as escape:
+            with suppress(ProcessLookupError):
+                os.kill(self._pid, signal.SIGKILL)
+            return Imported(not_shared=escape.call)
+        except DisconnectedError:
+            return Imported(not_shared="the end of the process")
 
     def fork(self, turn_seconds: int) -> ProgramProcess:
         """Start the process of a program.
 
         If a turn takes longer than `turn_seconds`, `receive` of the channel raises BlockingIOError.
         """
-        ours, theirs = socket.socketpair()
-        with theirs:
-            socket.send_fds(self._control, [COMMAND.pack(b"fork", 0)], [theirs.fileno()])
-            pid = self._answer()
-        ours.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _TIMEVAL.pack(turn_seconds, 0))
-        return ProgramProcess(pid, Channel(ours.detach()))
+        connection = _request_fork(self._control)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _TIMEVAL.pack(turn_seconds, 0))
+        return ProgramProcess(self._answer(), Channel(connection.detach()))
+
+    def let_finish(self, process: ProgramProcess) -> None:
+        """End the connection, and wait until the process has stored its coverage data and ended."""
+        with suppress(OSError, EscapeError), socket.socket(fileno=os.dup(process.channel.descriptor)) as connection:
+            connection.shutdown(socket.SHUT_WR)
+            while True:
+                self.monitor.wait(process.pid, connection.fileno())
+                if not connection.recv(1 << 16):
+                    return
 
     def kill(self, process: ProgramProcess) -> None:
         """Kill a program's process, and wait until it has ended."""
         process.channel.close()
         self._control.sendall(COMMAND.pack(b"kill", process.pid))
         self._answer()
+        self.monitor.forget(process.pid)
 
     def dump_stacks(self, process: ProgramProcess) -> None:
         """Make a process that does not respond write the stack traces of its threads to its channel, as text."""
@@ -90,28 +193,46 @@ class Template:
         self._answer()
 
     def _answer(self) -> int:
-        data = self._control.recv(COMMAND.size, socket.MSG_WAITALL)
-        if len(data) < COMMAND.size:
-            raise RuntimeError("the template process of the programs has ended")
-        pid: int = COMMAND.unpack(data)[1]
-        return pid
+        self.monitor.wait(self._pid, self._control.fileno())
+        return _read_answer(self._control)
+
+
+def _request_fork(control: socket.socket) -> socket.socket:
+    """Ask a process to fork, and return the connection to its child."""
+    ours, theirs = socket.socketpair()
+    with theirs:
+        socket.send_fds(control, [COMMAND.pack(b"fork", 0)], [theirs.fileno()])
+    return ours
+
+
+def _read_answer(control: socket.socket) -> int:
+    data = control.recv(COMMAND.size, socket.MSG_WAITALL)
+    if len(data) < COMMAND.size:
+        raise RuntimeError("the template process of the programs has ended")
+    pid: int = COMMAND.unpack(data)[1]
+    return pid
 
 
 def _end(process: "subprocess.Popen[bytes]", control: socket.socket) -> None:
-    """End a template and all its programs."""
+    """End a fork server. Its templates and their programs end with it."""
     control.close()
     process.wait()
 
 
-@lru_cache(maxsize=8)
-def _template(owner: int, path: tuple[str, ...], preload: tuple[str, ...], optional: tuple[str, ...]) -> Template:
+@lru_cache(maxsize=2)
+def _fork_server(owner: int, path: tuple[str, ...]) -> ForkServer:
     del owner, path
-    return Template(preload, optional)
+    return ForkServer()
 
 
-def warm_template(preload: tuple[str, ...], optional: tuple[str, ...] = ()) -> Template:
-    """Return this process's template for these modules and the present search path. It starts on first use.
+@lru_cache(maxsize=8)
+def _template(server: ForkServer, key: TemplateKey) -> Template:
+    return Template(server, key)
+
+
+def warm_template(key: TemplateKey) -> Template:
+    """Return this process's template for these settings and the present search path. It starts on first use.
 
     It ends with this process, or when it is no longer used.
     """
-    return _template(os.getpid(), tuple(search_path()), preload, optional)
+    return _template(_fork_server(os.getpid(), tuple(search_path())), key)

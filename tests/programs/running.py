@@ -75,8 +75,13 @@ def scenario_of(
 
 def run(entry: str, **options: Any) -> Ran:
     """Run a program on every peer; see `scenario_of` for the options."""
+    return run_scenario(scenario_of(entry, **options))
+
+
+def run_scenario(scenario: Scenario) -> Ran:
+    """Run a scenario of programs."""
     sink = MemorySink()
-    with closing(engine_for(scenario_of(entry, **options), Kinds(), sink)) as engine:
+    with closing(engine_for(scenario, Kinds(), sink)) as engine:
         engine.run()
     events = [
         (record.virtual_time_ns, record.host_id, record.event)

@@ -60,7 +60,7 @@ def test_a_program_starts_no_other_process(entry: str) -> None:
 
 def test_a_library_with_its_own_sockets_is_refused() -> None:
     (failure,) = run("storing:needs_zmq").of("a", "ProgramFailed")
-    assert failure["error"].startswith("ImportError: zmq is not simulated: its C code opens sockets of its own")
+    assert failure["error"].startswith("ImportError: zmq is not simulated: its C code opens real sockets")
 
 
 def test_exit_at_once() -> None:

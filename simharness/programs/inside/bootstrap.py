@@ -1,7 +1,8 @@
-"""The first code of a template process. It installs the replacement modules before any other module can import the real ones."""
+"""The first code of the fork server. It installs the replacement modules before any other module can import the real ones."""
 
 import _socket
 import functools
+import platform
 import sys
 from typing import Final
 
@@ -10,6 +11,7 @@ from simharness.programs.inside import (
     clock,
     file_times,
     files,
+    harmless_calls,
     machine,
     networking,
     randomness,
@@ -19,6 +21,7 @@ from simharness.programs.inside import (
     sqlite,
     threads,
 )
+from simharness.programs.inside.kernel import KERNEL
 from simharness.programs.inside.scheduler import NoEngine, ThreadScheduler
 from simharness.programs.net.stack import Stack
 
@@ -28,7 +31,7 @@ _IMPORTED_BY_CTYPES: Final = ("sysconfig", "threading")
 
 
 def main() -> None:
-    """Run as a template. Arguments: the descriptor of the engine's socket, then the search path for modules."""
+    """Run as the fork server. Arguments: the descriptor of the engine's socket, its directory, then the search path for modules."""
     assert real.kill is not None  # `real` must be imported first
     for name in _IMPORTED_BY_CTYPES:
         sys.modules.pop(name, None)
@@ -51,11 +54,23 @@ def main() -> None:
     files.install()
     file_times.install()
     sqlite.install(virtual_clock.time, source.urandom)
-    refusals.install()
     networking.install(Stack("template", ["template"]))
+    refusals.install()
+    harmless_calls.install()
 
     from simharness.programs.inside.program import Program  # noqa: PLC0415  # only now
+    from simharness.programs.inside.sharing import ImportWatch  # noqa: PLC0415
     from simharness.programs.inside.template_process import serve  # noqa: PLC0415
 
     threads.count_event_polls()
-    serve(control, Program(scheduler, pretended, system_signals, source))
+    vars(platform)["_uname_cache"] = None  # it has the names of the real machine
+    peer_state = (
+        (virtual_clock, ("_scheduler",)),
+        (pretended, ("name", "pid")),
+        # `platform.system()` is the same in all peers. Each use of the whole tuple reads `processor`.
+        (platform.uname(), ("node", "processor")),
+        (source, ("_source",)),
+        (KERNEL, ("stack",)),
+        (scheduler, ("start_thread",)),
+    )
+    serve(control, Program(scheduler, pretended, system_signals, source), ImportWatch(peer_state, source))

@@ -63,7 +63,7 @@ class VirtualClock:
         block(_never, self._scheduler.now_ns() - int(-seconds * _NS // 1))
 
     def localtime(self, seconds: float | None = None) -> struct_time:
-        """Return local time; the machine's time zone is UTC."""
+        """Return local time; the time zone is UTC, unless `env` sets `TZ`."""
         return _LOCALTIME(self.time() if seconds is None else seconds)
 
     def gmtime(self, seconds: float | None = None) -> struct_time:
@@ -112,15 +112,14 @@ def install_datetime(clock: VirtualClock) -> None:
 
     def now(kind: type[dt.datetime], tz: dt.tzinfo | None = None) -> dt.datetime:
         seconds, rest_ns = divmod(clock.time_ns(), _NS)
-        utc = kind.fromtimestamp(seconds, dt.UTC).replace(microsecond=rest_ns // 1000)
-        return utc.replace(tzinfo=None) if tz is None else utc.astimezone(tz)
+        return kind.fromtimestamp(seconds, tz).replace(microsecond=rest_ns // 1000)
 
     def utcnow(kind: type[dt.datetime]) -> dt.datetime:
-        return now(kind)
+        return now(kind, dt.UTC).replace(tzinfo=None)
 
     def today(kind: type[dt.date]) -> dt.date:
         return kind.fromtimestamp(clock.time_ns() // _NS)
 
-    methods = {"now": classmethod(now), "utcnow": classmethod(utcnow), "today": classmethod(utcnow)}
+    methods = {"now": classmethod(now), "utcnow": classmethod(utcnow), "today": classmethod(now)}
     replace_in_type(dt.datetime, methods)
     replace_in_type(dt.date, {"today": classmethod(today)})

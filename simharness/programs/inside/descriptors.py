@@ -19,10 +19,11 @@ from simharness.programs.inside.files import FILES
 from simharness.programs.inside.kernel import KERNEL, READABLE, WRITABLE, OpenFile, Pipe, PipeEnd, failure
 from simharness.programs.inside.socket_files import InternetSocket
 from simharness.programs.inside.system_files import simulated_content
+from simharness.programs.power_loss import path_of
+from simharness.programs.system_calls import WRITE_FLAGS
 
 _CHUNK: Final = 65_536
 _FIONREAD: Final = 0x541B
-_RANDOM: Final = ("/dev/urandom", "/dev/random")
 
 
 def read(fd: int, length: int, /) -> bytes:
@@ -178,6 +179,29 @@ class RandomDevice(OpenFile):
         return len(data)
 
 
+class StreamDevice(OpenFile):
+    """The file `/dev/stdout` or `/dev/stderr`. The real one would be the terminal or the log file of the simulator."""
+
+    def __init__(self, descriptor: int) -> None:
+        super().__init__()
+        self._descriptor = descriptor
+
+    def readiness(self) -> int:
+        """Return that it can be written."""
+        return WRITABLE
+
+    def write(self, data: memoryview) -> int:
+        """Record the data like printed text."""
+        return _write_outside(self._descriptor, data)
+
+
+_DEVICES: Final[dict[str, Callable[[], OpenFile]]] = {
+    **dict.fromkeys(("/dev/urandom", "/dev/random"), RandomDevice),
+    **dict.fromkeys(("/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"), lambda: StreamDevice(1)),
+    **dict.fromkeys(("/dev/stderr", "/dev/fd/2", "/proc/self/fd/2"), lambda: StreamDevice(2)),
+}
+
+
 class DescriptorFile(io.RawIOBase):
     """The file object that `open` returns for a simulated descriptor."""
 
@@ -272,7 +296,7 @@ def _write_outside(fd: int, data: Any, /) -> int:
     return _SYSTEM_WRITE(fd, data) if stream is None else stream.buffer.write(data)
 
 
-def install() -> None:  # noqa: C901  # it counts the branches of the inner functions
+def install() -> None:  # noqa: C901  # it counts the branches of the inner functions  # it counts the branches of the inner functions
     """Replace the functions in `os` and in `posix`."""
     replaced = {function.__name__: _choose(function, getattr(posix, function.__name__)) for function in _BY_DESCRIPTOR}
     replaced["write"] = _choose(write, _write_outside)
@@ -286,8 +310,10 @@ def install() -> None:  # noqa: C901  # it counts the branches of the inner func
     def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
         if not flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT) and (content := simulated_content(path)) is not None:
             return _open_content(content)
-        if os.fsdecode(path) in _RANDOM:
-            return KERNEL.open(RandomDevice())
+        if device := _DEVICES.get(os.fsdecode(path)):
+            return KERNEL.open(device())
+        if dir_fd is not None and flags & WRITE_FLAGS:  # the audit event of this call lacks `dir_fd`
+            path = os.path.join(path_of(dir_fd), os.fsdecode(path))  # noqa: PTH118  # the path stays a text
         descriptor = system_open_descriptor(path, flags, mode, dir_fd=dir_fd)
         FILES.opened(descriptor, flags)
         if flags & (os.O_WRONLY | os.O_RDWR):
@@ -310,7 +336,7 @@ def install() -> None:  # noqa: C901  # it counts the branches of the inner func
             return _open_descriptor(file, mode, buffering, encoding, errors, newline, closefd)
         if isinstance(file, int) or opener is not None:
             return system_open(file, mode, buffering, encoding, errors, newline, closefd, opener)
-        if os.fsdecode(file) in _RANDOM:
+        if os.fsdecode(file) in _DEVICES:
             return open_any(os.open(file, os.O_RDWR), mode, buffering, encoding, errors, newline)
         opened = system_open(file, mode, buffering, encoding, errors, newline)
         if not mode.startswith("r") or "+" in mode:

@@ -175,13 +175,9 @@ def set_up(machine: Machine, start: Start) -> None:
         {
             "HOME": start.directory,
             "HOSTNAME": start.peer,
-            "LANG": "C.UTF-8",
-            "PATH": "/usr/local/bin:/usr/bin:/bin",
             "PEER": start.peer,
             "PEERS": ",".join(start.peers),
-            "PYTHONHASHSEED": "0",
             "TMPDIR": start.directory,
-            "TZ": "UTC",
             **start.env,
         }
     )

@@ -89,7 +89,7 @@ class Program:
         unhandled.install(self._failures)
         deadlocks.install()
         self._surroundings.at_last_turn = self._inspect
-        refusals.install_in_peer()
+        refusals.confine_peer(start.writable, channel, self.log.text, self._failures.add_error)
         self._surroundings.begin_turn()
         if start.coverage is not None:
             self._surroundings.at_disconnect = measuring.measure(start.coverage)

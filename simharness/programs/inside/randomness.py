@@ -1,7 +1,6 @@
 """Random numbers of a program. All numbers that would come from the system are generated from the seed of the peer."""
 
 import _random
-import gc
 import os
 import random
 import sys
@@ -10,6 +9,8 @@ from typing import Any, Final
 
 _MULTICAST_BIT: Final = 40
 """The bit that marks a node id of `uuid` as random instead of a hardware address (RFC 9562 section 6.10)."""
+_TEMPORARY_SEED: Final = 0x7E3A_91C5_D04B
+"""Any number that no program would choose."""
 
 
 class SystemRandomness:
@@ -17,21 +18,31 @@ class SystemRandomness:
 
     def __init__(self) -> None:
         self._source = _random.Random(0)
-        self._generators: list[random.Random] = []
+        self._waiting: list[random.Random] | None = []
+        """In a template, the generators that were created without a seed. Each program seeds them. None in a program."""
 
-    def remember_generators(self) -> None:
-        """Remember all existing generators, because each process must seed them again after the fork."""
-        self._generators = [each for each in gc.get_objects() if isinstance(each, random.Random)]
+    def seed_for(self, generator: random.Random) -> int:
+        """Return the seed of a generator that was given none."""
+        if self._waiting is None:
+            return int.from_bytes(self.urandom(32), "little")
+        self._waiting.append(generator)
+        return _TEMPORARY_SEED
+
+    def has_used_generator(self) -> bool:
+        """Return whether a generator that waits for its seed has been used or seeded."""
+        fresh = random.Random(_TEMPORARY_SEED).getstate()  # noqa: S311  # not for secrets
+        return any(random.Random.getstate(generator) != fresh for generator in self._waiting or ())
 
     def reseed(self, seed: int) -> None:
         """Seed all random numbers of this process."""
         self._source.seed(seed)
-        for generator in self._generators:
+        waiting, self._waiting = self._waiting, None
+        for generator in waiting or ():
             generator.seed()
         uuid._node = int.from_bytes(self.urandom(6), "big") | 1 << _MULTICAST_BIT  # type: ignore[attr-defined]
-        numpy_random: Any = sys.modules.get("numpy.random")
-        if numpy_random is not None:
-            numpy_random.seed(int.from_bytes(self.urandom(4), "little"))
+        process: Any = sys.modules.get("multiprocessing.process")
+        if process is not None:
+            process.current_process().authkey = random.Random(f"authkey {seed}").randbytes(32)  # noqa: S311
 
     def urandom(self, size: int) -> bytes:
         """Return `size` random bytes."""
@@ -50,7 +61,7 @@ def install(source: SystemRandomness) -> None:
     original = random.Random.seed
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
-        original(self, int.from_bytes(source.urandom(32), "little") if a is None else a, version)
+        original(self, source.seed_for(self) if a is None else a, version)
 
     random.Random.seed = seed  # type: ignore[method-assign]
     random.seed = random._inst.seed  # it still referred to the original `Random.seed`

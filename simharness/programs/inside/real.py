@@ -1,8 +1,26 @@
 """Functions of the real system. This module is imported before they are replaced for programs."""
 
+from _socket import socket
 from os import _exit as exit_process
-from os import fork, kill, waitpid
+from os import fork, fstat, getpid, kill, listdir, uname, waitpid
+from os import open as open_descriptor
 from sys import _current_frames as current_frames
 from time import time_ns
+from typing import Final
 
-__all__ = ["current_frames", "exit_process", "fork", "kill", "time_ns", "waitpid"]
+ARCHITECTURE: Final = uname().machine
+
+__all__ = [
+    "ARCHITECTURE",
+    "current_frames",
+    "exit_process",
+    "fork",
+    "fstat",
+    "getpid",
+    "kill",
+    "listdir",
+    "open_descriptor",
+    "socket",
+    "time_ns",
+    "waitpid",
+]

@@ -178,3 +178,20 @@ def waits_for_a_database():
         other.execute("insert into t values (2)")
     except sqlite3.OperationalError as error:
         print(error, round(time.monotonic() % 1000, 1))
+
+
+def tells_local_time():
+    import datetime as dt
+
+    now = dt.datetime.now()
+    hours = [now.hour, dt.datetime.today().hour, dt.datetime.fromtimestamp(time.time()).hour, time.localtime().tm_hour]
+    print(hours, dt.datetime.now(dt.UTC).hour, now.timestamp() - time.time())
+
+
+def describes_its_start():
+    import locale
+    import sys
+    import warnings
+
+    print(sorted(os.environ.items()), oct(os.umask(0)), oct(os.stat(".").st_mode), sys.flags, warnings.filters)
+    print(locale.setlocale(locale.LC_ALL, ""), ssl.get_default_verify_paths(), sys.dont_write_bytecode)
