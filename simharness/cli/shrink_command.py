@@ -2,6 +2,7 @@
 
 import argparse
 import shlex
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -66,10 +67,8 @@ def run(args: argparse.Namespace) -> int:
         for what, count in before.items():
             print(f"{what:<12} {count} -> {after[what]}")
         print(f"{'minimum' if shrunk.complete else 'stopped'}      after {formatting.count(shrunk.runs, 'run')}")
-        if scenario.shrink == ShrinkLimits() and len({peer.kind for peer in scenario.peers}) + 1 < len(scenario.peers):
-            print(
-                "note         all peers stay. If correct code passes with N peers, add `min_peers = N` under [shrink]"
-            )
+        for note in _notes(scenario, shrunk.scenario):
+            print(f"note         {note}")
         again = shlex.join(("simharness", "run", printable(str(place))))
         print(f"replay       {again}")
         if not shrunk.complete:
@@ -81,6 +80,14 @@ def run(args: argparse.Namespace) -> int:
     if interrupted is not None:
         raise interrupted
     return PASSED if shrunk.complete else INCONCLUSIVE
+
+
+def _notes(before: Scenario, after: Scenario) -> Iterator[str]:
+    """Yield what a file without limits has kept, and how to allow more."""
+    if before.shrink.faults is None and after.shrink.faults == ():
+        yield "it also fails without faults. If correct code passes then, list their kinds as `faults` under [shrink]"
+    if before.shrink == ShrinkLimits() and len(before.peers) > len({peer.kind for peer in before.peers}) + 1:
+        yield "all peers stay. If correct code passes with N peers, add `min_peers = N` under [shrink]"
 
 
 def _header(file: str, shrunk: Shrunk) -> str:

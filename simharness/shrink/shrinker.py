@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from simharness.contracts.assertions import Assertion, EventCount
+from simharness.contracts.assertions import Assertion, EventCount, NamedCheck
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.scenario import Scenario, faults_of
 from simharness.contracts.termination import Termination
@@ -36,6 +36,8 @@ from simharness.shrink.signature import (
 
 _FEW_FAULTS: Final = 2
 """With more faults, random parts of them are tried with other choices."""
+_RUNS_TO_TRIM: Final = 3
+"""The runs that the passes leave for the last step, which cuts off what follows the failure."""
 _MAX_TRIES_FOR_FAULTS: Final = 1_000
 _MAX_TRIES_FOR_PEERS: Final = 100
 _MAX_SIZE_CHOICES: Final = 32
@@ -173,11 +175,16 @@ class Shrinker:
     # --- passes ----------------------------------------------------------------------------------------------------
 
     def _keep_presumed_faults(self) -> None:
-        """Keep all faults of a file without limits if events are missing without them too. The events may be their effect."""
-        scenario, origin = self.best
-        is_too_few = isinstance(self.failure.assertion, EventCount) and self.failure.decided_ns is None
-        if is_too_few and scenario.shrink.faults is None and self._reproduce(passes.with_mutations(scenario, ())):
-            self.best = Candidate(replace(scenario, shrink=replace(scenario.shrink, faults=())), origin)
+        """Keep all faults of a file without limits if a check at its end also fails without them.
+
+        The check may miss an effect of a fault, such as a failover. Correct code would fail it once the fault is gone.
+        """
+        (scenario, origin), failure = self.best, self.failure
+        may_miss = isinstance(failure.assertion, EventCount | NamedCheck) and failure.decided_ns is None
+        is_open = scenario.shrink.faults is None and faults_of(scenario)
+        if may_miss and is_open and self._reproduce(passes.with_mutations(scenario, ())):
+            self._written = replace(scenario, shrink=replace(scenario.shrink, faults=()))
+            self.best = Candidate(self._written, origin)
 
     def _edits(self, edit: Callable[[Scenario], Iterable[Scenario]]) -> _Pass:
         return lambda: (Candidate(scenario, self.best.origin) for scenario in edit(self.best.scenario))
@@ -224,7 +231,7 @@ class Shrinker:
                     yield candidate
 
     def _trim(self) -> None:
-        """End the run after its failure, and remove snapshots that nothing reads. This step has runs beyond the limits.
+        """End the run after its failure, and remove snapshots that nothing reads.
 
         Correct code that passes a run breaks no assertion in a prefix of it. But a check at the end of a prefix may miss what
         correct code does later. So only a run whose failure is decided before its end gets shorter.
@@ -291,14 +298,14 @@ class Shrinker:
     def _reproduce(self, scenario: Scenario) -> Reproduction | None:
         """Run the file of a candidate; return its failure if that is the same one."""
         text = emit(scenario)
-        if text not in self._known:
+        if text not in self._known and self._runs < max(2, self._most_runs):  # the first two runs find the failure
             self._known[text] = None
             with suppress(RefusedError):  # the file is invalid, or a check cannot judge its run
                 self._known[text] = self._first_failure(loads(text, self._kinds))
             if self._progress is not None:
                 used = max(self._runs * 100 // self._most_runs, self._dispatches * 100 // self._most_dispatches)
                 self._progress(Progress(self._runs, self._written, min(used, 100)))
-        failure, wanted = self._known[text], self.failure
+        failure, wanted = self._known.get(text), self.failure
         if failure is None or failure.signature.error != wanted.signature.error:
             return None
         if failure.assertion is None or wanted.assertion is None:
@@ -323,7 +330,7 @@ class Shrinker:
     def _runs_left(self) -> int:
         """How many more runs the limits allow, if they take as many dispatches as those before."""
         by_dispatches = (self._most_dispatches - self._dispatches) * self._runs // max(1, self._dispatches)
-        return max(0, min(self._most_runs - self._runs, by_dispatches))
+        return max(0, min(self._most_runs - _RUNS_TO_TRIM - self._runs, by_dispatches))
 
 
 def _topic(assertion: Assertion) -> tuple[object, ...]:

@@ -185,6 +185,20 @@ def test_a_claim_about_the_end_keeps_the_end() -> None:
     assert small.duration_ns == noisy().duration_ns
 
 
+@check
+def kill_is_reported(run: RunTrace) -> Finding:
+    """A peer reports that another one is down."""
+    return Finding(1, [] if run.of_kind("PeerDown") else run.lines[:1])
+
+
+def test_a_check_may_wait_for_the_effect_of_a_fault() -> None:
+    """Without the kill, correct code would report nothing either. The file can allow to remove it (ruling K9)."""
+    scenario = replace(noisy(), assertions=(with_parameters(kill_is_reported),))
+    assert shrink(scenario).scenario.mutations == scenario.mutations
+    allowed = replace(scenario, shrink=ShrinkLimits(faults=("loss_burst", "partition")))
+    assert [type(mutation) for mutation in shrink(allowed).scenario.mutations] == [PeerKill]
+
+
 def test_nothing_to_shrink() -> None:
     """A scenario on which nothing fails is refused."""
     passing = replace(noisy(), assertions=(EventCount(event_kind="EchoReceived", min=1),))
@@ -225,9 +239,9 @@ def test_a_check_without_a_stable_answer_is_refused(monkeypatch: pytest.MonkeyPa
 
 def test_budget() -> None:
     """When the runs are used up the best so far is returned, and is said not to be a minimum."""
-    shrunk = shrink(noisy(), most_runs=4)
+    shrunk = shrink(noisy(), most_runs=6)
     assert not shrunk.complete
-    assert shrunk.runs <= 4 + 3  # the last runs cut off what follows the failure
+    assert shrunk.runs <= 6
     assert len(emit(shrunk.scenario)) <= len(emit(noisy()))
 
 
