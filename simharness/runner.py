@@ -114,6 +114,8 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     """SHA-256 over events, snapshots and verdicts."""
     not_applied: tuple[str, ...] = ()
     """A sentence for each mutation that was to follow an event and was not applied."""
+    interrupted_calls: tuple[tuple[str, int], ...] = ()
+    """The peer and the time of each call in which a fault of its disk has crashed a host."""
 
 
 def run_to_bundle(
@@ -164,6 +166,7 @@ def run_to_bundle(
         termination=termination,
         digest=digests[0],
         not_applied=engine.not_applied(),
+        interrupted_calls=tuple(engine.interrupted_calls),
     )
 
 

@@ -15,6 +15,7 @@ from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import complain
 from simharness.cli.waiting_messages import LinkWaits
 from simharness.contracts.assertions import Verdict
+from simharness.contracts.disk import interrupted_call_note
 from simharness.contracts.program_events import PROGRAM_KIND, PROGRAM_WAITING, program_output
 from simharness.contracts.records import ENGINE_EVENTS
 from simharness.contracts.scenario import Scenario
@@ -307,6 +308,8 @@ def _print_result(result: Result, quotes: Mapping[str, str], note: str | None) -
         print(f"note         {text}")
     if more := result.not_applied[_MOST_NOTES:]:
         print(f"note         and {len(more)} more that were not applied")
+    if result.interrupted_calls and any(verdict.outcome == "Fail" for verdict in result.verdicts):
+        print(f"note         {interrupted_call_note(*result.interrupted_calls[0])}")
     if result.termination.reason == "early":
         print(f"ended early  {formatting.seconds(result.termination.at_ns)}: every assertion had its final verdict")
     formatting.print_verdicts(result.verdicts, quotes)

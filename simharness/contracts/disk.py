@@ -9,6 +9,8 @@ from contextlib import suppress
 from errno import ENOSPC
 from typing import Final, Protocol
 
+from simharness.core.units import NS_PER_MS
+
 NAME_RULE: Final = "a file name is 1 to 128 characters of A-Z a-z 0-9 . _ - and does not start with a dot"
 _NAME: Final = re.compile(r"(?!\.)[A-Za-z0-9._-]{1,128}")
 
@@ -123,3 +125,11 @@ def put(disk: Disk, name: str, data: bytes) -> None:
 def append(disk: Disk, name: str, data: bytes) -> None:
     """Append to a file, or create it. The data is durable only after `sync`, and for a new file also `sync_dir`."""
     disk.write(name, data, append=True)
+
+
+def interrupted_call_note(peer: str, at_ns: int) -> str:
+    """Return what the report of a failure says if a fault of a disk has crashed a host before."""
+    return (
+        f"a disk fault crashed {peer} during a call at {at_ns // NS_PER_MS} ms. The call returned no events or messages, "
+        "but its writes may be on the disk. Record in `start` what the host recovers, or `yield` each event when it is true"
+    )

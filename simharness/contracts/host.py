@@ -118,6 +118,9 @@ class Host(Protocol):
       the run (ruling H8);
     - `close() -> None`: the last call, which frees resources. It comes when the peer is killed or rebuilt, and when the
       run ends, even with an error. A closed host is never used again: `peer_resurrect` builds a fresh one (ruling H4).
+
+    `start`, `tick` and `recv` may be generators. Each action then takes effect when it is yielded, so a crash later in the call
+    does not lose it (ruling M11).
     """
 
     @property

@@ -5,9 +5,12 @@ from typing import Any, Final
 from simharness.contracts.fields import Fields
 from simharness.contracts.mutations import Mutation, as_table
 
+CALL_INTERRUPTED: Final = "CallInterrupted"
+"""A fault of its disk has crashed a host in the middle of a call (ruling M11)."""
 ENGINE_EVENTS: Final = (
     *(
         "CacheStateChange",
+        CALL_INTERRUPTED,
         "Delivered",
         "DialOutcome",
         "DialStart",

@@ -1,7 +1,9 @@
 """Wall clocks with offset and drift, and hosts that use them for timeouts (rulings K2, M3). The queue keeps virtual time."""
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from functools import partial
+from inspect import isgenerator
+from typing import Final, NamedTuple, cast
 
 from simharness.contracts.component_protocols import DeliveryObserver
 from simharness.contracts.host import Action, Host, HostMessage, ScheduleTimer
@@ -77,14 +79,16 @@ class WallClockHost:
             self._observer.skewed(self.id, now_ns, shown_ns)
         return shown_ns
 
-    def _translated(self, actions: Sequence[Action], shown_ns: int, now_ns: int) -> list[Action]:
-        """Convert the times of timers to virtual time. A timer in the past is refused, as always (§4.6)."""
-        translated: list[Action] = []
-        for action in actions:
-            if isinstance(action, ScheduleTimer):
-                if action.at_ns < shown_ns:
-                    detail = f"asked for {action.at_ns} when its clock showed {shown_ns}"
-                    raise EngineAbort(rule="timer-in-the-past", detail=detail, host_id=self.id, at_ns=now_ns)
-                action = ScheduleTimer(max(now_ns, self._clock.when(action.at_ns)), action.token)  # noqa: PLW2901
-            translated.append(action)
-        return translated
+    def _translated(self, actions: Sequence[Action], shown_ns: int, now_ns: int) -> Sequence[Action]:
+        """Convert the times of timers to virtual time. The actions of a generator still take effect one by one (ruling M11)."""
+        translated = map(partial(self._in_virtual_time, shown_ns, now_ns), actions)
+        return cast("Sequence[Action]", translated) if isgenerator(actions) else list(translated)
+
+    def _in_virtual_time(self, shown_ns: int, now_ns: int, action: Action) -> Action:
+        """Convert one action. A timer in the past is refused, as always (§4.6)."""
+        if not isinstance(action, ScheduleTimer):
+            return action
+        if action.at_ns < shown_ns:
+            detail = f"asked for {action.at_ns} when its clock showed {shown_ns}"
+            raise EngineAbort(rule="timer-in-the-past", detail=detail, host_id=self.id, at_ns=now_ns)
+        return ScheduleTimer(max(now_ns, self._clock.when(action.at_ns)), action.token)

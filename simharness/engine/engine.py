@@ -34,7 +34,7 @@ from simharness.contracts.mutations import (
     WorkerExit,
     kind_of,
 )
-from simharness.contracts.records import MutationRecord, SnapshotRecord
+from simharness.contracts.records import CALL_INTERRUPTED, MutationRecord, SnapshotRecord
 from simharness.contracts.scenario import Scenario, SnapshotDecl
 from simharness.contracts.termination import Termination
 from simharness.contracts.triggers import Triggered
@@ -123,6 +123,8 @@ class Engine(HostCalls):
         with rare_collections():
             super().__init__(scenario, network, kinds, disks, sink, evaluator, observer, root, wanted_events)
         self._duration_ns = scenario.duration_ns
+        self.interrupted_calls: list[tuple[str, int]] = []
+        """The peer and the time of each call in which a fault of its disk has crashed a host."""
         self._early = evaluator is not None and scenario.early_terminate_on_all_assertions_resolved
         self._max_dispatches, self._max_same_instant, self._max_pending = max_dispatches, max_same_instant, max_pending
         self._by_id = tuple(self._slots[peer_id] for peer_id in sorted(self._slots))
@@ -296,6 +298,8 @@ class Engine(HostCalls):
             slot = self._current
             assert slot is not None, "only hosts change disks"
             assert slot.disk_faults is not None, "without a fault no change is refused"
+            self._engine_event(slot.id, {"kind": CALL_INTERRUPTED})
+            self.interrupted_calls.append((slot.id, self._now_ns))
             self._mutate(PeerKill(at_ns=self._now_ns, peer=slot.id), -1)
             self._mutate_later(PeerResurrect(at_ns=slot.disk_faults.restart_ns, peer=slot.id))
             return False

@@ -10,8 +10,9 @@ import msgspec
 from simharness.assertions.claims import claim_of, milliseconds
 from simharness.bundle.event_encoding import encode_line
 from simharness.contracts.assertions import Evidence, Verdict
+from simharness.contracts.disk import interrupted_call_note
 from simharness.contracts.program_events import PROGRAM_FAILED, program_report
-from simharness.contracts.records import EventRecord, Record
+from simharness.contracts.records import CALL_INTERRUPTED, EventRecord, Record
 from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.safe_repr import printable, without_controls
 from simharness.properties.session_options import Session, short
@@ -183,10 +184,19 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
     return Failure(
         kind=failed.kind,
         headline=headline,
-        evidence=(*_lines(shown, records), *report),
+        evidence=(*_lines(shown, records), *report, *_interruption(records)),
         claim=claim_of(failed),
         **fields,
     )
+
+
+def _interruption(records: Sequence[Record]) -> list[str]:
+    """Return a note on the first call in which a fault of its disk has crashed a host, if there is one."""
+    return [
+        f"note: {interrupted_call_note(str(record.host_id), record.virtual_time_ns)}"
+        for record in records
+        if isinstance(record, EventRecord) and record.event["kind"] == CALL_INTERRUPTED
+    ][:1]
 
 
 def _lines(evidence: Sequence[Evidence], records: Sequence[Record]) -> tuple[str, ...]:

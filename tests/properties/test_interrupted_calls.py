@@ -1,0 +1,70 @@
+"""A disk crash interrupts a call: the report says so, and the host of the documentation passes (ruling M11)."""
+
+from itertools import pairwise
+
+import pytest
+
+import simharness as sim
+from tests.documents import block
+from tests.properties.running import explore
+
+_DOCUMENTED = {"sim": sim}
+exec(block("docs/your_protocol.md", "test", "crash").text, _DOCUMENTED)  # noqa: S102
+
+
+class Returning(_DOCUMENTED["Journal"]):
+    def tick(self, now_ns):
+        return list(super().tick(now_ns))
+
+
+JOURNAL = sim.JsonKind(f"{__name__}:JOURNAL", _DOCUMENTED["Journal"])
+RETURNING = sim.JsonKind(f"{__name__}:RETURNING", Returning)
+ON_WALL_CLOCK = sim.JsonKind(f"{__name__}:ON_WALL_CLOCK", _DOCUMENTED["Journal"])
+ON_WALL_CLOCK.uses_wall_clock = True
+
+
+@sim.check
+def no_gap(run):
+    """The log never shrinks, and no more than one write is without an event."""
+    lengths = [event for event in run.lines if event.kind in {"Stored", "Recovered"}]
+    steps = [(after, after.event["length"] - before.event["length"]) for before, after in pairwise(lengths)]
+    return sim.Finding(len(steps), [event for event, step in steps if step not in {0, 1}])
+
+
+def machine_of(kind):
+    class NoGap(sim.SimulationMachine):
+        scenarios, faults, assertions = sim.meshes(kind, peers=1), sim.swarm(sim.DISK_CRASH), (no_gap,)
+        max_duration_ms, budget = 1_000, 20
+
+    return NoGap
+
+
+def crash_at_second_sync(kind) -> str:
+    return f"""
+name = "crash"
+seed = 0
+duration_ns = 1_000_000_000
+peers = [{{ id = "a", kind = "{kind.kind_tag}" }}]
+assertions = [{{ kind = "check", function = "{__name__}:no_gap" }}]
+mutations = [
+    {{ at_ns = 1, kind = "clock_offset", peer = "a", offset_ns = 5 }},
+    {{ at_ns = 300_000_000, kind = "disk_crash", peer = "a", nth = 4, duration_ns = 300_000_000, kept_ppm = 1_000_000 }},
+]
+"""
+
+
+@pytest.mark.parametrize(("kind", "code"), [(JOURNAL, 0), (ON_WALL_CLOCK, 0), (RETURNING, 1)])
+def test_yielded_events_survive_a_crash_and_a_failure_names_the_call(simharness, kind, code):
+    """Each run records the interrupted call. Only a failure has the note."""
+    simharness.directory.joinpath("crash.toml").write_text(crash_at_second_sync(kind))
+    done = simharness("run", "crash.toml", "--out", "out", "--no-page")
+    assert (done.code, "a disk fault crashed a during a call at 3" in done.out) == (code, bool(code)), done
+    assert simharness.directory.joinpath("out/events.ndjson").read_text().count('"CallInterrupted"') == 1
+
+
+@pytest.mark.slow
+def test_the_documented_host_passes_and_the_report_of_another_names_the_call():
+    """The other host returns its events at the end of the call."""
+    ledger, error = explore(machine_of(JOURNAL))
+    assert (error, ledger.counters["disk_crash"] > 0) == (None, True)
+    assert "note: a disk fault crashed a during a call" in str(explore(machine_of(RETURNING))[1])
