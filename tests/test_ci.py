@@ -44,10 +44,10 @@ class Night:
         shutil.copytree(ROOT.joinpath(".ci"), root.joinpath(".ci"))
         root.joinpath("tests").symlink_to(ROOT.joinpath("tests"))
         stand_ins = [programs.joinpath(tool) for tool in TOOLS] + [root / ".ci/wheels", root / ".ci/without_systems"]
-        for version in ("dev", "3.11", "3.12", "3.13", "3.14", "torch"):
+        for version in ("dev", "3.11", "3.12", "3.13", "3.14", "torch", "oldest"):
             inside = root.joinpath("made", version, "bin")
             inside.mkdir(parents=True)
-            stand_ins += [inside.joinpath(tool) for tool in ("pip", "pytest", "simharness")]
+            stand_ins += [inside.joinpath(tool) for tool in ("pip", "pytest", "simharness", "uv")]
         for place in stand_ins:
             place.write_text(STAND_IN, encoding="utf-8")
             place.chmod(0o755)
@@ -101,6 +101,7 @@ def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
     assert night.of("without_systems") == [["tests"]]
     named = [words[words.index("-m") + 1] for words in night.of("pytest") if "-m" in words]
     assert set(named) == {""}
+    assert ["lowest-direct" in words for words in night.of("uv")] == [True]
     for version in ("3.11", "3.12", "3.13", "3.14"):
         assert f"Python {version}" in night.outcome.stdout
         assert ["-m", "venv", f".venv-ci/{version}"] in night.of(f"python{version}")

@@ -5,12 +5,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial
 from hashlib import shake_256
+from inspect import signature
 from types import FunctionType
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis.control import current_build_context
 from hypothesis.stateful import INVARIANT_MARKER, get_state_machine_test, invariant
+from hypothesis.strategies import data, just
 
 from simharness.contracts.scenario import Scenario
 from simharness.core.code_reference import load_reference, reference_of
@@ -119,11 +121,11 @@ class SeededExamples:
     @cached_property
     def _run(self) -> Callable[[bytes], object]:
         """Runs the example whose draws are these bytes. The search of Hypothesis would first run the simplest one."""
-        test = get_state_machine_test(
-            self._recorder,
-            settings=settings(machine_settings(self._machine), database=None, suppress_health_check=list(HealthCheck)),
-        )
-        return test.hypothesis.fuzz_one_input  # type: ignore[attr-defined, no-any-return]
+        chosen = settings(machine_settings(self._machine), database=None, suppress_health_check=list(HealthCheck))
+        test: Any = get_state_machine_test(self._recorder, settings=chosen)
+        if signature(test).parameters:  # in older versions of Hypothesis it takes the class of the machine
+            test = chosen(given(just(self._recorder), data())(test.hypothesis.inner_test))
+        return test.hypothesis.fuzz_one_input  # type: ignore[no-any-return]
 
     @cached_property
     def _recorder(self) -> Any:
