@@ -1,6 +1,6 @@
 """Wall clocks with offset and drift, and hosts that use them for timeouts (rulings K2, M3). The queue keeps virtual time."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from inspect import isgenerator
 from typing import Final, NamedTuple, cast
@@ -79,7 +79,7 @@ class WallClockHost:
             self._observer.skewed(self.id, now_ns, shown_ns)
         return shown_ns
 
-    def _translated(self, actions: Sequence[Action], shown_ns: int, now_ns: int) -> Sequence[Action]:
+    def _translated(self, actions: Iterable[Action], shown_ns: int, now_ns: int) -> Sequence[Action]:
         """Convert the times of timers to virtual time. The actions of a generator still take effect one by one (ruling M11)."""
         translated = map(partial(self._in_virtual_time, shown_ns, now_ns), actions)
         return cast("Sequence[Action]", translated) if isgenerator(actions) else list(translated)

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import find, given, settings
 from hypothesis import seed as with_seed
 from hypothesis import strategies as st
+from hypothesis.stateful import RULE_MARKER
 
 from simharness.contracts.mutations import (
     MUTATION_TYPES,
@@ -50,10 +51,14 @@ def stages():
     return meshes(kind="stage", peers=3, initial_state="cold", config={"name": "s", "address": "x:1"})
 
 
+def _rules_of(machine):
+    return [name for name in dir(machine) if hasattr(getattr(machine, name), RULE_MARKER)]
+
+
 def test_every_mutation_kind_has_a_rule():
     """A kind that the contract gains needs a rule, a maker and a name of its own."""
     machine = type("Everything", (SimulationMachine,), {"faults": EVERY})
-    rules = [rule.function.__name__ for rule in machine.setup_state().rules]
+    rules = _rules_of(machine)
     assert sorted(rules) == sorted((*FAULTS, "advance", "after_event", "snapshot", "idle"))
     assert tuple(of.__struct_config__.tag for of in MUTATION_TYPES) == tuple(FAULTS)
 
@@ -62,7 +67,7 @@ def test_a_machine_has_only_the_rules_of_its_swarm():
     """Kinds outside the swarm cost nothing; a subclass with another swarm gets its own rules back."""
     calm = type("Calm", (SimulationMachine,), {})
     cut = type("Cut", (calm,), {"faults": swarm("partition")})
-    names = {machine: [rule.function.__name__ for rule in machine.setup_state().rules] for machine in (calm, cut)}
+    names = {machine: _rules_of(machine) for machine in (calm, cut)}
     assert sorted(names[calm]) == ["advance", "idle", "snapshot"]
     assert sorted(names[cut]) == ["advance", "after_event", "idle", "partition", "snapshot"]
 

@@ -45,7 +45,7 @@ name = "crash"
 seed = 0
 duration_ns = 1_000_000_000
 peers = [{{ id = "a", kind = "{kind.kind_tag}" }}]
-assertions = [{{ kind = "check", function = "{__name__}:no_gap" }}]
+assertions = [{{ kind = "{__name__}:no_gap" }}]
 mutations = [
     {{ at_ns = 1, kind = "clock_offset", peer = "a", offset_ns = 5 }},
     {{ at_ns = 300_000_000, kind = "disk_crash", peer = "a", nth = 4, duration_ns = 300_000_000, kept_ppm = 1_000_000 }},
