@@ -21,22 +21,14 @@ def add_seed_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--out", metavar="FILE", help="row file, NDJSON; a sweep that was stopped goes on from it")
 
 
-def add_guided_option(parser: argparse.ArgumentParser) -> None:
-    """Add `--guided`."""
-    parser.add_argument("--guided", action="store_true", help="vary the examples that reached rare event patterns")
-
-
 def chosen_seeds(args: argparse.Namespace) -> tuple[int, int]:
     """Return the first seed of a sweep, and the one after its last.
 
     Raises:
-        InputError: If not exactly one of `--seeds` and `--seed` was given, or `--seed` with `--guided`.
+        InputError: If not exactly one of `--seeds` and `--seed` was given.
     """
     if (args.seeds is None) == (args.seed is None):
         raise InputError(file="(command line)", field="--seeds", rule="give either --seeds A..B or --seed S")
-    if args.seed is not None and getattr(args, "guided", False):
-        rule = "a guided example depends on the runs before it; give --seeds A..B, or replay a failure by its file"
-        raise InputError(file="(command line)", field="--seed", rule=rule)
     return seeds(args.seeds) if args.seeds is not None else (args.seed, args.seed + 1)
 
 

@@ -13,7 +13,7 @@ from simharness.bundle.output_paths import check_writable, put_file
 from simharness.cli import argument_types, formatting, progress
 from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
-from simharness.cli.seed_options import add_guided_option, add_seed_options, chosen_seeds
+from simharness.cli.seed_options import add_seed_options, chosen_seeds
 from simharness.contracts.scenario import Scenario
 from simharness.core.limits import BUDGET_RULES, RUNAWAY
 from simharness.core.safe_repr import describe_exception
@@ -37,7 +37,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="the name of a library property, a scenario file, or a property (tests/test_x.py::TestX)",
     )
     add_seed_options(parser)
-    add_guided_option(parser)
     parser.add_argument("--stop-at-first", action="store_true", help="end with the first seed that fails")
     parser.add_argument("--shrink", action="store_true", help="shrink the first failing scenario")
     argument_types.add_swim_options(parser)
@@ -46,7 +45,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run every seed that the row file does not hold yet; report over all of them."""
     first, last = chosen_seeds(args)
-    task = Task(args.target, args.swim_profile, tuple(dict.fromkeys(args.swim_defect)), args.guided)
+    task = Task(args.target, args.swim_profile, tuple(dict.fromkeys(args.swim_defect)))
     task.check()
     totals = Totals()
     check_writable(SWEEPS.joinpath("x.toml"))
@@ -113,10 +112,6 @@ def _report(
         print(
             f"resumed      {resumed} of these rows were in {printable(args.out)} already; remove it to run them again"
         )
-    if task.is_guided:
-        print(
-            f"variants     {totals.variants} of {formatting.count(totals.seeds, 'run')} aimed at a rare event pattern"
-        )
     if totals.faults:
         print(f"effects      {_counts(totals.faults)}")
     for kind in totals.silent:
@@ -153,11 +148,7 @@ def what_is_wrong(outcomes: Mapping[str, int]) -> str:
 
 def _switched_on(task: Task) -> str:
     profile = "" if task.profile is None else f", swim profile {task.profile}"
-    return (
-        (", guided" if task.is_guided else "")
-        + profile
-        + (f", defects switched on: {', '.join(task.defects)}" if task.defects else "")
-    )
+    return profile + (f", defects switched on: {', '.join(task.defects)}" if task.defects else "")
 
 
 def _counts(counts: Any) -> str:
@@ -173,10 +164,8 @@ def _write_scenario(
     if example.failed_assert is not None and not args.json:
         print(f"error        {printable(describe_exception(example.failed_assert))}")
     stem = f"{task.name if task.name in PROPERTIES else default_name(task.target)}-{row['seed']}"
-    stem += f"-guided-from-{chosen_seeds(args)[0]}" if task.is_guided else ""  # the first seed changes the example
     shown_by_file = _shown_by_file(row)
-    origin = f"a guided sweep of {task.name} from seed {chosen_seeds(args)[0]}" if task.is_guided else task.name
-    about = f"# Seed {row['seed']} of {origin}.\n#\n# reproduces: {_what_failed(row)}\n"
+    about = f"# Seed {row['seed']} of {task.name}.\n#\n# reproduces: {_what_failed(row)}\n"
     expected = "fail-until-fix" if shown_by_file else "pass-now"
     header = f"{about}# expected: {expected}\n# extends: none\n\n"
 
@@ -206,11 +195,7 @@ def _write_scenario(
             replay = with_hash_seed(replay, difference.hash_seeds)
             replay += "  # not shrunk; use `shrink` in place of `run`" if args.shrink else ""
         return replay, str(place)
-    words = ["simharness", "sweep", task.target]
-    if task.is_guided:  # the example depends on all runs before it
-        words += ["--guided", "--seeds", f"{chosen_seeds(args)[0]}..{row['seed'] + 1}"]
-    else:
-        words += ["--seed", str(row["seed"])]
+    words = ["simharness", "sweep", task.target, "--seed", str(row["seed"])]
     words += [] if task.profile is None else ["--swim-profile", task.profile]
     words += [word for defect in task.defects for word in ("--swim-defect", defect)]
     return shlex.join(words) + ("  (not shrunk: no assertion of the file shows it)" if args.shrink else ""), str(place)

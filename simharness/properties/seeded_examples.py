@@ -3,20 +3,18 @@
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cached_property, partial
+from functools import cached_property
 from hashlib import shake_256
 from inspect import signature
 from types import FunctionType
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
 from hypothesis import HealthCheck, given, settings
-from hypothesis.control import current_build_context
 from hypothesis.stateful import INVARIANT_MARKER, get_state_machine_test, invariant
 from hypothesis.strategies import data, just
 
 from simharness.contracts.scenario import Scenario
 from simharness.core.code_reference import load_reference, reference_of
-from simharness.core.draw_log import DrawLog
 from simharness.core.errors import EngineAbort, InputError, SimharnessError
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.safe_repr import describe_exception
@@ -36,16 +34,12 @@ _ATTEMPTS: Final = 100
 """So many examples of a seed may be abandoned, because a strategy rejects a draw."""
 _BYTES: Final = 1 << 16
 """More than Hypothesis lets one example draw."""
-_WIDEST: Final = 1 << 64
-"""A row cannot hold a draw from a wider range."""
 
 
 class Example(NamedTuple):
     """A scenario of a sweep."""
 
     scenario: Scenario
-    draws_ns: tuple[int, ...] = ()
-    """The virtual time of each draw; empty if all were made before the run."""
     run: tuple[Run, Effects] | None = None
     """Its run, if it had to run to be drawn."""
     failed_assert: BaseException | None = None
@@ -80,10 +74,10 @@ class SpaceExamples:
     def __init__(self, space: Space, limits: Limits) -> None:
         self.name, self._space, self._limits = space.name, space, limits
 
-    def example(self, seed: int, log: DrawLog) -> Example:
+    def example(self, seed: int) -> Example:
         """Return an example. All its numbers are drawn before the run."""
         with _code_of_user(self.name, seed):
-            return Example(self._space.scenario(seed, log), limits=self._limits)
+            return Example(self._space.scenario(seed), limits=self._limits)
 
 
 class _ExampleEndedError(Exception):
@@ -96,14 +90,13 @@ class SeededExamples:
     def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
         self.name, self._machine = name, machine
 
-    def example(self, seed: int, log: DrawLog) -> Example:
+    def example(self, seed: int) -> Example:
         """Run an example and return it, with the faults that the rules of the property have injected.
 
         Raises:
             InputError: If the strategies of the property reject everything, or its code raises an error that is no `assert`.
         """
         recorder = self._recorder
-        recorder.draw_log = log
         for attempt in range(_ATTEMPTS):
             recorder.begun = recorder.found = None
             with _code_of_user(self.name, seed), suppress(_ExampleEndedError):
@@ -115,7 +108,6 @@ class SeededExamples:
                     return (recorder.found or recorder.begun.so_far())._replace(failed_assert=error)  # type: ignore[no-any-return]
             if recorder.found is not None:
                 return recorder.found  # type: ignore[no-any-return]
-            log.restart()
         raise InputError(file=self.name, field="scenarios", rule=f"gave no example in {_ATTEMPTS} attempts")
 
     @cached_property
@@ -138,47 +130,24 @@ class _Recorder(SimulationMachine):
 
     begun: ClassVar["_Recorder | None"]
     found: ClassVar[Example | None]
-    draw_log: ClassVar[DrawLog]
 
     def __init__(self) -> None:
         super().__init__()
         type(self).begun = self
-        self._draws_ns: list[int] = []
-        provider: Any = current_build_context().data.provider
-        provider.draw_integer = partial(self._logged_integer, provider.draw_integer)
-        provider.draw_boolean = partial(self._logged_boolean, provider.draw_boolean)
-
-    def _logged_integer(
-        self, draw: Callable[..., int], min_value: int | None = None, max_value: int | None = None, **options: Any
-    ) -> int:
-        drawn = draw(min_value, max_value, **options)
-        if min_value is None or max_value is None or not 0 < max_value - min_value < _WIDEST:
-            return drawn
-        return min_value + self._logged(max_value - min_value + 1, drawn - min_value)
-
-    def _logged_boolean(self, draw: Callable[[float], bool], p: float = 0.5) -> bool:
-        """Leave out nearly certain draws. Before each step, one of them decides whether the example continues."""
-        drawn = draw(p)
-        return bool(self._logged(2, drawn)) if 0 < round(p * 256) < 256 else drawn  # noqa: PLR2004  # the provider reads one byte
-
-    def _logged(self, bound: int, drawn: int) -> int:
-        self._draws_ns.append(self.now_ns if hasattr(self, "run") else 0)
-        return self.draw_log.unnamed(bound, drawn)
 
     @invariant()
     def assertions_hold(self) -> None:
-        """Judge nothing. The next step begins after this call."""
-        self.draw_log.begin_step()
+        """Judge nothing."""
 
     def so_far(self) -> Example:
         """Return the example until now."""
-        return Example(self.run.scenario(self.name), tuple(self._draws_ns), limits=self._limits)
+        return Example(self.run.scenario(self.name), limits=self._limits)
 
     def _judge(self, *, in_time: bool) -> None:
         del in_time
         played = self.run.finish(self.name)
         self._concluded = True
-        type(self).found = Example(played.scenario, tuple(self._draws_ns), (played, self._delays), limits=self._limits)
+        type(self).found = Example(played.scenario, (played, self._delays), limits=self._limits)
 
     def _report(self, conclusion: Conclusion) -> NoReturn:
         """End an example whose run was aborted."""

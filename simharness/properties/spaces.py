@@ -10,7 +10,6 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.contracts.scenario import Scenario
-from simharness.core.draw_log import DrawLog
 from simharness.core.rng import Root
 from simharness.properties.assertion_templates import Declared, Facts, bound
 from simharness.properties.number_strategies import ints, seeds
@@ -31,16 +30,13 @@ class Space(msgspec.Struct, frozen=True, kw_only=True):
     """Builds a complete scenario from the numbers, without assertions. The seed is set afterwards."""
     assertions: tuple[Declared, ...] = ()
 
-    def scenario(self, seed: int, log: DrawLog | None = None) -> Scenario:
-        """Return the scenario of a seed: a pure function of the space, the seed, and the draws that `log` keeps.
+    def scenario(self, seed: int) -> Scenario:
+        """Return the scenario of a seed: a pure function of the space and the seed.
 
         The numbers come from the stream ("mutation", 0) under the seed, one draw each; the scenario's own seed is the same.
         """
-        stream, log = Root(seed).mutation(0), log or DrawLog()
-        drawn = {
-            name: values[log.named(name, len(values), stream.below(len(values)))]
-            for name, values in self.numbers.items()
-        }
+        stream = Root(seed).mutation(0)
+        drawn = {name: values[stream.below(len(values))] for name, values in self.numbers.items()}
         return self.with_assertions(self.base(drawn, seed))
 
     def base(self, numbers: Numbers, seed: int) -> Scenario:

@@ -93,7 +93,7 @@ def _answers(client: "Client", setup: WorkerSetup, items: Iterator[object]) -> I
 
 
 def _batches(items: list[object], most: int) -> list[list[object]]:
-    """Split items evenly into at most so many lists. A guide gives few at a time, and all threads should get some."""
+    """Split items evenly into at most so many lists. All threads should get some of the last ones."""
     size = max(1, -(-len(items) // max(most, 1)))
     return [items[first : first + size] for first in range(0, len(items), size)]
 

@@ -4,7 +4,6 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Any, Final, TypeVar
 
 from simharness.sweep import dask_cluster
-from simharness.sweep.guided_search import ExampleId, Guide
 from simharness.sweep.process_pool import ordered
 from simharness.sweep.row_file import Row, RowFile
 
@@ -26,7 +25,7 @@ def rows(
     """Yield the row of each item, in order. Take the first ones from the file, and add the others to it.
 
     Args:
-        items: What to run. An iterator that is exhausted is asked again after each row, so items may depend on rows.
+        items: What to run.
         run: Returns the row of an item, in any process.
         jobs: The number of processes.
         file: The results of an earlier sweep, if there is a file.
@@ -54,23 +53,19 @@ def rows(
 def rows_of_seeds(
     first: int,
     last: int,
-    run: Callable[[ExampleId], Row],
+    run: Callable[[int], Row],
     jobs: int,
     *,
-    is_guided: bool,
     shared: Row,
     file: RowFile | None = None,
     start: Callable[[], Any] = int,
     dask: str | None = None,
 ) -> Generator[Row]:
     """Yield the rows of the seeds `first` to `last` (excluded), as `rows` does. `shared` are fields that all of them have."""
-    guide = Guide(first, last) if is_guided else None
-    examples = guide or map(ExampleId, range(first, last))
     jobs = 1 if last - first <= _FEW and dask is None else jobs
-    for row in rows(examples, run, jobs, file=file, fields=lambda one: shared | one.fields(), start=start, dask=dask):
-        if guide is not None:
-            guide.learn(row)
-        yield row
+    yield from rows(
+        range(first, last), run, jobs, file=file, fields=lambda seed: shared | {"seed": seed}, start=start, dask=dask
+    )
 
 
 def _held(
@@ -83,8 +78,6 @@ def _held(
         if item is None:
             break
         wanted = fields(item)
-        if ("guided" in row) != ("guided" in wanted):
-            raise file.foreign(place, f"a sweep {'with' if 'guided' in row else 'without'} --guided wrote it")
         if {name: row.get(name) for name in wanted} != wanted:
             words = [f"{name} {value}" for name, value in wanted.items()]
             raise file.foreign(place, f"it does not hold {', '.join(words)}")

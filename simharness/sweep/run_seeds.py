@@ -5,7 +5,6 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from simharness.core.draw_log import DrawLog
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import printable
 from simharness.properties import session_options
@@ -15,7 +14,6 @@ from simharness.properties.session_options import KINDS, Options
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
 from simharness.sweep import resumable
-from simharness.sweep.guided_search import ExampleId
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.seed_run import FileSource, Row, Source, row_of
 
@@ -29,7 +27,6 @@ class Task(NamedTuple):
     target: str
     profile: str | None
     defects: tuple[str, ...]
-    is_guided: bool = False
 
     @property
     def name(self) -> str:
@@ -45,10 +42,7 @@ class Task(NamedTuple):
         self.options.check(KINDS)
         _source.cache_clear()  # the file may have changed since an earlier sweep in this process
         source = self.source()
-        self.options.refuse_if_unused(source.example(seed, DrawLog()).scenario for seed in range(_EXAMPLES_TO_SEARCH))
-        if isinstance(source, FileSource) and self.is_guided:
-            rule = "a scenario file has fixed faults; name a property, such as tests/test_x.py::TestX, or a space"
-            raise InputError(file="(command line)", field="--guided", rule=rule)
+        self.options.refuse_if_unused(source.example(seed).scenario for seed in range(_EXAMPLES_TO_SEARCH))
 
     def source(self) -> Source:
         """Return the source of the scenarios. Each process reads it once."""
@@ -56,7 +50,7 @@ class Task(NamedTuple):
 
     def example_of(self, row: Row) -> Example:
         """Draw the example of a row again."""
-        return self.source().example(row["seed"], DrawLog(row.get("kept")))
+        return self.source().example(row["seed"])
 
     @property
     def options(self) -> SwimOptions:
@@ -91,7 +85,6 @@ def rows(
         last,
         partial(_row, task),
         jobs,
-        is_guided=task.is_guided,
         shared=shared,
         file=file,
         start=task.source,
@@ -99,5 +92,5 @@ def rows(
     )
 
 
-def _row(task: Task, example: ExampleId) -> Row:
-    return row_of(task.source(), example.seed, KINDS, example.kept)
+def _row(task: Task, seed: int) -> Row:
+    return row_of(task.source(), seed, KINDS)

@@ -1,7 +1,6 @@
 """One seed of a sweep: its scenario, its run, its row. The row does not depend on the process that computes it."""
 
 import hashlib
-from bisect import bisect_right
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final, Literal, Protocol
@@ -12,7 +11,6 @@ from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import kind_of
 from simharness.contracts.scenario import Scenario, faults_of
-from simharness.core.draw_log import LARGEST, DrawLog
 from simharness.core.errors import EngineAbort
 from simharness.core.limits import Limits
 from simharness.core.safe_repr import file_and_line
@@ -21,8 +19,6 @@ from simharness.properties.effects import Effects
 from simharness.properties.seeded_examples import Example
 from simharness.scenario.emit import emit
 from simharness.simulation import Run, simulate
-from simharness.sweep.event_patterns import event_patterns
-from simharness.sweep.guided_search import ExampleId, GuidedRow
 
 TWICE_EVERY: Final = 20
 """One seed in twenty runs twice, and both runs must have the same digest."""
@@ -44,7 +40,7 @@ class Abort(msgspec.Struct):
     rule: str
 
 
-class RowForm(GuidedRow, msgspec.Struct):
+class RowForm(msgspec.Struct):
     """The fields that a row from a file must have."""
 
     space: str
@@ -65,8 +61,8 @@ class Source(Protocol):
         """Its name in rows."""
         ...
 
-    def example(self, seed: int, log: DrawLog) -> Example:
-        """Return an example; a pure function of the seed and of the draws that `log` keeps."""
+    def example(self, seed: int) -> Example:
+        """Return an example; a pure function of the seed."""
         ...
 
 
@@ -76,19 +72,17 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     base: Scenario
 
-    def example(self, seed: int, log: DrawLog) -> Example:
+    def example(self, seed: int) -> Example:
         """Return the file's scenario with another seed."""
-        del log
         return Example(msgspec.structs.replace(self.base, seed=seed))
 
 
-def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] | None = None) -> Row:
-    """Run one seed and return its row. A guided sweep says which draws are `kept`, and gets all draws and the event patterns."""
-    example, log = ExampleId(seed, kept), DrawLog(kept)
-    scenario, draws_ns, run, failed_assert, aborted, limits = source.example(seed, log)
+def row_of(source: Source, seed: int, kinds: KindRegistry) -> Row:
+    """Run one seed and return its row."""
+    scenario, run, failed_assert, aborted, limits = source.example(seed)
     head: Row = {
         "space": source.name,
-        **example.fields(),
+        "seed": seed,
         "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
     }
     try:
@@ -98,18 +92,10 @@ def row_of(source: Source, seed: int, kinds: KindRegistry, kept: dict[str, int] 
         result = _judged(played, effects)
         if seed % TWICE_EVERY == 0 and simulate(scenario, kinds).digest != result["events_sha256"]:
             result["outcome"] = "Diverged"
-        records = played.records
     except EngineAbort as abort:
         result = {"outcome": "Abort", "error": {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}}
-        records = ()
     if failed_assert is not None:  # without its text, which may hold a set or an address
         result |= {"outcome": "Fail", "failed_assert": file_and_line(failed_assert)}
-    if kept is not None:
-        first_ns = event_patterns(records, {peer.id for peer in scenario.peers})
-        draws_ns = draws_ns or (0,) * len(log.values)
-        result |= example.fields_for_guide(
-            log, {name: bisect_right(draws_ns, at_ns) for name, at_ns in first_ns.items()}
-        )
     return head | result
 
 
@@ -154,8 +140,6 @@ class Totals:
 
     def __init__(self) -> None:
         self.seeds = 0
-        self.variants = 0
-        """The runs of a guided sweep that keep draws of an earlier one."""
         self.outcomes: Counter[str] = Counter()
         self.verdicts: Counter[str] = Counter()
         self.faults: dict[str, int] = {}
@@ -170,7 +154,6 @@ class Totals:
         """Count one row."""
         self.seeds += 1
         self.first = self.first or dict(row)
-        self.variants += any(value != LARGEST for value in row.get("kept", {}).values())
         outcome = row["outcome"]
         self.outcomes[outcome] += 1
         self.verdicts.update(row.get("verdicts", {}))

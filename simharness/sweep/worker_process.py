@@ -108,8 +108,8 @@ def result_of(answer: bytes) -> Any:
 
 
 def lost_worker_error(item: object, how: str) -> InputError:
-    """Return the error for an item whose process has ended. It names the seed, if the item has one."""
-    run = f"the run of seed {item.seed}" if hasattr(item, "seed") else "one of its runs"
+    """Return the error for an item whose process has ended. It names the seed, if the item is one."""
+    run = f"the run of seed {item}" if isinstance(item, int) else "one of its runs"
     return InputError(file="(system)", field="(processes)", rule=f"a worker process ended by itself, {how}, in {run}")
 
 

@@ -25,7 +25,6 @@ from simharness.contracts.mutations import (
     kind_of,
 )
 from simharness.contracts.records import MutationRecord
-from simharness.core.draw_log import DrawLog
 from simharness.core.errors import InputError
 from simharness.properties import SimulationMachine, meshes, relayed, scenarios, swarm
 from simharness.properties.fault_state import FaultState
@@ -142,7 +141,7 @@ def test_faults_hit_only_chosen_peers(peers, chosen):
     machine = type("Chosen", (SimulationMachine,), {"faults": faults, "max_duration_ms": 1_000})
     machine.scenarios = meshes({StreamKind(): 3, StoringKind(): 2})
     examples = SeededExamples("chosen", machine)
-    runs = [simulate(examples.example(seed, DrawLog()).scenario, KINDS) for seed in range(12)]
+    runs = [simulate(examples.example(seed).scenario, KINDS) for seed in range(12)]
     mutations = [record.mutation for run in runs for record in run.records if isinstance(record, MutationRecord)]
     for mutation in mutations:
         match mutation:

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from simharness.contracts.assertions import AllAliveAt, ConvergenceAfter, EventCount, NamedCheck
 from simharness.contracts.mutations import Partition, PeerKill, kind_of
-from simharness.core.draw_log import DrawLog
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.properties import ConvergenceAfter as Convergence
@@ -141,7 +140,7 @@ def test_a_disagreement_is_seen():
 @pytest.mark.parametrize("name", PROPERTIES)
 def test_stream_and_bundle_agree_on_the_examples_of_the_library(name):
     """The machine stops at a Fail of the stream, and reports that of the bundle."""
-    drawn = examples_of_machine(name, property_named(name)).example(1, DrawLog()).scenario
+    drawn = examples_of_machine(name, property_named(name)).example(1).scenario
     built_in = tuple(assertion for assertion in drawn.assertions if not isinstance(assertion, NamedCheck))
     run = simulate(replace(drawn, assertions=built_in), KINDS)
     assert disagreements(run.ordered, run.verdicts, stream(run.scenario, run.records, run.termination)) == []

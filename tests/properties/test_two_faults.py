@@ -5,7 +5,6 @@ from itertools import pairwise
 import pytest
 
 import simharness as sim
-from simharness.core.draw_log import DrawLog
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.session_options import KINDS
 from simharness.simulation import simulate
@@ -91,5 +90,5 @@ class OneHolder(sim.SimulationMachine):
 def test_a_late_answer_reaches_the_next_process():
     """One example in fifty finds it."""
     examples = SeededExamples("one_holder", OneHolder)
-    runs = (simulate(examples.example(seed, DrawLog()).scenario, KINDS) for seed in range(200))
+    runs = (simulate(examples.example(seed).scenario, KINDS) for seed in range(200))
     assert any(verdict.outcome == "Fail" for run in runs for verdict in run.verdicts)

@@ -16,7 +16,6 @@ from hypothesis import strategies as st
 from simharness.cli.main import main
 from simharness.core.errors import InputError
 from simharness.sweep import dask_cluster
-from simharness.sweep.guided_search import ExampleId
 from tests.cli.support import HOLDS, Terminal, command, environment
 from tests.sweep.test_process_pool import kills_its_worker
 from tests.sweep.test_sweep_of_a_property import write
@@ -178,7 +177,7 @@ def test_idle_processes_are_replaced_if_dead_and_end_after_their_sweep(monkeypat
 
 
 class _Refilled:
-    """An iterator that continues when its list gets new items, as a guide does."""
+    """An iterator that continues when its list gets new items."""
 
     def __init__(self, items: list[int]) -> None:
         self._items = items
@@ -212,15 +211,15 @@ def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: C
 
 def test_a_run_that_kills_its_workers_is_named() -> None:
     with pytest.raises(InputError, match="exit code 7, in the run of seed 9"):
-        list(dask_cluster.ordered(kills_its_worker, iter([ExampleId(9)]), "", 1))
+        list(dask_cluster.ordered(kills_its_worker, iter([9]), "", 1))
 
 
-def kills_at_seed_77(example: ExampleId) -> int:
-    return os._exit(7) if example.seed == 77 else example.seed
+def kills_at_seed_77(seed: int) -> int:
+    return os._exit(7) if seed == 77 else seed
 
 
 def test_short_runs_share_a_task_and_keep_their_seeds() -> None:
-    seeds = dask_cluster.ordered(kills_at_seed_77, map(ExampleId, range(200)), "", 2)
+    seeds = dask_cluster.ordered(kills_at_seed_77, iter(range(200)), "", 2)
     assert list(islice(seeds, 40)) == list(range(40))
     with pytest.raises(InputError, match="in the run of seed 77"):
         list(seeds)

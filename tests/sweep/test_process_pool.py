@@ -13,7 +13,6 @@ from uuid import uuid4
 import pytest
 
 from simharness.core.errors import InputError, RefusedError
-from simharness.sweep.guided_search import ExampleId
 from simharness.sweep.process_pool import ordered
 from simharness.systems.supervisor.commands.pool import tallies
 from simharness.systems.supervisor.world.batch import Task, run_block
@@ -46,7 +45,7 @@ def refuses_the_first_late(number: int) -> None:
     raise ValueError(number)
 
 
-def kills_its_worker(_: ExampleId) -> None:
+def kills_its_worker(_: int) -> None:
     os._exit(7)
 
 
@@ -91,7 +90,7 @@ def test_what_stops_a_worker_is_told() -> None:
     with pytest.raises(InputError, match="a worker process ended by itself, exit code -9"):
         list(ordered(kills_itself, iter([int(signal.SIGKILL)]), 2))
     with pytest.raises(InputError, match="in the run of seed 9"):
-        list(ordered(kills_its_worker, iter([ExampleId(9)]), 2))
+        list(ordered(kills_its_worker, iter([9]), 2))
     with pytest.raises(KeyboardInterrupt):
         list(ordered(kills_itself, iter([int(signal.SIGTERM)]), 2))
 

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import ClassVar
 
 import pytest
+from hypothesis import strategies as st
 
 from simharness.contracts.checks import Finding, RunTrace, agree, check
-from simharness.core.draw_log import DrawLog
 from simharness.core.errors import InputError
 from simharness.properties import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
 from simharness.properties.seeded_examples import SeededExamples
@@ -160,29 +160,6 @@ def test_a_file_of_one_foreign_line_is_kept(simharness: Terminal) -> None:
     assert notes.read_text() == '{"space":"mine"}'
 
 
-def test_a_guided_sweep_counts_its_variants(simharness: Terminal) -> None:
-    """The first runs are new examples."""
-    sweep = ("sweep", write(simharness, "test_counted"), "--guided", "--jobs", "1", "--out", "rows", "--seeds")
-    assert "variants     0 of 16 runs" in simharness(*sweep, "0..16").out
-    said = simharness(*sweep, "0..24")
-    variants = 24 - simharness.directory.joinpath("rows").read_text().count('"kept":{}')
-    assert variants > 0
-    assert f"variants     {variants} of 24 runs" in said.out
-
-
-def test_the_file_of_a_guided_sweep_names_its_first_seed(simharness: Terminal) -> None:
-    """The example of a seed depends on the first seed of the sweep, so the name of its file has both."""
-    said = simharness("sweep", write(simharness, "test_named", most=0), "--guided", "--seeds", "7..9", "--json")
-    assert said.json["first_failing"]["replay"].endswith("-7-guided-from-7.toml")
-
-
-def test_a_guided_sweep_refuses_blind_rows(simharness: Terminal) -> None:
-    sweep = ("sweep", write(simharness, "test_blind"), "--seeds", "0..1", "--out", "rows")
-    simharness(*sweep)
-    said = simharness(*sweep, "--guided")
-    assert (said.code, "a sweep without --guided wrote it" in said.err) == (2, True)
-
-
 def test_rows_that_are_older_than_the_code_are_refused(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """A change may break other seeds than those that run again. Rows that are kept are counted."""
     sweep = ("sweep", write(simharness, "test_changed"), "--out", "rows", "--seeds")
@@ -225,12 +202,6 @@ def test_what_a_check_prints_is_no_part_of_the_json(simharness: Terminal) -> Non
     assert (said.json["outcomes"], "noise" in said.err) == ({"Pass": 1}, True)
 
 
-def test_one_seed_cannot_be_guided(simharness: Terminal) -> None:
-    """It would be the blind example, and could pass where the guided one has failed."""
-    said = simharness("sweep", "raft_under_faults", "--seed", "40", "--guided")
-    assert (said.code, "field: --seed\n" in said.err) == (2, True)
-
-
 def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
     """Else the summary would name a defect that no run had."""
     said = simharness("sweep", "raft_under_faults", "--seed", "0", "--swim-defect", "ONE_STEP_REFUTE")
@@ -270,7 +241,7 @@ class Idle(SimulationMachine):
 def test_a_seed_runs_one_example() -> None:
     """The search of Hypothesis runs the simplest example before each random one, which doubled the time of a sweep."""
     examples = SeededExamples("idle", Idle)
-    one, other, again = (examples.example(seed, DrawLog()).scenario for seed in (1, 2, 1))
+    one, other, again = (examples.example(seed).scenario for seed in (1, 2, 1))
     assert len(Idle._begun) == 3
     assert emit(one) == emit(again) != emit(other)
 
@@ -280,7 +251,13 @@ def test_a_property_without_examples_is_refused() -> None:
     """A filter that nothing passes ends in one structured error."""
     none = type("NoExample", (Idle,), {"__doc__": "Has none.", "scenarios": meshes(peers=2).filter(lambda _: False)})
     with pytest.raises(InputError, match="gave no example"):
-        SeededExamples("none", none).example(0, DrawLog())
+        SeededExamples("none", none).example(0)
+
+
+def test_an_error_in_a_strategy_names_its_seed() -> None:
+    broken = type("Broken", (Idle,), {"step_ms": st.just(0).map(lambda zero: 1 // zero), "__doc__": "Broken."})
+    with pytest.raises(InputError, match=r"(?s)seed 3.*ZeroDivisionError"):
+        SeededExamples("broken", broken).example(3)
 
 
 def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:

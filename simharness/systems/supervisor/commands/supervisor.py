@@ -12,7 +12,7 @@ import msgspec
 from simharness.cli import argument_types, formatting, progress
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.parser import add_actions, refuse_with
-from simharness.cli.seed_options import add_guided_option, add_seed_options, seeds
+from simharness.cli.seed_options import add_seed_options, seeds
 from simharness.core.choices import choose_defects
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_S
@@ -32,7 +32,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the actions of `simharness supervisor`."""
     summaries = {
         "batch": "run many seeds",
-        "sweep": "run seeds until the first violation, and minimise it; also guided, or on a cluster",
+        "sweep": "run seeds until the first violation, and minimise it; also on a cluster",
         "replay": "run one seed twice and its recorded schedule once, or the schedule of a file twice",
         "minimise": "write the smallest schedule of a failing seed as a scenario",
     }
@@ -54,7 +54,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     batch.add_argument("--shard", metavar="I/K", help="only the seeds that are I modulo K")
 
     add_seed_options(search)
-    add_guided_option(search)
     search.add_argument("--shape", choices=[*SHAPES, "both"], help="(both: each seed draws one)")
     _add_defects(search)
 

@@ -11,7 +11,6 @@ from simharness.cli.default_paths import SWEEPS
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.seed_options import chosen_seeds
 from simharness.core.choices import choose_defects
-from simharness.core.draw_log import DrawLog
 from simharness.sweep.resumable import rows_of_seeds
 from simharness.sweep.row_file import Row, RowFile
 from simharness.systems.supervisor.commands.seed import write_minimised
@@ -33,7 +32,7 @@ def run(args: argparse.Namespace) -> int:
     if row["violated"]:
         if not args.json:
             print(f"invariant {row['violated']}: {row['message']}", flush=True)
-        found = worlds.run(row["seed"], DrawLog(row.get("kept")), keep=True)
+        found = worlds.run(row["seed"], keep=True)
         small = write_minimised(
             found, task, SWEEPS.joinpath(f"supervisor-{found.seed}-{found.trace_hash[:8]}.toml"), quiet=args.json
         )
@@ -48,9 +47,7 @@ def _last_row(args: argparse.Namespace, worlds: Worlds, first: int, last: int) -
     out = nullcontext() if args.out is None else RowFile(Path(args.out), begins="shape", form=RowForm)
     jobs = args.jobs or os.cpu_count() or 1
     with out as file, progress.bar("sweeping", last - first, hidden=args.json) as show:
-        rows = rows_of_seeds(
-            first, last, worlds.row_of, jobs, is_guided=args.guided, file=file, shared=worlds.fields(), dask=args.dask
-        )
+        rows = rows_of_seeds(first, last, worlds.row_of, jobs, file=file, shared=worlds.fields(), dask=args.dask)
         with closing(rows):
             for done, row in enumerate(rows, 1):
                 show(done, f"{done} of {last - first}")

@@ -1,11 +1,10 @@
 """The parameters of one seed. Each is a keyed draw, so that fixing one of them changes no other."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final, Literal, get_args, get_origin
 
 import msgspec
 
-from simharness.core.draw_log import DrawLog
 from simharness.core.units import NS_PER_S, PPM
 from simharness.systems.supervisor.world.fault_modes import CLASS_SHARES, CLASSES, KINDS
 from simharness.systems.supervisor.world.schedule_source import Draws
@@ -53,9 +52,11 @@ FIELDS: Final = tuple(field.encode_name for field in msgspec.structs.fields(Prof
 
 
 def draw(
-    draws: Draws, shape: Shape | None = None, given: Mapping[str, Any] | None = None, log: DrawLog | None = None
+    draws: Draws, shape: Shape | None = None, given: Mapping[str, Any] | None = None, *, is_large: bool = False
 ) -> Profile:
-    """Draw the profile of a seed; what is `given`, under its scenario name, stands. `log` may replace draws.
+    """Draw the profile of a seed; what is `given`, under its scenario name, stands.
+
+    A large world has the maximum of steps, supervisors and fault kinds, and all its supervisors may hold the lock.
 
     Raises:
         ValueError: If a given value is not one that the field can have; one line a mistake.
@@ -66,21 +67,23 @@ def draw(
     mistakes = complaints(fixed)
     if mistakes:
         raise ValueError("\n".join([f"{field}: {rule}" for field, rule in mistakes]))
-    noted = log or DrawLog()
 
-    def below(bound: int, name: str, note: Callable[[str, int, int], int] = noted.named) -> int:
-        return note(f"{name} of {bound}", bound, draws.below(bound, f"param/{name}"))
+    def below(bound: int, name: str) -> int:
+        return draws.below(bound, f"param/{name}")
 
-    def happens(ppm: int, name: str, note: Callable[[str, int, int], int] = noted.named) -> bool:
-        return bool(note(name, 2, int(draws.ppm(ppm, f"param/{name}"))))
+    def size(bound: int, name: str) -> int:
+        return bound - 1 if is_large else below(bound, name)
+
+    def happens(ppm: int, name: str) -> bool:
+        return draws.ppm(ppm, f"param/{name}")
 
     name = fixed.get("class") or _class(below(sum([share for _, share in CLASS_SHARES]), "class"))
     kind = CLASSES[name]
     storm = name == "launch_storm"
     store = fixed.get("store") or ("memory", "file")[below(2, "store")]
-    steps = _FEWEST_STEPS + below(_MOST_STEPS - _FEWEST_STEPS + 1, "steps", noted.size)
-    everyone = happens(700_000 if storm else PPM // _THIRD, "lock", noted.size)  # more supervisors act at once
-    density = _DENSITIES[below(len(_DENSITIES), "density", noted.size)]
+    steps = _FEWEST_STEPS + size(_MOST_STEPS - _FEWEST_STEPS + 1, "steps")
+    everyone = is_large or happens(700_000 if storm else PPM // _THIRD, "lock")  # more supervisors act at once
+    density = _DENSITIES[size(len(_DENSITIES), "density")]
     tampered = store == "file" and happens(_TAMPER_PPM, "tamper")
     lingers = _STORM_LINGERS if name == "requeue_storm" else _LINGERS
     fewest = 2 if storm else 1
@@ -88,7 +91,7 @@ def draw(
         "shape": SHAPES[below(len(SHAPES), "shape")],
         "store": store,
         "class": name,
-        "supervisors": fewest + below(_THIRD + 1 - fewest, "supervisors", noted.size),
+        "supervisors": fewest + size(_THIRD + 1 - fewest, "supervisors"),
         "lock": "everyone" if everyone else "exclusive",
         "kinds": tuple([one for one in KINDS if one in kind.forced or happens(density, f"kind/{one}")]),
         "rate_ppm": _RATES[below(len(_RATES), "rate")],

@@ -5,9 +5,7 @@ from typing import Any
 
 import msgspec
 
-from simharness.core.draw_log import DrawLog
 from simharness.systems.supervisor.config import NO_DEFECTS, Defects
-from simharness.systems.supervisor.world.abstract_states import AbstractStates
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.invariants import Batch, Violation
 from simharness.systems.supervisor.world.params import Profile, Shape, draw
@@ -43,13 +41,12 @@ def run(
     shape: Shape | None,
     *,
     given: Mapping[str, Any] | None = None,
-    log: DrawLog | None = None,
+    is_large: bool = False,
     schedule: Sequence[Entry] | None = None,
     defects: Defects = NO_DEFECTS,
     skip: Iterable[str] = (),
     keep: bool = False,
     causes: CauseLog | None = None,
-    states: AbstractStates | None = None,
     quiet: bool = True,
 ) -> Run:
     """Run one seed in one shape to its end or to the first violation.
@@ -58,28 +55,25 @@ def run(
         seed: The scenario seed.
         shape: The scheduler's shape; None to draw it.
         given: Profile fields, under their scenario names, that are not drawn.
-        log: Notes the draws of the profile, and may replace some.
+        is_large: Give the world its maximum size; see `params.draw`.
         schedule: Replayed in place of the drawn schedule.
         defects: Rules that are switched off.
         skip: Invariants that are not looked at.
         keep: Keep the schedule and a line for each step.
         causes: Takes what happens, in words.
-        states: Takes the abstract state after each step.
         quiet: Go through the quiet phase; else the run ends before it.
 
     Raises:
         ValueError: If a given field is not one that a profile can have.
     """
     draws = Draws.of_seed(seed)
-    profile = draw(draws, shape, given, log)
+    profile = draw(draws, shape, given, is_large=is_large)
     replay = None if schedule is None else ReplayedSchedule(schedule)
     violated, message = None, ""
     world = World(draws, profile, schedule=replay, defects=defects, skip=skip, keep=keep, causes=causes)
     try:
         while not world.done and (quiet or not world.quiet):
             world.step()
-            if states is not None:
-                states.note(world.state)
     except Violation as violation:
         violated, message = violation.invariant, violation.message
         if causes is not None and isinstance(world.checks, Recorded):
