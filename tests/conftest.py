@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from hypothesis.internal.entropy import deterministic_PRNG
 
+from simharness.properties.machine import SimulationMachine
 from tests.chromium import browser  # noqa: F401  # a fixture
 from tests.cli.support import Terminal
 
@@ -23,6 +24,12 @@ def simharness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.C
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", [*sys.path])  # commands add their directory, which slows later imports
     return Terminal(tmp_path, capsys)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pycollect_makeitem(obj: object) -> list[pytest.Item] | None:
+    """Leave out the properties that test modules define. Tests run them, and many fail on purpose."""
+    return [] if issubclass(type(obj), type) and issubclass(obj, SimulationMachine) else None
 
 
 def pytest_collection_finish() -> None:

@@ -14,7 +14,7 @@ import msgspec
 from simharness.assertions.typo_hint import bounded_kind, recordable, remark
 from simharness.bundle.reader import Bundle
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
-from simharness.contracts.assertions import Verdict
+from simharness.contracts.assertions import Verdict, worst_outcome
 from simharness.contracts.host import HostKind
 from simharness.contracts.program_events import PROGRAM_FAILED, program_report
 from simharness.contracts.scenario import Scenario, faults_of
@@ -202,7 +202,4 @@ def plain(value: object) -> Any:
 
 def exit_code(verdicts: Sequence[Verdict]) -> int:
     """Return 1 if anything failed, 3 if the worst is Inconclusive, else 0. Inconclusive is never a pass (ruling V3)."""
-    outcomes = {verdict.outcome for verdict in verdicts}
-    if "Fail" in outcomes:
-        return FAILED
-    return INCONCLUSIVE if "Inconclusive" in outcomes else PASSED
+    return {"Fail": FAILED, "Inconclusive": INCONCLUSIVE, "Pass": PASSED}[worst_outcome(verdicts)]

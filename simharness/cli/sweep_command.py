@@ -17,9 +17,10 @@ from simharness.cli.seed_options import add_seed_options, chosen_seeds
 from simharness.contracts.scenario import Scenario
 from simharness.core.limits import BUDGET_RULES, RUNAWAY
 from simharness.core.safe_repr import describe_exception
-from simharness.properties.failures import with_hash_seed
+from simharness.properties.failures import run_command, with_hash_seed
 from simharness.properties.registry import PROPERTIES
 from simharness.properties.session_options import KINDS
+from simharness.properties.vacuity import missed_goals
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable
 from simharness.shrink.shrinker import Shrinker
@@ -95,6 +96,7 @@ def _report(
         "verdicts": dict(sorted(totals.verdicts.items())),
         "faults": dict(sorted(totals.faults.items())),
         "silent": totals.silent,
+        "untested": missed_goals(totals.goals),
         "differs": differs,
         "first_failing": first,
     }
@@ -116,6 +118,8 @@ def _report(
         print(f"effects      {_counts(totals.faults)}")
     for kind in totals.silent:
         print(f"silent       {kind} was injected and never had an effect")
+    for line in () if wrong else missed_goals(totals.goals):
+        print(f"untested     {printable(line)}")
     for place, line in enumerate(differs):
         print(f"{'' if place else 'differs':<13}{printable(line)}")
     if not wrong and totals.undecided is not None:
@@ -188,9 +192,7 @@ def _write_scenario(
             sizes = f"from {formatting.describe_size(scenario)} to {formatting.describe_size(shrunk.scenario)}"
             print(f"shrunk       {sizes}{'' if shrunk.complete else '; stopped at its limit'}")
     if shown_by_file:
-        options = ["--max-dispatches", str(limits.dispatches), "--max-pending", str(limits.pending)]
-        is_limited = limits != RUNAWAY and row.get("error", {}).get("rule") in BUDGET_RULES
-        replay = shlex.join(["simharness", "run", *(options if is_limited else ()), str(place)])
+        replay = run_command(str(place), limits if row.get("error", {}).get("rule") in BUDGET_RULES else RUNAWAY)
         if difference is not None:
             replay = with_hash_seed(replay, difference.hash_seeds)
             replay += "  # not shrunk; use `shrink` in place of `run`" if args.shrink else ""

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from watchfiles import Change, DefaultFilter, watch
 
 from simharness.cli.child_process import QUIET_PYTEST, run_module
-from simharness.cli.exit_codes import PASSED
+from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.stdio import reader_is_gone
 from simharness.core import canonical_json
 from simharness.core.errors import InputError
@@ -70,16 +70,13 @@ def run(args: argparse.Namespace) -> int:
         found = turn(args.target)
         if reader_is_gone():
             break
-        if found.trouble and not found.verdicts:
+        if found.trouble and not found.verdicts:  # compare the next turn with the last one that had verdicts
             tell(Turn(changed, found.verdicts, [], found.trouble))
             continue
         first = [f"{what}: {outcome}" for what, outcome in found.verdicts.items()]
         new = first if known is None else changes(known, found.verdicts)
         tell(Turn(changed, found.verdicts, new, found.trouble))
-        if (
-            not found.trouble
-        ):  # if the code cannot run, there are no verdicts: compare the next turn with the last one that has some
-            known = found.verdicts
+        known = found.verdicts
     return PASSED
 
 
@@ -161,13 +158,27 @@ def _scenario_turn(target: str) -> Found:
 
 
 def _property_turn(target: str) -> Found:
-    """Run a property; return its verdicts, or the reason why it did not run."""
+    """Run a property. Its verdict is the exit code of pytest, whose text is shown unless that is 0.
+
+    The run uses the usual output directory, so that it shares known failures with other sessions.
+    """
+    before = _row_files()
     with TemporaryDirectory(prefix=_SCRATCH) as scratch:
-        options = ("-q", "--tb=short", "-p", "no:cacheprovider", "--sim-artefacts", scratch)
-        done = run_module("pytest", target, *QUIET_PYTEST, *options, scratch=scratch)
-        files = sorted(Path(scratch, "properties").glob("*.ndjson"))
-        rows = [canonical_json.parse(line) for file in files for line in file.read_bytes().splitlines()]
-    return Found(of_property(rows), "" if rows else done.stdout.decode(errors="replace").strip())
+        done = run_module(
+            "pytest", target, *QUIET_PYTEST, "-q", "--tb=short", "-p", "no:cacheprovider", scratch=scratch
+        )
+    files = [file for file, version in _row_files().items() if before.get(file) != version]
+    rows = [canonical_json.parse(line) for file in files for line in file.read_bytes().splitlines()]
+    text = (done.stdout + done.stderr).decode(errors="replace").strip()
+    if done.code not in (PASSED, FAILED) or not (files or done.code):  # it could not run, or was skipped
+        return Found({}, text)
+    return Found({**of_property(rows), "pytest": "Fail" if done.code else "Pass"}, text if done.code else "")
+
+
+def _row_files() -> dict[Path, tuple[int, int]]:
+    """Return the files with the verdicts of properties, each with numbers that change when it is written."""
+    files = sorted(Path(".simharness", "properties").glob("*.ndjson"))
+    return {file: (file.stat().st_ino, file.stat().st_mtime_ns) for file in files}
 
 
 def of_run(report: Mapping[str, Any]) -> Verdicts:

@@ -1,5 +1,6 @@
 """The closed catalogue of assertions (§10.1) and the verdict form (§10.2)."""
 
+from collections.abc import Iterable
 from typing import Any, Final, Literal, get_args
 
 import msgspec
@@ -245,3 +246,11 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     def failed_at_ns(self) -> int:
         """The time of the failure. A check cites its line first, a built-in assertion last."""
         return self.evidence[0 if ":" in self.kind else -1].virtual_time_ns
+
+
+def worst_outcome(verdicts: Iterable[Verdict]) -> Outcome:
+    """Return the outcome of a run: Fail if a verdict is, else Inconclusive if one is (ruling V3), else Pass."""
+    outcomes = {verdict.outcome for verdict in verdicts}
+    if "Fail" in outcomes:
+        return "Fail"
+    return "Inconclusive" if "Inconclusive" in outcomes else "Pass"

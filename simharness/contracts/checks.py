@@ -69,7 +69,13 @@ def agree(lines: Sequence[Line], *, key: Callable[[Line], Any], value: Callable[
 
 
 def with_parameters(function: Callable[..., Finding], **parameters: Any) -> NamedCheck:
-    """Return a check with parameters, as `assertions` of a property take it: `with_parameters(linearizable, model="queue")`."""
+    """Return a check with parameters, as `assertions` of a property take it: `with_parameters(linearizable, model="queue")`.
+
+    Raises:
+        TypeError: If a parameter is called `kind`. In a scenario file, that field names the check.
+    """
+    if "kind" in parameters:
+        raise TypeError(f"the check {function.__name__} has a parameter `kind`, which names the check itself; rename it")
     return NamedCheck(kind=reference_of(function), parameters=parameters)
 
 

@@ -14,6 +14,7 @@ from simharness.contracts.disk import interrupted_call_note
 from simharness.contracts.program_events import PROGRAM_FAILED, program_report
 from simharness.contracts.records import CALL_INTERRUPTED, EventRecord, Record
 from simharness.contracts.scenario import Scenario, faults_of
+from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.safe_repr import printable, without_controls
 from simharness.properties.session_options import Session, short
 from simharness.registry import GROUP, Kinds
@@ -25,6 +26,7 @@ VIEW: Final = "view.html"
 _MOST_LINES: Final = 6
 """The most evidence lines in the text of a failure."""
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped at its limit; `simharness shrink` on this file continues it"
+_KNOWN: Final = "known:    found earlier; it runs first until it passes. To forget it, remove {}"
 _NOT_IN_A_RUN: Final = ("nondeterminism",)
 """Failure kinds that a single run of the scenario file cannot show."""
 
@@ -43,6 +45,10 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     test_id: str = ""
     digest: str = ""
     """The digest of the events; empty if the run did not finish."""
+    limits: Limits = RUNAWAY
+    """The limits that its run has exceeded, which a replay needs too."""
+    known_from: str = ""
+    """The file in which an earlier session has stored it; empty if this session found it."""
     can_shrink_more: bool = False
     """Whether shrinking stopped at its limit."""
     differs: tuple[str, ...] = ()
@@ -106,6 +112,7 @@ def describe(failure: Failure, session: Session) -> str:
         *([f"  claim: {failure.claim}"] if failure.claim else []),
         *(f"  {line}" for line in failure.evidence),
         f"scenario: {folder(failure, session)}/scenario.toml  ({size}, seed {scenario.seed})",
+        *([_KNOWN.format(failure.known_from)] if failure.known_from else []),
         *([_CAN_SHRINK_MORE] if failure.can_shrink_more else []),
         *(f"{'' if place else 'warning:':<10}{line}" for place, line in enumerate(failure.differs)),
         *(f"replay:   {line}" for line in replay_lines(failure, session)),
@@ -138,10 +145,16 @@ def look_lines(failure: Failure, session: Session) -> tuple[str, ...]:
 
 
 def _run_line(failure: Failure, session: Session, option: str = "") -> str:
-    run = f"simharness run {shlex.quote(f'{folder(failure, session)}/scenario.toml')}{option}"
+    run = run_command(f"{folder(failure, session)}/scenario.toml", failure.limits) + option
     run = with_hash_seed(run, failure.hash_seeds)
     local = kinds_only_this_process_knows(failure.scenario)
     return f"{run}  # once {', '.join(local)} is an entry point of {GROUP}" if local else run
+
+
+def run_command(file: str, limits: Limits) -> str:
+    """Return the shell command that runs a scenario file under some limits."""
+    options = ["--max-dispatches", str(limits.dispatches), "--max-pending", str(limits.pending)]
+    return shlex.join(["simharness", "run", *(() if limits == RUNAWAY else options), file])
 
 
 def kinds_only_this_process_knows(scenario: Scenario) -> list[str]:
@@ -160,10 +173,15 @@ def folder(failure: Failure, session: Session) -> str:
 
 
 def folder_name(failure: Failure) -> str:
-    """Return a folder name that is unique for each property of a test, and valid for every test id."""
-    test = failure.test_id or failure.property_name
+    """Return the name of a failure's folder."""
+    return file_name(failure.test_id, failure.property_name)
+
+
+def file_name(test_id: str, property_name: str) -> str:
+    """Return a name that is unique for each property of a test, and valid for every test id."""
+    test = test_id or property_name
     plain = "".join(char if char.isascii() and (char.isalnum() or char in "._") else "-" for char in test)
-    return f"{plain[-80:].lstrip('.-')}-{short(f'{test} {failure.property_name}')}"
+    return f"{plain[-80:].lstrip('.-')}-{short(f'{test} {property_name}')}"
 
 
 def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields: Any) -> Failure | None:

@@ -322,6 +322,8 @@ class Fault(NamedTuple):
     """Counts its visible effects in a run."""
     in_delays: bool = False
     """Whether the records do not show the effect, so that a `DeliveryObserver` must count it."""
+    applies: Callable[[FaultState], bool] | None = None
+    """Whether such a fault can ever make sense in a scenario. None if `possible` tells that at the start of a run."""
 
 
 def _has_links(now: FaultState) -> bool:
@@ -495,12 +497,14 @@ FAULTS: Final[Mapping[str, Fault]] = {
     MESSAGE_LOSS: Fault(
         draws=_on_messages(MessageLoss, duration_ns="duration_ms"),
         possible=lambda now: bool(now.message_kinds),
+        applies=lambda start: bool(start.senders),
         effect=lambda fault, seen: len(seen.lost(fault, "message_loss")),
         in_delays=True,
     ),
     MESSAGE_DELAY: Fault(
         draws=_on_messages(MessageDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
         possible=lambda now: bool(now.message_kinds),
+        applies=lambda start: bool(start.senders),
         effect=lambda fault, seen: sum(
             one.message_kind == fault.message_kind and one.delay.relay_buffer >= fault.delay_ns > 0
             for one in seen.deliveries

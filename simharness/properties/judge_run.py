@@ -1,61 +1,93 @@
-"""Judges a run, and repeats it on request."""
+"""Judges one example: its verdicts, its counters, and its failure."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import NamedTuple
 
 import msgspec
 
 from simharness.assertions.evaluation import plain
-from simharness.contracts.assertions import Verdict
+from simharness.contracts.assertions import Verdict, worst_outcome
 from simharness.contracts.host import KindRegistry
-from simharness.contracts.scenario import Scenario
+from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.canonical_json import compact
 from simharness.core.errors import EngineAbort
+from simharness.core.limits import BUDGET_RULES, RUNAWAY, Limits
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.session_options import Ledger
+from simharness.properties.vacuity import Goals, add_goals, goals_of_run
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.simulation import Run, first_difference, simulate
 
 
-class Conclusion(msgspec.Struct, frozen=True):
-    """The result of one run."""
+class Example(NamedTuple):
+    """A finished or aborted run, and what is needed to judge it."""
+
+    run: Run
+    effects: Effects
+    """The observer of the run."""
+    limits: Limits = RUNAWAY
+    goals: Mapping[str, bool] = MappingProxyType({})
+    """The goals of its property; see `vacuity`."""
+
+
+class ExampleResult(msgspec.Struct, frozen=True):
+    """The result of one example."""
 
     verdicts: tuple[Verdict, ...]
     counters: Counter[str]
+    goals: Goals
     failure: Failure | None
+    abort: EngineAbort | None = None
+
+    @property
+    def outcome(self) -> str:
+        """The worst that happened: `Diverged`, `Abort`, `Fail`, `Inconclusive` or `Pass`."""
+        if self.failure is None:
+            return worst_outcome(self.verdicts)
+        return {"nondeterminism": "Diverged", "engine_abort": "Abort"}.get(self.failure.kind, "Fail")
 
 
-def conclude(
-    played: Run,
-    kinds: KindRegistry,
-    *,
-    again: bool,
-    delays: Effects,
-    test_id: str,
-) -> Conclusion:
-    """Judge a run.
+def run_example(scenario: Scenario, kinds: KindRegistry, limits: Limits = RUNAWAY) -> Example:
+    """Run a complete scenario as an example."""
+    effects = Effects()
+    observer = effects if faults_of(scenario) else None
+    return Example(simulate(scenario, kinds, catch_abort=True, observer=observer, limits=limits), effects, limits)
 
-    Args:
-        played: The run.
-        kinds: The registry of its host kinds.
-        again: Run its scenario file again, even without a failure.
-        delays: The effects that were counted during the run.
-        test_id: The test it belongs to.
+
+def judge_example(example: Example, kinds: KindRegistry, *, twice: bool, test_id: str = "") -> ExampleResult:
+    """Judge one example. Properties, sweeps, scenario files as tests and known failures all use this function.
+
+    A failing example runs a second time, because a failure that does not repeat is lost determinism. With `twice`, any does.
     """
-    scenario, records = played.scenario, played.records
-    about = {"property_name": scenario.name, "scenario": scenario, "test_id": test_id}
-    verdicts = played.verdicts
-    counters = count(records, scenario, verdicts, delays)
-    digest = played.digest if again else ""
-    failure = of_verdicts(verdicts, records, digest=digest, **about)
-    if again or failure is not None:
-        difference = first_difference_again(played, kinds)
+    run = example.run
+    scenario = run.scenario
+    abort = run.abort or _abort_of_checkers(run)
+    if abort is not None:
+        failure: Failure | None = aborted(abort, scenario, test_id=test_id, limits=example.limits)
+        return ExampleResult((), Counter(), {}, failure, abort)
+    counters = count(run.records, scenario, run.verdicts, example.effects)
+    failure = of_verdicts(run.verdicts, run.records, property_name=scenario.name, scenario=scenario, test_id=test_id)
+    if failure is not None:
+        failure = msgspec.structs.replace(failure, digest=run.digest)
+    if twice or failure is not None:
+        difference = first_difference_again(run, kinds)
         if difference is not None:
             failure = diverged(scenario, tuple(difference.splitlines()), test_id=test_id)
-    return Conclusion(verdicts, counters, failure)
+    return ExampleResult(run.verdicts, counters, goals_of_run(run, counters, example.goals, kinds), failure)
+
+
+def _abort_of_checkers(run: Run) -> EngineAbort | None:
+    """Judge a run. A snapshot that is no JSON object aborts it only now, when an assertion reads it."""
+    try:
+        _ = run.verdicts
+    except EngineAbort as abort:
+        return abort
+    return None
 
 
 def first_difference_again(played: Run, kinds: KindRegistry) -> str | None:
@@ -79,28 +111,25 @@ def diverged(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> 
     )
 
 
-def aborted(abort: EngineAbort, scenario: Scenario, *, test_id: str) -> Failure:
+def aborted(abort: EngineAbort, scenario: Scenario, *, test_id: str, limits: Limits = RUNAWAY) -> Failure:
     """Return the failure of an aborted run."""
     return Failure(
         kind="engine_abort",
         headline=f"{abort} in {scenario.name}",
         property_name=scenario.name,
         scenario=scenario,
+        limits=limits if abort.rule in BUDGET_RULES else RUNAWAY,
         test_id=test_id,
     )
 
 
-def add_to_ledger(ledger: Ledger, seed: int, conclusion: Conclusion) -> None:
+def add_to_ledger(ledger: Ledger, seed: int, result: ExampleResult) -> None:
     """Add one run to the ledger of its property: a row for each verdict, the outcomes, the counters."""
-    for verdict in conclusion.verdicts:
+    for verdict in result.verdicts:
         ledger.outcomes[verdict.outcome] += 1
         ledger.rows.append(compact({"example": ledger.examples, "seed": seed, **plain(verdict)}))
-    ledger.counters.update(conclusion.counters)
-    if conclusion.failure is not None:
-        ledger.failures[conclusion.failure.kind] = conclusion.failure
-        ledger.diverged |= conclusion.failure.kind == "nondeterminism"
-
-
-def outcomes(verdicts: Sequence[Verdict]) -> Counter[str]:
-    """Return how many verdicts have each outcome."""
-    return Counter(verdict.outcome for verdict in verdicts)
+    ledger.counters.update(result.counters)
+    add_goals(ledger.goals, result.goals)
+    if result.failure is not None:
+        ledger.failures[result.failure.kind] = result.failure
+        ledger.diverged |= result.failure.kind == "nondeterminism"

@@ -6,7 +6,6 @@ an uninterrupted run of the emitted scenario file.
 
 import re
 import sys
-from collections import Counter
 from collections.abc import Callable
 from operator import itemgetter
 from typing import Any, ClassVar, Final
@@ -33,14 +32,16 @@ from simharness.properties.failures import Failure, raised
 from simharness.properties.faults import FAULTS, Swarm, swarm
 from simharness.properties.faults_after_events import aimable, triggered
 from simharness.properties.independent_examples import BACKEND
-from simharness.properties.judge_run import Conclusion, aborted, add_to_ledger, conclude
+from simharness.properties.judge_run import Example, ExampleResult, add_to_ledger, judge_example
 from simharness.properties.origins import MachineOrigin
 from simharness.properties.profiles import DEFAULT_BUDGET
 from simharness.properties.shrink_failure import shrink_failure
 from simharness.properties.stepwise_run import DrivenRun
+from simharness.properties.vacuity import Goals, goals_of_faults
 from simharness.properties.validate_property import slip_in
 from simharness.scenario.emit import emit
 from simharness.shrink.origin import Choices, Origin
+from simharness.simulation import Run
 
 _FAULTS_AT_ONCE: Final = 2
 """Faults between two steps of time: enough to make them overlap, and few enough that time advances."""
@@ -184,6 +185,7 @@ class SimulationMachine(RuleBasedStateMachine):
         self._drawn_faults: list[Mutation] = []
         """The faults of the built-in rules."""
         self._snapped_at_ns = -1
+        self._goals: Goals = {}
         self._again = self._concluded = False
         self._outer_error = sys.exc_info()[1]
 
@@ -207,6 +209,7 @@ class SimulationMachine(RuleBasedStateMachine):
         delays = self._delays if needs_observer(enabled) or self.quiet_ms else None
         kinds, exposed = self._session.kinds, self.faults.peers
         self.run = DrivenRun(base.scenario, kinds, self.assertions, delays, self._limits, exposed)
+        self._goals = goals_of_faults(self.faults, self.run.fault_state)
         self._only_aimed = only_aimed and any(aimable(kind, self.run.fault_state) for kind in enabled)
         self._next_fault_ns = 0 if self._only_aimed else self._spacing_ns
 
@@ -217,6 +220,8 @@ class SimulationMachine(RuleBasedStateMachine):
         self._faults_now = 0
         step_ns = min(ms * NS_PER_MS, self._last_ns // _FEWEST_STEPS)
         self._guarded(lambda: self._advance(min(self.now_ns + step_ns, self._last_ns)))
+        if self._only_aimed and self.now_ns >= self._last_ns // 4 and not self.run.event_counts:
+            self._only_aimed = False  # else hosts that record nothing would have no fault in half of the examples
 
     @precondition(lambda self: self._snapped_at_ns < self.now_ns < self._last_ns)
     @rule()
@@ -319,45 +324,41 @@ class SimulationMachine(RuleBasedStateMachine):
         try:
             step()
         except EngineAbort as abort:
-            failure = aborted(abort, self.run.scenario(self.name), test_id=self._session.test_id)
-            self._report(Conclusion((), Counter(), failure))
+            self._judge(self._example(self.run.aborted(self.name, abort)))
 
     def _conclude(self, *, in_time: bool) -> None:
-        __tracebackhide__ = True
-        self._guarded(lambda: self._judge(in_time=in_time))
-
-    def _judge(self, *, in_time: bool) -> None:
         """End the run and judge it."""
         __tracebackhide__ = True
-        again = self._again or not in_time
-        played = self.run.finish(self.name)
-        self._ledger.reruns += again
-        self._ledger.largest = max(self._ledger.largest, (len(played.records), played.scenario), key=itemgetter(0))
-        conclusion = conclude(
-            played,
-            self._session.kinds,
-            again=again,
-            delays=self._delays,
-            test_id=self._session.test_id,
-        )
-        assert in_time or conclusion.failure is not None, "what failed on a prefix has failed"
-        self._report(conclusion)
+        self._again |= not in_time
+        self._guarded(lambda: self._judge(self._example(self.run.finish(self.name))))
+        assert in_time, "what failed on a prefix has failed"
 
-    def _report(self, conclusion: Conclusion) -> None:
+    def _example(self, run: Run) -> Example:
+        return Example(run, self._delays, self._limits, self._goals | self.run.goals(run.scenario.duration_ns))
+
+    def _judge(self, example: Example) -> None:
+        __tracebackhide__ = True
+        run, ledger = example.run, self._ledger
+        if run.abort is None:
+            ledger.reruns += self._again
+            ledger.largest = max(ledger.largest, (len(run.records), run.scenario), key=itemgetter(0))
+        self._report(judge_example(example, self._session.kinds, twice=self._again, test_id=self._session.test_id))
+
+    def _report(self, result: ExampleResult) -> None:
         """Add the run to the ledger; raise its failure."""
         __tracebackhide__ = True
         self._concluded = True
-        if conclusion.failure is not None and emit(conclusion.failure.scenario) in self._ledger.shrunk:
-            raise raised(self._shrunk(conclusion.failure), self._session)  # Hypothesis repeats it; it counts once
+        if result.failure is not None and emit(result.failure.scenario) in self._ledger.shrunk:
+            raise raised(self._shrunk(result.failure), self._session)  # Hypothesis repeats it; it counts once
         self._ledger.examples += 1
         self._ledger.virtual_ns += self.now_ns
-        add_to_ledger(self._ledger, self.run.base.seed, conclusion)
-        self._note_bounds(conclusion)
-        for counter in conclusion.counters:
+        add_to_ledger(self._ledger, self.run.base.seed, result)
+        self._note_bounds(result)
+        for counter in result.counters:
             if counter in FAULTS:
                 event(f"{counter} had an effect")
-        if conclusion.failure is not None:
-            raise raised(self._shrunk(conclusion.failure), self._session)
+        if result.failure is not None:
+            raise raised(self._shrunk(result.failure), self._session)
         self._session.observer.searching(self.name, self._session.options.profile.examples(self.budget), self._ledger)
 
     def origin(self) -> Origin:
@@ -391,9 +392,9 @@ class SimulationMachine(RuleBasedStateMachine):
         self._ledger.failures[failure.kind] = small = known[text]
         return small  # type: ignore[no-any-return]
 
-    def _note_bounds(self, conclusion: Conclusion) -> None:
+    def _note_bounds(self, result: ExampleResult) -> None:
         """Store the event kinds that a Pass has limited, and the kinds that the hosts may record, to find misspelt names (C10)."""
-        named = [kind for verdict in conclusion.verdicts if (kind := bounded_kind(verdict)) is not None]
+        named = [kind for verdict in result.verdicts if (kind := bounded_kind(verdict)) is not None]
         if named:
             tags = dict.fromkeys(peer.kind for peer in self.run.base.peers)
             known, complete = recordable(self._session.kinds.get(tag) for tag in tags)

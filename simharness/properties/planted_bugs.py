@@ -17,7 +17,7 @@ from simharness.core.code_reference import load_reference
 from simharness.core.units import U63_MAX
 from simharness.properties import session_options
 from simharness.properties.failures import Failure, PropertyFailedError
-from simharness.properties.judge_run import Conclusion
+from simharness.properties.judge_run import ExampleResult
 from simharness.properties.machine import SimulationMachine, machine_settings
 from simharness.properties.session_options import KINDS, Options
 from simharness.registry import PLANTED_BUGS
@@ -129,7 +129,7 @@ def search_with_property(machine: type[SimulationMachine], options: Options, bud
 def _watched(machine: type[SimulationMachine], reports: list[bool], budget: int) -> type[SimulationMachine]:
     """Return a new subclass that records which examples fail. Each search needs one: seeding a machine changes its class."""
 
-    def report(self: SimulationMachine, conclusion: Conclusion) -> None:
+    def report(self: SimulationMachine, conclusion: ExampleResult) -> None:
         reports.append(conclusion.failure is not None)
         machine._report(self, conclusion)  # noqa: SLF001  # the same class except for this method
 

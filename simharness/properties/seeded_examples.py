@@ -1,13 +1,12 @@
 """Examples of a property by seed, for a sweep: each seed gives one example, with its faults."""
 
-import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from hashlib import shake_256
 from inspect import signature
-from types import FunctionType
-from typing import Any, ClassVar, Final, NamedTuple, NoReturn
+from types import FunctionType, MappingProxyType
+from typing import Any, ClassVar, Final, NamedTuple
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis.stateful import INVARIANT_MARKER, get_state_machine_test, invariant
@@ -15,16 +14,15 @@ from hypothesis.strategies import data, just
 
 from simharness.contracts.scenario import Scenario
 from simharness.core.code_reference import load_reference, reference_of
-from simharness.core.errors import EngineAbort, InputError, SimharnessError
+from simharness.core.errors import InputError, SimharnessError
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.safe_repr import describe_exception
 from simharness.core.side_effects import side_effects_limited
-from simharness.properties.effects import Effects
-from simharness.properties.judge_run import Conclusion
+from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine, limits_of, machine_settings
 from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Space
-from simharness.simulation import Run
+from simharness.properties.spaces import Space, facts_of
+from simharness.properties.vacuity import goals_of_templates
 
 SEPARATOR: Final = "::"
 """Separates file and class in the id of a test."""
@@ -36,17 +34,17 @@ _BYTES: Final = 1 << 16
 """More than Hypothesis lets one example draw."""
 
 
-class Example(NamedTuple):
+class DrawnExample(NamedTuple):
     """A scenario of a sweep."""
 
     scenario: Scenario
-    run: tuple[Run, Effects] | None = None
+    limits: Limits = RUNAWAY
+    goals: Mapping[str, bool] = MappingProxyType({})
+    """The goals of its property, if it has not run yet."""
+    ran: Example | None = None
     """Its run, if it had to run to be drawn."""
     failed_assert: BaseException | None = None
     """The error of an `assert` in a rule or invariant of the property."""
-    abort: EngineAbort | None = None
-    """The error that aborted its run while it was drawn."""
-    limits: Limits = RUNAWAY
 
 
 def _assert_errors() -> tuple[type[BaseException], ...]:
@@ -74,10 +72,11 @@ class SpaceExamples:
     def __init__(self, space: Space, limits: Limits) -> None:
         self.name, self._space, self._limits = space.name, space, limits
 
-    def example(self, seed: int) -> Example:
+    def example(self, seed: int) -> DrawnExample:
         """Return an example. All its numbers are drawn before the run."""
         with _code_of_user(self.name, seed):
-            return Example(self._space.scenario(seed), limits=self._limits)
+            scenario = self._space.scenario(seed)
+            return DrawnExample(scenario, self._limits, goals_of_templates(self._space.assertions, facts_of(scenario)))
 
 
 class _ExampleEndedError(Exception):
@@ -90,7 +89,7 @@ class SeededExamples:
     def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
         self.name, self._machine = name, machine
 
-    def example(self, seed: int) -> Example:
+    def example(self, seed: int) -> DrawnExample:
         """Run an example and return it, with the faults that the rules of the property have injected.
 
         Raises:
@@ -129,7 +128,7 @@ class _Recorder(SimulationMachine):
     """Keeps the scenario of each example."""
 
     begun: ClassVar["_Recorder | None"]
-    found: ClassVar[Example | None]
+    found: ClassVar[DrawnExample | None]
 
     def __init__(self) -> None:
         super().__init__()
@@ -139,23 +138,16 @@ class _Recorder(SimulationMachine):
     def assertions_hold(self) -> None:
         """Judge nothing."""
 
-    def so_far(self) -> Example:
+    def so_far(self) -> DrawnExample:
         """Return the example until now."""
-        return Example(self.run.scenario(self.name), limits=self._limits)
+        return DrawnExample(self.run.scenario(self.name), self._limits)
 
-    def _judge(self, *, in_time: bool) -> None:
-        del in_time
-        played = self.run.finish(self.name)
+    def _judge(self, example: Example) -> None:
+        """Keep the example. An aborted one has no further steps."""
         self._concluded = True
-        type(self).found = Example(played.scenario, (played, self._delays), limits=self._limits)
-
-    def _report(self, conclusion: Conclusion) -> NoReturn:
-        """End an example whose run was aborted."""
-        del conclusion
-        self._concluded, abort = True, sys.exc_info()[1]
-        assert isinstance(abort, EngineAbort), "only aborts are reported before the end"
-        type(self).found = self.so_far()._replace(abort=abort)
-        raise _ExampleEndedError
+        type(self).found = DrawnExample(example.run.scenario, self._limits, ran=example)
+        if example.run.abort is not None:
+            raise _ExampleEndedError
 
 
 def examples_of(target: str) -> SeededExamples | SpaceExamples:

@@ -54,6 +54,8 @@ class Ledger:
         """Whether two runs of one example differed. After that every example runs twice."""
         self.outcomes: Counter[str] = Counter()
         self.counters: Counter[str] = Counter()
+        self.goals: dict[str, bool] = {}
+        """What the examples had to reach, and whether one has; see `vacuity`."""
         self.rows: list[bytes] = []
         self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}
         """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""

@@ -72,6 +72,6 @@ def _judged(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Li
         return replace(before, scenario=scenario)
     played = simulate(scenario, kinds, limits=limits, catch_abort=True)
     if played.abort is not None:
-        return aborted(played.abort, scenario, test_id=before.test_id)
+        return aborted(played.abort, scenario, test_id=before.test_id, limits=limits)
     about = {"property_name": before.property_name, "scenario": scenario, "test_id": before.test_id}
     return of_verdicts(played.verdicts, played.records, digest=played.digest, **about) or before

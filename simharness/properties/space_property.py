@@ -6,10 +6,12 @@ import msgspec
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize
 
+from simharness.contracts.mutations import kind_of
 from simharness.core.units import NS_PER_S
 from simharness.properties.machine import ONE_IN_TWENTY, Base, SimulationMachine, bases
 from simharness.properties.origins import SpaceOrigin
 from simharness.properties.spaces import Space, drawn
+from simharness.properties.vacuity import EFFECT
 
 _STEP_NS: Final = NS_PER_S
 """The interval, in virtual time, at which a run is checked for failures. A failing example ends early."""
@@ -33,7 +35,8 @@ class SpaceMachine(SimulationMachine):
         """Run a scenario to its end, or until an assertion fails."""
         scenario = base.scenario
         bare = msgspec.structs.replace(scenario, mutations=())
-        super().begin(base=Base(bare, base.choices), enabled=(), again=again)
+        super().begin(base=Base(bare, base.choices), enabled=tuple(map(kind_of, scenario.mutations)), again=again)
+        self._goals |= {EFFECT: False} if scenario.mutations else {}
         for mutation in scenario.mutations:
             self._play_until(mutation.at_ns)
             self.inject(mutation)

@@ -12,13 +12,15 @@ from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import Mutation
 from simharness.contracts.records import MutationRecord, Record
 from simharness.contracts.scenario import Scenario, SnapshotDecl
+from simharness.contracts.termination import Termination
 from simharness.contracts.triggers import Triggered, aimed
-from simharness.core.errors import InputError
+from simharness.core.errors import EngineAbort, InputError
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.units import NS_PER_S
 from simharness.properties.assertion_templates import Declared, Facts, bound, deadline_ns
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
+from simharness.properties.vacuity import Goals, goals_of_templates
 from simharness.runner import engine_for, kinds_of
 from simharness.simulation import Run
 
@@ -198,6 +200,15 @@ class DrivenRun:
         return Facts(
             scenario=self._base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(self.mutations)
         )
+
+    def goals(self, end_ns: int) -> Goals:
+        """Return whether each template gives an assertion for a run that ends at this time."""
+        return goals_of_templates(self._declared, self._facts(end_ns))
+
+    def aborted(self, name: str, abort: EngineAbort) -> Run:
+        """Return the run up to the error that has aborted it."""
+        ended = self._engine.termination or Termination(reason="aborted", at_ns=self.now_ns, detail=str(abort))
+        return Run(self.scenario(name), self._sink.records, ended, abort)
 
     def close(self) -> None:
         """Close the hosts of an abandoned run."""

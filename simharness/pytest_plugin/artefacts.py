@@ -48,10 +48,15 @@ def write_failure(failure: Failure, session: Session, *, with_bundle: bool = Tru
         try:
             loaded = load(folder.joinpath("scenario.toml"), session.kinds)
             if failure.shown_by_file:
-                story, _ = record_run(loaded.scenario, session.kinds, replay_lines(failure, session)[0])
+                story, _ = record_run(loaded.scenario, session.kinds, replay_lines(failure, session)[0], failure.limits)
                 folder.joinpath(VIEW).write_text(draw_run(story, session.kinds), "utf-8")
             run_to_bundle(
-                loaded, folder.joinpath("bundle"), session.kinds, keep_partial=True, most_messages=MOST_MESSAGES
+                loaded,
+                folder.joinpath("bundle"),
+                session.kinds,
+                keep_partial=True,
+                limits=failure.limits,
+                most_messages=MOST_MESSAGES,
             )
         except EngineAbort:
             assert failure.kind in ("engine_abort", "nondeterminism"), "a run that ended once ends again"

@@ -6,19 +6,16 @@ from typing import Any
 
 import pytest
 
-from simharness.contracts.assertions import Verdict
-from simharness.core.errors import EngineAbort, RefusedError
+from simharness.core.errors import RefusedError
 from simharness.properties import session_options
-from simharness.properties.coverage import check_counter, count
-from simharness.properties.effects import Effects
-from simharness.properties.failures import Failure, describe, of_verdicts
-from simharness.properties.judge_run import aborted
+from simharness.properties.coverage import check_counter
+from simharness.properties.failures import describe
+from simharness.properties.judge_run import ExampleResult, judge_example, run_example
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.scenario_header import Header, header_of
 from simharness.properties.session_options import with_session_options
 from simharness.pytest_plugin.artefacts import save_failure
 from simharness.scenario.loader import load
-from simharness.simulation import Run, simulate
 
 
 class ScenarioFailed(Exception):  # noqa: N818  # named like the outcome it reports
@@ -50,21 +47,20 @@ class ScenarioItem(pytest.Item):
         """Load, run, judge."""
         now = session_options.current()
         loaded = load(self.path, now.kinds, reconfigure=with_session_options)
-        scenario = loaded.scenario
-        observer = Effects()
-        try:
-            played = simulate(scenario, now.kinds, observer=observer)
-        except EngineAbort as abort:
-            failure = aborted(abort, scenario, test_id=self.nodeid)
-            raise ScenarioFailed(f"{describe(failure, now)}\n{save_failure(failure, now)}") from None
-        verdicts = played.verdicts
-        seen = count(played.records, scenario, verdicts, observer)
-        wrong = self._wrong(verdicts, seen.get(self.header.counter or "", 0))
+        result = judge_example(
+            run_example(loaded.scenario, now.kinds), now.kinds, twice=now.options.twice, test_id=self.nodeid
+        )
+        wrong = self._wrong(result)
         if wrong is not None:
-            raise ScenarioFailed(self._explain(wrong, played, verdicts))
+            raise ScenarioFailed(self._explain(wrong, result))
 
-    def _wrong(self, verdicts: tuple[Verdict, ...], counted: int) -> str | None:
+    def _wrong(self, result: ExampleResult) -> str | None:
         """Return how the run contradicts the header, or None."""
+        verdicts, counted = result.verdicts, result.counters[self.header.counter or ""]
+        if result.outcome == "Diverged":
+            return "two runs of it differ"
+        if result.outcome == "Abort":
+            return None if self.header.expected == "fail-until-fix" else "its run is aborted"
         match self.header.expected:
             case "pass-now":
                 others = [verdict for verdict in verdicts if verdict.outcome != "Pass"]
@@ -76,19 +72,11 @@ class ScenarioItem(pytest.Item):
             case "sensitivity-study":
                 return None if counted else f"counter {self.header.counter} is zero: the study shows nothing"
 
-    def _explain(self, wrong: str, played: Run, verdicts: tuple[Verdict, ...]) -> str:
+    def _explain(self, wrong: str, result: ExampleResult) -> str:
         now = session_options.current()
         lines = [f"{self.path}", f"expected: {self.header.expected}; {wrong}"]
-        lines += [f"  {verdict.outcome:12} {verdict.name} {verdict.kind}" for verdict in verdicts]
-        failure: Failure | None = of_verdicts(
-            verdicts,
-            played.records,
-            property_name=played.scenario.name,
-            scenario=played.scenario,
-            digest=played.digest,
-            test_id=self.nodeid,
-        )
-        if failure is not None:
+        lines += [f"  {verdict.outcome:12} {verdict.name} {verdict.kind}" for verdict in result.verdicts]
+        if (failure := result.failure) is not None:
             lines += ["", describe(failure, now), save_failure(failure, now)]
         return "\n".join(lines)
 
@@ -113,13 +101,39 @@ class RefusedMachine(pytest.Collector):
         raise self.CollectError(self.reason)
 
 
+def is_uncollected_property(obj: object, collector: pytest.Collector) -> bool:
+    """Tell whether a member of a test module is a property that the module defines, and pytest would not run by itself.
+
+    A base class without scenarios or assertions is none. Nor is a class with a leading underscore, or with `__test__ = False`.
+    """
+    if not (issubclass(type(obj), type) and issubclass(obj, SimulationMachine)):  # type: ignore[arg-type]  # checked: it is a class
+        return False
+    machine: Any = obj
+    module: Any = collector.getparent(pytest.Module)
+    if machine.__module__ != module.obj.__name__ or machine.__name__.startswith("_"):
+        return False
+    is_base = machine.__subclasses__() and not (hasattr(machine, "scenarios") and machine.assertions)
+    tests = [value for value in module.obj.__dict__.values() if issubclass(type(value), type)]
+    return (
+        machine.__dict__.get("__test__", True)
+        and not is_base
+        and not any(issubclass(test, machine.TestCase) for test in tests)
+    )
+
+
+def collector_of(machine: type[SimulationMachine], parent: pytest.Collector, name: str) -> pytest.Collector:
+    """Return the collector of a property's `TestCase`, under the name of the property and with its markers."""
+    collector: pytest.Class = parent.ihook.pytest_pycollect_makeitem(collector=parent, name=name, obj=machine.TestCase)
+    collector.obj = machine.TestCase
+    collector.own_markers += [mark for owner in machine.__mro__ for mark in owner.__dict__.get("pytestmark", ())]
+    return collector
+
+
 def refusal_of(machine: type[SimulationMachine]) -> str | None:
     """Return why a machine is invalid, with the place of its definition, or None."""
     name = machine.__qualname__
     if getattr(machine, "scenarios", None) is None:
         return f"{_place(machine)}: {name} has no peers: set `scenarios` to a strategy of base scenarios"
-    if not machine.assertions:
-        return f"{_place(machine)}: {name} has no assertion: set `assertions`, or it can never fail"
     for counter in machine.requires or ():
         try:
             check_counter(counter, file=_place(machine), field=f"{name}.requires")

@@ -82,8 +82,8 @@ def _is_scenario(path: Path, parent: pytest.Collector) -> bool:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pycollect_makeitem(collector: pytest.Collector, name: str, obj: object) -> pytest.Collector | None:
-    """Report an invalid machine in place of its test."""
-    return load_recorder(collector.config).refused_machine(collector, name, obj) if _MACHINES in sys.modules else None
+    """Collect a property that has no `TestCase` line; report an invalid one in place of its test."""
+    return load_recorder(collector.config).collect_property(collector, name, obj) if _MACHINES in sys.modules else None
 
 
 class Fixtures:

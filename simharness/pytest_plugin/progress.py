@@ -6,7 +6,7 @@ A terminal has a status line. Each new failure is printed at once.
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
-from typing import Any, Final, TextIO
+from typing import TYPE_CHECKING, Any, Final, TextIO
 
 import pytest
 from rich.progress import Progress
@@ -18,6 +18,9 @@ from simharness.properties.failures import Failure, folder
 from simharness.properties.session_options import Ledger, Observer, Session
 from simharness.pytest_plugin import artefacts
 
+if TYPE_CHECKING:
+    from simharness.pytest_plugin.known_failures import KnownFailure
+
 _MOST_EVENTS: Final = 4
 _CLEAR: Final = "\r\x1b[K"
 
@@ -28,6 +31,8 @@ class TerminalObserver(Observer):
     def __init__(self, config: pytest.Config, session: Session) -> None:
         self._config, self._session = config, session
         self._written: Scenario | None = None
+        self.known: KnownFailure | None = None
+        """Where the running test remembers its failure, also if it is interrupted."""
         self._has_terminal = True
         """Whether standard error is a terminal. While pytest captures it, the last known answer holds."""
         self._clock = Progress(auto_refresh=False)
@@ -63,6 +68,8 @@ class TerminalObserver(Observer):
 
     def _write(self, failure: Failure) -> str:
         self._written = failure.scenario
+        if self.known is not None:
+            self.known.remember(failure)
         return artefacts.save_failure(failure, self._session, with_bundle=False)
 
     def _print(self, text: str) -> None:

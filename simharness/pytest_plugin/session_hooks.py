@@ -3,8 +3,8 @@
 import sys
 from collections.abc import Collection, Generator, Iterator, Sequence
 from pathlib import Path
-from typing import Any
-from unittest import TestCase
+from typing import Any, Final, cast
+from unittest import SkipTest, TestCase
 
 import msgspec
 import pytest
@@ -20,17 +20,31 @@ from simharness.core.signals import ended_by_signals
 from simharness.properties import session_options
 from simharness.properties.failures import Failure, PropertyFailedError, describe, folder, raised
 from simharness.properties.faults import ENDS
-from simharness.properties.judge_run import diverged
+from simharness.properties.judge_run import add_to_ledger, diverged, judge_example
 from simharness.properties.machine import SimulationMachine, limits_of
 from simharness.properties.profiles import PROFILES
 from simharness.properties.session_options import KINDS, ROOT, Options, Session, with_session_options
+from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary
-from simharness.pytest_plugin.collect import RefusedMachine, ScenarioFile, refusal_of
+from simharness.pytest_plugin.collect import (
+    RefusedMachine,
+    ScenarioFile,
+    collector_of,
+    is_uncollected_property,
+    refusal_of,
+)
+from simharness.pytest_plugin.known_failures import KnownFailure
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
 from simharness.simulation import Run, simulate
 from simharness.sweep.hash_seeds import difference_by_hash_seed
+
+_NO_EXAMPLE: Final = "no example was judged. An override of `teardown` must call `super().teardown()`"
+
+
+class VacuousError(pytest.fail.Exception):  # type: ignore[misc, name-defined]  # pytest shows it without a traceback
+    """A property has tested nothing. This is no failure of the system, so it is not remembered."""
 
 
 def options_of(config: pytest.Config) -> Options:
@@ -77,8 +91,9 @@ class Recorder:
     """Seeds machines, writes artefacts, sends summaries of properties with the reports of their tests."""
 
     def __init__(self, config: pytest.Config) -> None:
-        self._session = Session(options_of(config))
-        self._session.observer = TerminalObserver(config, self._session)
+        self._options = options_of(config)
+        self._session = Session(self._options)
+        self._session.observer = self._observer = TerminalObserver(config, self._session)
         session_options.start(self._session)
         self._is_worker = hasattr(config, "workerinput")
         self._shared_names: frozenset[str] = frozenset()
@@ -89,15 +104,18 @@ class Recorder:
         collector: ScenarioFile = ScenarioFile.from_parent(parent, path=path)
         return collector
 
-    def refused_machine(self, collector: pytest.Collector, name: str, obj: object) -> pytest.Collector | None:
-        """Return a collector that reports why the machine of a test is invalid; None for any other test."""
-        machine = _machine_of(obj)
-        reason = None if machine is None else refusal_of(machine)
-        if reason is None:
+    def collect_property(self, collector: pytest.Collector, name: str, obj: object) -> pytest.Collector | None:
+        """Return the collector of a property that has no `TestCase` line, or of an invalid one. None leaves it to pytest."""
+        is_bare = is_uncollected_property(obj, collector)
+        machine = cast("type[SimulationMachine]", obj) if is_bare else _machine_of(obj)
+        if machine is None:
             return None
-        refused: RefusedMachine = RefusedMachine.from_parent(collector, name=name)
-        refused.reason = reason
-        return refused
+        reason = refusal_of(machine)
+        if reason is not None:
+            refused: RefusedMachine = RefusedMachine.from_parent(collector, name=name)
+            refused.reason = reason
+            return refused
+        return collector_of(machine, collector, name) if is_bare else None
 
     def play(self, path: str) -> Run:
         """Load and run a scenario file in memory, under the session's SWIM options."""
@@ -105,28 +123,53 @@ class Recorder:
         return simulate(load(path, kinds, reconfigure=with_session_options).scenario, kinds)
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        """Seed every machine; refuse two properties with the same name."""
+        """Find the names that several properties have."""
         names: list[str] = []
         for item in items:
             machine = _machine_of(getattr(item, "cls", None))
             if machine is not None:
                 names.append(machine.name)
-                with_seed(self._session.options.seed)(machine)
         self._shared_names = frozenset(name for name in names if names.count(name) > 1)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
         """Store the id of the running test."""
-        self._session.test_id = item.nodeid
+        self._session.test_id, self._session.options, self._observer.known = item.nodeid, self._options, None
+
+    @pytest.hookimpl(tryfirst=True, specname="pytest_runtest_call")
+    def pytest_runtest_call_first(self, item: pytest.Item) -> None:
+        """Run the known failure of a property, and seed its search."""
+        machine, session = _machine_of(getattr(item, "cls", None)), self._session
+        if machine is None:
+            return
+        ledger = session.ledger(machine.name)
+        self._observer.known = known = KnownFailure(machine, session)
+        example = known.replay()
+        is_same_search = known.repeat_search(
+            has_seed=item.config.getoption("hypothesis_seed", None) is not None,
+            has_profile=session_state.option(item.config, "--sim-profile") is not None,
+        )
+        if example is not None:
+            result = judge_example(example, session.kinds, twice=False, test_id=session.test_id)
+            if result.failure is not None:
+                failure = replace(result.failure, known_from=known.shown_path)
+                ledger.examples += 1
+                add_to_ledger(ledger, example.run.scenario.seed, replace(result, failure=failure))
+                raise raised(failure, session)
+            session.options = self._options
+        elif is_same_search:
+            words = " ".join(session.options.words())
+            item.add_report_section("call", "simharness", f"repeats the search that failed earlier: {words}")
+        with_seed(session.options.seed)(machine)
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, Any, Any]:
-        """Fail a property that passed although one of its assertions judged nothing, or a run depends on the hash seed."""
+        """Fail a property that passed vacuously, or whose run depends on the hash seed."""
         result = yield
         for name, ledger in self._session.open_ledgers().items():
-            wrong = summary.judged_nothing(ledger.counters)
-            if wrong is not None:
-                pytest.fail(f"{name}: {wrong}", pytrace=False)
+            missed = missed_goals(ledger.goals) if ledger.examples else [_NO_EXAMPLE]
+            if missed and not ledger.failures:
+                raise VacuousError(without_controls("\n".join(f"{name}: {line}" for line in missed)), pytrace=False)
         machine = self._machine_to_compare(item)
         if machine is not None and not (ledger := self._session.ledger(machine.name)).failures:
             found = difference_by_hash_seed(ledger.largest[1], limits_of(machine), has_failed=False)
@@ -167,6 +210,8 @@ class Recorder:
                     failure, ledger.largest[1], limits_of(machine)
                 )
                 report.longrepr = describe(failure, self._session)
+        if call.when == "call" and self._observer.known is not None:
+            _update_known(self._observer.known, None if call.excinfo is None else call.excinfo.value)
         ledgers = self._session.close_test() if call.when == "call" else {}
         if ledgers:
             machine = _machine_of(getattr(item, "cls", None))
@@ -210,7 +255,7 @@ class Recorder:
         writer = terminalreporter._tw  # noqa: SLF001  # pytest has no public access to its width and colours
         terminalreporter.write_line("")
         terminalreporter.write(summary.table(totals, width=writer.fullwidth, colour=bool(writer.hasmarkup)))
-        terminalreporter.write_line(f"simharness: {' '.join(self._session.options.words())}")
+        terminalreporter.write_line(f"simharness: {' '.join(self._options.words())}")
         for line in summary.silent_counters(totals):
             is_error = self._session.options.coverage
             terminalreporter.write_line(f"simharness: {without_controls(line)}", red=is_error, yellow=not is_error)
@@ -219,6 +264,17 @@ class Recorder:
             *summary.doubtful_passes(totals),
         ):
             terminalreporter.write_line(f"simharness: {without_controls(line)}", yellow=True)
+
+
+def _update_known(known: KnownFailure, error: BaseException | None) -> None:
+    """Remember the failure with which a test has ended, or forget an earlier one."""
+    if error is None or isinstance(error, VacuousError):
+        known.forget_if_tried()
+    elif isinstance(error, PropertyFailedError):
+        if not error.failure.known_from:
+            known.remember(error.failure)
+    elif not isinstance(error, pytest.skip.Exception | SkipTest):
+        known.remember(None)
 
 
 def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:

@@ -57,12 +57,6 @@ def _remarks(ledger: Ledger) -> dict[str, str]:
     }
 
 
-def judged_nothing(counters: Mapping[str, int]) -> str | None:
-    """Return an error text if every verdict of an assertion is Inconclusive, else None."""
-    lines = [_inconclusive(kind, *counts) for kind, counts in _verdicts(counters).items() if counts[0] == counts[1]]
-    return "; ".join(lines) or None
-
-
 def often_inconclusive(summaries: Sequence[PropertySummary]) -> list[str]:
     """Return a line for every assertion of a passed property with more than a tenth of its verdicts Inconclusive."""
     return [

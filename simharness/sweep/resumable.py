@@ -34,8 +34,8 @@ def rows(
         dask: Run on the Dask cluster at this address; on one of `jobs` local processes if it is empty.
 
     Raises:
-        InputError: If the file belongs to another sweep, or other code wrote it. To check this, its last row and its first
-            failing one are computed again, and its time is compared with that of the imported sources.
+        InputError: If the file belongs to another sweep, or other code wrote it. Its last row and its first failing one are
+            also computed again, because options and environment variables are no code.
     """
     left = iter(items)
     if file is not None:
@@ -81,6 +81,7 @@ def _held(
         if {name: row.get(name) for name in wanted} != wanted:
             words = [f"{name} {value}" for name, value in wanted.items()]
             raise file.foreign(place, f"it does not hold {', '.join(words)}")
+        file.refuse_if_of_other_code()
         last = place, item, row
         if not has_failed and row.get("outcome") in ("Fail", "Abort"):  # a fix often changes only the failing runs
             has_failed = True
@@ -88,7 +89,6 @@ def _held(
         yield row
     if last is not None:
         _repeat(run, file, *last)
-        file.refuse_if_older_than_code()  # that run has imported the code under test
 
 
 def _repeat(run: Callable[[_Item], Row], file: RowFile, place: int, item: _Item, row: Row) -> None:

@@ -5,10 +5,7 @@ Each line ends with a checksum over itself and the checksum before it, so change
 
 import fcntl
 import os
-import sys
-import time
 from collections.abc import Iterator
-from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any, Final, Self
@@ -20,14 +17,15 @@ from simharness.bundle.regular_file import read_named
 from simharness.core import canonical_json
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import printable, text_of
+from simharness.sweep.code_digest import code_digest
 
 Row = dict[str, Any]
 
 _CHECK: Final = b',"check":"'
 _DIGITS: Final = 16
 _END: Final = b'"}'
-_STARTED_NS: Final = time.time_ns()
-"""A source with a later time was not edited: an import has generated it, or its clock was wrong."""
+_CODE: Final = "code"
+"""The field of the first row that holds `code_digest`."""
 
 
 class RowFile:
@@ -70,6 +68,8 @@ class RowFile:
             self._file.close()
             rule = f"another {of} is writing this file; name another one, or wait"
             raise InputError(file=str(path), field="--out", rule=rule) from None
+        self._code = code_digest(outputs=(1, 2, self._file.fileno()))
+        self._code_of_rows: object = None
 
     def __enter__(self) -> Self:
         return self
@@ -103,6 +103,7 @@ class RowFile:
                 if row != canonical_json.parse(canonical_json.compact(self._header)):
                     raise self.foreign(0, "it is of another one, or of other sources")
                 continue
+            self._code_of_rows = row.pop(_CODE, self._code_of_rows)
             if self._form is not None:
                 try:
                     msgspec.convert(row, self._form)
@@ -111,22 +112,18 @@ class RowFile:
             self.rows_read += 1
             yield row
 
-    def refuse_if_older_than_code(self) -> None:
-        """Refuse the file if the source of an imported module has changed since its last row.
+    def refuse_if_of_other_code(self) -> None:
+        """Refuse the rows that were read if other code wrote them.
 
         Raises:
-            InputError: If one has.
+            InputError: If it did.
         """
-        written_ns = os.fstat(self._file.fileno()).st_mtime_ns
-        for module in list(sys.modules.values()):
-            source = getattr(module, "__dict__", {}).get("__file__")  # an attribute would load a lazy module
-            with suppress(OSError):
-                if isinstance(source, str) and written_ns < Path(source).stat().st_mtime_ns < _STARTED_NS:
-                    rule = (
-                        f"{printable(source)} has changed since the last row; name another file, or remove this one. "
-                        "If the change does not matter, `touch` this file"
-                    )
-                    raise InputError(file=str(self._path), field="--out", rule=rule)
+        if self._code_of_rows != self._code:
+            rule = (
+                "its rows are of other code: a source file, a file of settings or an installed package has changed. "
+                "Name another file, or remove this one"
+            )
+            raise InputError(file=str(self._path), field="--out", rule=rule)
 
     def _opened(self, place: int, line: bytes) -> Row:
         try:
@@ -143,7 +140,8 @@ class RowFile:
         """
         if self._header is not None and not self._whole:
             self._put(self._header)
-        self._put(row)
+        self._put(row if self._code_of_rows else row | {_CODE: self._code})
+        self._code_of_rows = self._code
 
     def _put(self, row: Row) -> None:
         line, self._last = sealed(row, self._last)
@@ -188,6 +186,7 @@ def read_rows(path: Path) -> Iterator[tuple[str, Row]]:
             row, last = opened(line[:-1], last)
         except ValueError as error:
             raise InputError(file=printable(str(path)), field=f"line {number}", rule=str(error)) from None
+        row.pop(_CODE, None)
         yield f"line {number}", row
 
 

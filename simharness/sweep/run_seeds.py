@@ -9,7 +9,7 @@ from simharness.core.errors import InputError
 from simharness.core.safe_repr import printable
 from simharness.properties import session_options
 from simharness.properties.registry import PROPERTIES, property_named
-from simharness.properties.seeded_examples import SEPARATOR, Example, examples_of, examples_of_machine
+from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, examples_of, examples_of_machine
 from simharness.properties.session_options import KINDS, Options
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
@@ -48,7 +48,7 @@ class Task(NamedTuple):
         """Return the source of the scenarios. Each process reads it once."""
         return _source(self)
 
-    def example_of(self, row: Row) -> Example:
+    def example_of(self, row: Row) -> DrawnExample:
         """Draw the example of a row again."""
         return self.source().example(row["seed"])
 

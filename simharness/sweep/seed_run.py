@@ -2,7 +2,7 @@
 
 import hashlib
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal, Protocol
 
 import msgspec
@@ -10,15 +10,12 @@ import msgspec
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import kind_of
-from simharness.contracts.scenario import Scenario, faults_of
-from simharness.core.errors import EngineAbort
-from simharness.core.limits import Limits
+from simharness.contracts.scenario import Scenario
 from simharness.core.safe_repr import file_and_line
-from simharness.properties.coverage import count
-from simharness.properties.effects import Effects
-from simharness.properties.seeded_examples import Example
+from simharness.properties.judge_run import judge_example, run_example
+from simharness.properties.seeded_examples import DrawnExample
+from simharness.properties.vacuity import Goals, add_goals, missed_goals
 from simharness.scenario.emit import emit
-from simharness.simulation import Run, simulate
 
 TWICE_EVERY: Final = 20
 """One seed in twenty runs twice, and both runs must have the same digest."""
@@ -48,6 +45,7 @@ class RowForm(msgspec.Struct):
     outcome: Literal["Pass", "Inconclusive", "Fail", "Abort", "Diverged"]
     verdicts: dict[Literal["Pass", "Inconclusive", "Fail"], int] = {}
     faults: dict[str, int] = {}
+    goals: dict[str, bool] = {}
     failed: list[FailedCheck] = []
     error: Abort | None = None
     failed_assert: str = ""
@@ -61,7 +59,7 @@ class Source(Protocol):
         """Its name in rows."""
         ...
 
-    def example(self, seed: int) -> Example:
+    def example(self, seed: int) -> DrawnExample:
         """Return an example; a pure function of the seed."""
         ...
 
@@ -72,57 +70,37 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     base: Scenario
 
-    def example(self, seed: int) -> Example:
+    def example(self, seed: int) -> DrawnExample:
         """Return the file's scenario with another seed."""
-        return Example(msgspec.structs.replace(self.base, seed=seed))
+        return DrawnExample(msgspec.structs.replace(self.base, seed=seed))
 
 
 def row_of(source: Source, seed: int, kinds: KindRegistry) -> Row:
     """Run one seed and return its row."""
-    scenario, run, failed_assert, aborted, limits = source.example(seed)
-    head: Row = {
+    drawn = source.example(seed)
+    scenario = drawn.scenario
+    example = drawn.ran or run_example(scenario, kinds, drawn.limits)._replace(goals=drawn.goals)
+    result = judge_example(example, kinds, twice=seed % TWICE_EVERY == 0)
+    row: Row = {
         "space": source.name,
         "seed": seed,
         "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
+        "outcome": result.outcome,
     }
-    try:
-        if aborted is not None:
-            raise aborted
-        played, effects = run or _run(scenario, kinds, limits)
-        result = _judged(played, effects)
-        if seed % TWICE_EVERY == 0 and simulate(scenario, kinds).digest != result["events_sha256"]:
-            result["outcome"] = "Diverged"
-    except EngineAbort as abort:
-        result = {"outcome": "Abort", "error": {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}}
-    if failed_assert is not None:  # without its text, which may hold a set or an address
-        result |= {"outcome": "Fail", "failed_assert": file_and_line(failed_assert)}
-    return head | result
-
-
-def _run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> tuple[Run, Effects]:
-    effects = Effects()
-    observer = effects if faults_of(scenario) else None
-    return simulate(scenario, kinds, observer=observer, limits=limits), effects
-
-
-def _judged(played: Run, effects: Effects) -> Row:
-    scenario = played.scenario
-    declared = (*scenario.mutations, *(one.mutation for one in scenario.triggered))
-    verdicts = played.verdicts
-    effect = count(played.records, scenario, verdicts, effects)
-    faults = dict.fromkeys(sorted(kind_of(mutation) for mutation in declared), 0)
-    return {
-        "outcome": _worst(verdicts),
-        "events_sha256": played.digest,
-        "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in verdicts).items())),
-        "failed": [_about(verdict) for verdict in verdicts if verdict.outcome == "Fail"],
-        "faults": {kind: effect[kind] for kind in faults},
-    }
-
-
-def _worst(verdicts: Sequence[Verdict]) -> str:
-    outcomes = [verdict.outcome for verdict in verdicts]
-    return next(outcome for outcome in ("Fail", "Inconclusive", "Pass") if outcome in outcomes or outcome == "Pass")
+    if (abort := result.abort) is not None:
+        row["error"] = {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}
+    else:
+        faults = (*scenario.mutations, *(triggered.mutation for triggered in scenario.triggered))
+        row |= {
+            "events_sha256": example.run.digest,
+            "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in result.verdicts).items())),
+            "failed": [_about(verdict) for verdict in result.verdicts if verdict.outcome == "Fail"],
+            "faults": {kind: result.counters[kind] for kind in sorted(map(kind_of, faults))},
+            "goals": result.goals,
+        }
+    if drawn.failed_assert is not None:  # without its text, which may hold a set or an address
+        row |= {"outcome": "Fail", "failed_assert": file_and_line(drawn.failed_assert)}
+    return row
 
 
 def _about(verdict: Verdict) -> dict[str, Any]:
@@ -144,6 +122,7 @@ class Totals:
         self.verdicts: Counter[str] = Counter()
         self.faults: dict[str, int] = {}
         """Fault kind to the number of faults that had a visible effect; 0 if all were injected without effect."""
+        self.goals: Goals = {}
         self.failing: dict[str, Row] = {}
         """Outcome worse than Inconclusive to the first row with it."""
         self.first: Row | None = None
@@ -157,6 +136,7 @@ class Totals:
         outcome = row["outcome"]
         self.outcomes[outcome] += 1
         self.verdicts.update(row.get("verdicts", {}))
+        add_goals(self.goals, row.get("goals", {}))
         for kind, seen in row.get("faults", {}).items():
             self.faults[kind] = self.faults.get(kind, 0) + seen
         if outcome == "Inconclusive" and self.undecided is None:
@@ -171,8 +151,8 @@ class Totals:
 
     @property
     def is_inconclusive(self) -> bool:
-        """Whether a verdict was Inconclusive, or a fault kind never had an effect."""
-        return bool(self.silent or self.verdicts["Inconclusive"])
+        """Whether a verdict was Inconclusive, a fault kind never had an effect, or the Pass is vacuous."""
+        return bool(self.silent or missed_goals(self.goals) or self.verdicts["Inconclusive"])
 
     @property
     def silent(self) -> tuple[str, ...]:

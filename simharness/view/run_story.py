@@ -16,6 +16,7 @@ from simharness.contracts.mutations import Mutation
 from simharness.contracts.program_events import program_output
 from simharness.contracts.scenario import Scenario
 from simharness.core.canonical_json import readable
+from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.safe_repr import printable
 from simharness.simulation import simulate
 
@@ -74,14 +75,14 @@ class RunStory(NamedTuple):
         return min(self.failures, key=lambda failure: (failure.at_ns is None, failure.at_ns or 0), default=None)
 
 
-def record_run(scenario: Scenario, kinds: KindRegistry, replay: str) -> tuple[RunStory, str]:
+def record_run(scenario: Scenario, kinds: KindRegistry, replay: str, limits: Limits = RUNAWAY) -> tuple[RunStory, str]:
     """Run a scenario; return what happened, and the digest of its events.
 
     Raises:
         InputError: If a kind is not known.
     """
     calls = CallTrace()
-    played = simulate(scenario, kinds, trace=calls, catch_abort=True)
+    played = simulate(scenario, kinds, trace=calls, limits=limits, catch_abort=True)
     lines, call_of = [], {}
     for number, record in enumerate(played.ordered.events):
         event: Mapping[str, Any] = record.event  # type: ignore[union-attr]  # no snapshot

@@ -18,7 +18,7 @@ from tests.shrink.test_causes import TWO_CUTS
 DOCUMENT = "docs/command_line.md"
 
 
-FREE = ("parameters", "outcomes", "faults")
+FREE = ("goals", "parameters", "outcomes", "faults")
 """Objects whose keys are not ours."""
 
 

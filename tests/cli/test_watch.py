@@ -138,8 +138,8 @@ def test_a_property_runs_again_on_the_edited_code(project: Path, watching) -> No
     """The same for a property: its verdicts are those of all examples together."""
     watcher = watching("test_pause.py::TestPause")
     check = "simharness.systems.swim.checks:pause_is_excused"
-    assert watcher.turn()["verdicts"] == {check: "Pass"}
+    assert watcher.turn()["verdicts"] == {check: "Pass", "pytest": "Pass"}
     node = project / "simharness" / "systems" / "swim" / "node.py"
     edit(node, "self._probe.excuse_pause(self._tick)", "pass")
-    assert watcher.turn()["new"] == [f"{check}: Pass -> Fail"]
+    assert watcher.turn()["new"] == [f"{check}: Pass -> Fail", "pytest: Pass -> Fail"]
     assert watcher.end() == (130, b"interrupted\n")

@@ -43,9 +43,9 @@ from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS
 from simharness.properties.session_options import KINDS, Ledger
 from simharness.properties.stepwise_run import DrivenRun
+from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin.summary import (
     added_up,
-    judged_nothing,
     often_inconclusive,
     silent_counters,
     summary_of,
@@ -273,20 +273,19 @@ def test_a_vacuous_property_is_noticed():
     ledger, error = explore(Vacuous)
     assert error is None
     assert dict(ledger.outcomes) == {"Inconclusive": 5}
-    said = judged_nothing(ledger.counters)
-    assert said is not None
-    assert said.startswith("5 of 5 verdicts of message_size_bounded are Inconclusive: the run ended before")
+    assert "every verdict of message_size_bounded(message_kind=Ping) is Inconclusive" in " ".join(
+        missed_goals(ledger.goals)
+    )
     lines = silent_counters([summary_of("vacuous", ledger, (*Vacuous.faults.kinds, "precondition:event_count"))])
     said = "no peer_kill had an effect, no loss_burst had an effect, every verdict of event_count is Inconclusive"
     assert lines == [f"vacuous: {said}"]
 
 
 @pytest.mark.parametrize(
-    ("decided", "inconclusive", "fails", "mentioned"),
-    [(0, 0, False, False), (9, 1, False, False), (89, 11, False, True), (1, 99, False, True), (0, 3, True, True)],
+    ("decided", "inconclusive", "mentioned"), [(0, 0, False), (9, 1, False), (89, 11, True), (1, 99, True)]
 )
-def test_examples_without_a_verdict_do_not_fail_a_property(decided, inconclusive, fails, mentioned):
-    """Faults may end an example before it is decided. Only an assertion that is never decided fails the property."""
+def test_many_examples_without_a_verdict_are_mentioned(decided, inconclusive, mentioned):
+    """Faults may end an example before it is decided."""
     ledger = Ledger()
     ledger.counters.update(
         {"precondition:my.checks:one_holder": decided, "inconclusive:my.checks:one_holder": inconclusive}
@@ -296,8 +295,6 @@ def test_examples_without_a_verdict_do_not_fail_a_property(decided, inconclusive
     text = (
         f"{inconclusive} of {decided + inconclusive} verdicts of my.checks:one_holder are Inconclusive: the check found"
     )
-    said = judged_nothing(ledger.counters)
-    assert (said is not None and said.startswith(text)) is fails
     lines = often_inconclusive([summary_of("lock", ledger, ())])
     assert [line.startswith(f"lock: {text}") for line in lines] == [True] * mentioned
 

@@ -250,21 +250,16 @@ def test_an_unknown_name_ends_the_session_before_anything_runs(tmp_path):
 @pytest.mark.parametrize("workers", ["0", pytest.param("2", marks=pytest.mark.slow)])
 @pytest.mark.slow
 def test_a_machine_that_cannot_be_run_is_refused_where_it_stands(tmp_path, workers):
-    """No assertion, no peers, an unknown counter: collection errors with file and line, under workers too."""
+    """No peers, an unknown counter: collection errors with file and line, under workers too."""
     text = STREAM_PROPERTY + (
-        "class NoClaim(NoGap):\n    assertions = ()\n\n\n"
         "class NoPeers(SimulationMachine):\n    assertions = NoGap.assertions\n\n\n"
         "class NoCounter(NoGap):\n    requires = ('lossburst',)\n\n\n"
-        "TestNoClaim, TestNoPeers, TestNoCounter = NoClaim.TestCase, NoPeers.TestCase, NoCounter.TestCase\n"
+        "TestNoPeers, TestNoCounter = NoPeers.TestCase, NoCounter.TestCase\n"
     )
     place = project(tmp_path, test_bad=text)
     done = run_pytest(place, "-q", "-n", workers)
     assert done.returncode != 0
-    for line, words in (
-        (17, "NoClaim has no assertion: set"),
-        (21, "NoPeers has no peers: set `scenarios`"),
-    ):
-        assert re.search(rf"test_bad\.py:{line}: {words}", done.stdout), done.stdout
+    assert "test_bad.py:17: NoPeers has no peers: set `scenarios`" in done.stdout, done.stdout
     assert "unknown counter 'lossburst'; choose from partition" in done.stdout
 
 
@@ -274,9 +269,9 @@ from simharness.properties import LOSS_BURST, SimulationMachine, aimed_at, meshe
 
 class Silent(SimulationMachine):
     scenarios = meshes(peers=2, config={"targets": []})
-    faults = swarm(LOSS_BURST, aimed_at("Elected"))
+    faults = swarm(LOSS_BURST, "restart", aimed_at("Elected"))
     assertions = (EventCount(event_kind="EchoReceived", max=0),)
-    max_duration_ms, max_steps, budget = 1_000, 5, 5
+    max_duration_ms, max_steps, budget = 1_000, 20, 15
 
 class Unsure(Silent):
     assertions = (MessageSizeBounded(message_kind="Ping", max_bytes=1),)
@@ -292,8 +287,11 @@ def test_vacuous_properties_fail(tmp_path, workers):
     place = project(tmp_path, test_vacuous=VACUOUS, test_same_names=VACUOUS)
     done = run_pytest(place, "-q", "-n", workers, "--sim-coverage")
     assert "2 failed, 2 passed" in done.stdout
-    assert "unsure: 5 of 5 verdicts of message_size_bounded are Inconclusive: " in done.stdout
-    assert "simharness: silent: no loss_burst had an effect, no host recorded Elected\n" in done.stdout
+    assert "unsure: every verdict of message_size_bounded(message_kind=Ping) is Inconclusive: " in done.stdout
+    assert (
+        "simharness: silent: no loss_burst had an effect, no restart had an effect, no host recorded Elected\n"
+        in done.stdout
+    )
 
 
 @pytest.mark.slow
@@ -304,7 +302,7 @@ def test_properties_of_one_name_share_no_file(tmp_path):
     files = sorted(path.name for path in (place / ".simharness/properties").iterdir())
     assert len(files) == 2
     assert all(re.fullmatch(r"silent-[0-9a-f]{6}\.ndjson", name) for name in files)
-    assert re.search(r"^ +silent +10 ", done.stdout, re.MULTILINE)
+    assert re.search(r"^ +silent +30 ", done.stdout, re.MULTILINE)
 
 
 @pytest.mark.slow
@@ -425,7 +423,7 @@ TestEchoes, TestStreams = Echoes.TestCase, Streams.TestCase
 def test_a_pass_by_absence_says_so_once(tmp_path):
     """Ruling C10: below the table, once a property, for a kind that nobody records or that no host says it does; else nothing."""
     done = run_pytest(project(tmp_path, test_absent=ABSENT), "-q", "-n", "0", "test_absent.py")
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert "1 failed, 1 passed" in done.stdout, done.stdout + done.stderr
     said = [line for line in done.stdout.splitlines() if "occurred at all" in line]
     assert said == [
         "simharness: echoes: no EchoRecieved occurred at all: was EchoReceived meant?",

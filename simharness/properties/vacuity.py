@@ -1,0 +1,121 @@
+"""Finds a vacuous Pass: a property that held only because an assertion or its faults tested nothing (ruling V21).
+
+Each example reports its goals, such as `event:Deposited`, and whether it has reached them. A property must reach each goal in one
+example at least. pytest and `sweep` both ask `missed_goals`.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
+
+from simharness.assertions.typo_hint import recordable
+from simharness.contracts.assertions import Assertion, EventCount, EventRate, NamedCheck
+from simharness.contracts.host import KindRegistry
+from simharness.contracts.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of
+from simharness.contracts.records import EventRecord, MutationRecord
+from simharness.contracts.scenario import Scenario
+from simharness.properties.assertion_templates import Declared, Facts, Template
+from simharness.properties.fault_state import FaultState
+from simharness.properties.faults import ENDS, FAULTS, Swarm
+from simharness.simulation import Run
+
+Goals = dict[str, bool]
+
+EFFECT: Final = "effect:"
+"""The goal that some fault has an effect."""
+
+_INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
+"""No record may show what these faults do to a process, such as lost memory. So they count as soon as they are applied."""
+_SUBJECTS: Final = ("event_kind", "message_kind", "name")
+"""Assertions of one kind are separate goals if these differ. The peer is left out, because examples have different peers."""
+_MORE_TIME: Final = "More time may help (`quiet_ms`, `max_duration_ms`), or shorter and fewer faults"
+_MESSAGES: Final = {
+    "claim": "there is no assertion: set `assertions`, or the property can never fail",
+    "assertion": "every verdict of {} is Inconclusive: the run ended before it was decided. " + _MORE_TIME,
+    "check": "every verdict of {} is Inconclusive: the check found no case to judge. " + _MORE_TIME,
+    "template": "{} gave no assertion in any example. It needs peers of its kind, a quiet phase (`quiet_ms`) or its fault",
+    "event": "no {} occurred in any example, so its upper bound tested nothing. Use `max = 0` if it must never occur",
+    "name": "no host records {}. Correct the name, or add it to the `event_kinds` of the host kind",
+    "peer": "faults are limited to {}, which no example has. Correct `peers` of the faults",
+    "fault": "the fault {} cannot apply to any example: no peer accepts it, or it needs more peers, links or relays. Remove it",
+    "effect": "no fault had an effect in any example. Choose faults that hit what the hosts do, or run more examples",
+}
+
+
+def add_goals(total: Goals, goals: Mapping[str, bool]) -> None:
+    """Add the goals of one example to those of its property."""
+    for goal, is_reached in goals.items():
+        total[goal] = is_reached or total.get(goal, False)
+
+
+def missed_goals(total: Mapping[str, bool]) -> list[str]:
+    """Return a sentence with a remedy for each goal that no example has reached."""
+    missed = (goal.partition(":") for goal, is_reached in total.items() if not is_reached)
+    return [_MESSAGES[prefix].format(subject) for prefix, _, subject in missed]
+
+
+def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
+    """Return whether each template gives an assertion for a run."""
+    goals: Goals = {}
+    for index, item in enumerate(declared):
+        if isinstance(item, Template):
+            name = item.bind.__qualname__.partition(".<locals>")[0]
+            goals[f"template:{name} (assertions[{index}])"] = any(True for _ in item(facts))
+    return goals
+
+
+def goals_of_faults(faults: Swarm, start: FaultState) -> Goals:
+    """Return whether each kind of fault can apply to a scenario, and whether the peers that they name exist."""
+    kinds = [kind for kind in faults.kinds if kind not in ENDS]
+    goals = {f"fault:{kind}": (FAULTS[kind].applies or FAULTS[kind].possible)(start) for kind in kinds}
+    names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
+    goals |= {f"peer:{name}": name in names for name in faults.peers}
+    return goals | ({EFFECT: False} if kinds else {})
+
+
+def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[str, bool], kinds: KindRegistry) -> Goals:
+    """Return the goals of an example: those that its property has `declared`, and those of its assertions."""
+    goals = {**declared, "claim:": bool(run.verdicts)}
+    if EFFECT in goals:
+        applied = (record.mutation for record in run.records if isinstance(record, MutationRecord))
+        goals[EFFECT] = any(counters.get(kind) for kind in FAULTS if kind not in ENDS) or any(
+            isinstance(mutation, _INSIDE_A_PROCESS) for mutation in applied
+        )
+    for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
+        add_goals(goals, {_decided(assertion): verdict.outcome != "Inconclusive"})
+        if isinstance(assertion, EventCount | EventRate):
+            add_goals(goals, dict(_goals_of_bound(assertion, run, counters, kinds)))
+    return goals
+
+
+def _decided(assertion: Assertion) -> str:
+    """Return the goal that an assertion is decided."""
+    if isinstance(assertion, NamedCheck):
+        prefix, subjects = "check", assertion.parameters
+    else:
+        prefix, subjects = (
+            "assertion",
+            {name: getattr(assertion, name) for name in _SUBJECTS if hasattr(assertion, name)},
+        )
+    arguments = ", ".join(f"{name}={value}" for name, value in subjects.items())
+    return f"{prefix}:{kind_of(assertion)}" + (f"({arguments})" if arguments else "")
+
+
+def _goals_of_bound(
+    assertion: EventCount | EventRate, run: Run, counters: Mapping[str, int], kinds: KindRegistry
+) -> Iterator[tuple[str, bool]]:
+    """Yield the goal of an upper bound: its event occurs, or with a bound of zero, it could occur."""
+    kind, peer = assertion.event_kind, getattr(assertion, "peer", None)
+    maximum = assertion.max if isinstance(assertion, EventCount) else assertion.max_per_window
+    occurred = bool(counters.get(f"event:{kind}")) or kind == "Mutation"  # the counters leave out faults
+    if not maximum:
+        yield f"name:{kind}", occurred or _may_record(run.scenario, kinds, kind)
+    elif peer is None:
+        yield f"event:{kind}", occurred
+    else:
+        own = (record for record in run.records if isinstance(record, EventRecord) and record.host_id == peer)
+        yield f"event:{kind} of {peer}", any(record.event["kind"] == kind for record in own)
+
+
+def _may_record(scenario: Scenario, kinds: KindRegistry, event_kind: str) -> bool:
+    known, is_complete = recordable(kinds.get(tag) for tag in dict.fromkeys(peer.kind for peer in scenario.peers))
+    return event_kind in known or not is_complete

@@ -1,0 +1,127 @@
+"""Remembers the failure of a property, so that later sessions run it first, until it passes (ruling V22).
+
+The scenario file is the best record: it is small, and it does not depend on random draws. But it holds the settings and the
+assertions of its time. So it runs only while the property has not changed. Else the search repeats the seed that failed.
+"""
+
+from contextlib import suppress
+from hashlib import sha256, shake_256
+from pathlib import Path
+from types import FunctionType
+from typing import Any, Final
+
+import msgspec
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from simharness.bundle.output_paths import put_file
+from simharness.core.errors import RefusedError
+from simharness.properties.assertion_templates import Declared, Template
+from simharness.properties.failures import Failure, file_name
+from simharness.properties.judge_run import Example, run_example
+from simharness.properties.machine import SimulationMachine, limits_of
+from simharness.properties.profiles import PROFILES
+from simharness.properties.session_options import Session
+from simharness.scenario.emit import emit
+from simharness.scenario.loader import loads
+
+_SAMPLES: Final = 8
+"""Two strategies count as equal if they give the same values for so many fixed inputs."""
+_SAMPLE_BYTES: Final = 1 << 13
+
+
+class _Record(msgspec.Struct, frozen=True, kw_only=True):
+    seed: int | str | None
+    profile: str
+    traits: tuple[str, ...] | None
+    scenario: str
+    """Empty if no scenario file shows the failure, as for an `assert` in a rule."""
+
+
+class KnownFailure:
+    """The latest failure of the running test's property, in `known/` of the output directory."""
+
+    def __init__(self, machine: type[SimulationMachine], session: Session) -> None:
+        self._machine, self._session = machine, session
+        name = f"known/{file_name(session.test_id, machine.name)}.json"
+        self._path = Path(session.root, name)
+        self.shown_path = f"{session.options.artefacts}/{name}"
+        self._traits = _traits_of(machine)
+        self._record: _Record | None = None
+        with suppress(OSError, msgspec.MsgspecError):
+            self._record = msgspec.json.decode(self._path.read_bytes(), type=_Record)
+        self._is_tried = False
+
+    def replay(self) -> Example | None:
+        """Run the scenario file; None if there is none, or if the property can no longer draw it."""
+        record, kinds = self._record, self._session.kinds
+        if record is None or not record.scenario or record.traits is None:
+            return None
+        if not set(record.traits).issubset(self._traits or ()):  # more faults and assertions do no harm
+            return None
+        try:
+            scenario = loads(record.scenario, kinds)
+        except RefusedError:
+            return None
+        self._is_tried = True
+        return run_example(scenario, kinds, limits_of(self._machine))
+
+    def repeat_search(self, *, has_seed: bool, has_profile: bool) -> bool:
+        """Give the session the seed and the profile that failed, unless the user has chosen others. Tell whether it has them."""
+        record, options = self._record, self._session.options
+        if record is None or record.profile not in PROFILES:
+            return False
+        if (has_seed and options.seed != record.seed) or (has_profile and options.profile.name != record.profile):
+            return False
+        self._session.options = msgspec.structs.replace(options, seed=record.seed, profile=PROFILES[record.profile])
+        self._is_tried = True
+        return True
+
+    def remember(self, failure: Failure | None) -> None:
+        """Store a failure; None for one that has no scenario. The report of the failure says if nothing can be written."""
+        options = self._session.options
+        scenario = failure.toml() if failure is not None and failure.shown_by_file else ""
+        record = _Record(seed=options.seed, profile=options.profile.name, traits=self._traits, scenario=scenario)
+        with suppress(RefusedError):
+            put_file(self._path, msgspec.json.encode(record))
+
+    def forget_if_tried(self) -> None:
+        """Remove the failure after the test has passed."""
+        if self._is_tried:
+            with suppress(OSError):
+                self._path.unlink()
+
+
+def _traits_of(machine: type[SimulationMachine]) -> tuple[str, ...] | None:
+    """Return texts that describe what a property draws and claims; None if only a running machine can tell."""
+    try:
+        faults = machine.faults
+        numbers = [value for value in msgspec.structs.astuple(faults) if isinstance(value, st.SearchStrategy)]
+        drawn = _samples(st.tuples(machine.scenarios.map(emit), *numbers))
+        fixed = faults.peers, faults.events, machine.max_duration_ms, machine.quiet_ms
+        space = sha256(repr((drawn, fixed)).encode()).hexdigest()
+        return space, *faults.kinds, *map(_describe, machine.assertions)
+    except Exception:  # noqa: BLE001  # a computed attribute, or a strategy whose error the search reports
+        return None
+
+
+def _samples(strategy: st.SearchStrategy[Any]) -> list[Any]:
+    values: list[Any] = []
+
+    @settings(database=None, deadline=None)
+    @given(strategy)
+    def draw(value: Any) -> None:
+        values.append(value)
+
+    for number in range(_SAMPLES):
+        draw.hypothesis.fuzz_one_input(shake_256(bytes([number])).digest(_SAMPLE_BYTES))  # type: ignore[attr-defined]
+    if not values:
+        raise ValueError("the strategy has rejected each input")
+    return values
+
+
+def _describe(claim: Declared) -> str:
+    """Return an assertion with its parameters. Those of a template are the variables that its function has captured."""
+    if isinstance(claim, Template):
+        return f"{claim.bind.__qualname__}{[cell.cell_contents for cell in claim.bind.__closure__ or ()]}"
+    return claim.__qualname__ if isinstance(claim, FunctionType) else repr(claim)

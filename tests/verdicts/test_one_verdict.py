@@ -1,0 +1,77 @@
+"""pytest, `sweep`, `watch` and `run` give the same verdict."""
+
+import re
+import shlex
+
+import orjson
+import pytest
+
+from simharness.cli import watch_command
+from tests.cli.support import Terminal
+from tests.documents import ROOT
+from tests.properties.running import project, run_pytest
+
+_MODULE = """
+import os, time
+
+def dies():
+    time.sleep(0.2)
+    raise RuntimeError("the server dies in every run")
+
+class Host:
+    def __init__(self, context):
+        self.restarted = context.instance > 0
+
+    def tick(self, now_ns):
+        assert not self.restarted, "recovery is broken"
+        return []
+
+    def recv(self, message, now_ns):
+        return []
+
+if "PEER" not in os.environ:
+    import simharness as sim
+
+    KIND = sim.JsonKind("{name}:KIND", Host)
+
+    class Property(sim.SimulationMachine):
+        scenarios = sim.meshes(KIND, peers=1)
+        assertions = (sim.EventCount(event_kind="Wrong", max=0),)
+        max_duration_ms, budget = 1_000, 20
+        {change}
+"""
+_CASES = {
+    "sound": ("", 0, 0, None),
+    "host_raises": ("faults = sim.swarm(sim.RESTART)", 1, 4, 4),
+    "program_dies": (
+        "scenarios = sim.meshes('program', peers=1, config=dict(entry='test_program_dies:dies'))",
+        1,
+        1,
+        1,
+    ),
+    "floods": ("max_dispatches = 3", 1, 4, 4),
+    "vacuous": ("assertions = (sim.EventCount(event_kind='Wrong', max=5),)", 1, 3, None),
+}
+"""A change of the property, and the exit codes of pytest, of `sweep`, and of the replay that pytest prints."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", _CASES)
+def test_all_commands_agree(simharness: Terminal, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
+    """Whatever fails in pytest is not green elsewhere."""
+    change, pytest_code, sweep_code, replay_code = _CASES[case]
+    name = f"test_{case}"
+    project(simharness.directory, **{name: _MODULE.format(name=name, change=change)})
+    target = f"{name}.py::Property"
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    monkeypatch.setenv("PYTHONHASHSEED", "0")
+    monkeypatch.setattr(watch_command, "_changes", lambda _: iter([()]))
+
+    turn = orjson.loads(simharness("watch", target, "--json").out)
+    assert turn["verdicts"]["pytest"] == ("Fail" if pytest_code else "Pass")
+    assert bool(turn["trouble"]) == bool(pytest_code)
+    done = run_pytest(simharness.directory, "-q", target)
+    assert done.returncode == pytest_code
+    assert simharness("sweep", target, "--seeds", "0..8", "--jobs", "1").code == sweep_code
+    replay = re.search(r"^replay: +simharness (.*)", done.stdout, re.MULTILINE)
+    assert (replay and simharness(*shlex.split(replay[1]), "--no-page").code) == replay_code

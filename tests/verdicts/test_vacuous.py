@@ -1,0 +1,143 @@
+"""A property that has tested nothing is no Pass (ruling V21)."""
+
+import pytest
+
+import simharness as sim
+from simharness.properties.vacuity import missed_goals
+from tests.properties.running import explore, project, run_pytest
+
+
+class Idle:
+    """Sends nothing. Peer `a` records one event."""
+
+    def __init__(self, context):
+        self.is_first = context.host_id == "a" and context.instance == 0
+
+    def start(self, now_ns):
+        return [sim.RecordEvent({"kind": "Started"})] if self.is_first else []
+
+    def recv(self, message, now_ns):
+        return []
+
+
+KIND = sim.JsonKind("tests.verdicts.test_vacuous:KIND", Idle, event_kinds=["Started", "Lost"])
+NEVER_LOST = sim.EventCount(event_kind="Lost", max=0)
+
+
+class Sound(sim.SimulationMachine):
+    scenarios = sim.meshes(KIND, peers=2)
+    assertions = (NEVER_LOST,)
+    max_duration_ms, budget = 1_000, 6
+
+
+@sim.check
+def counted(run, event):
+    """Judges the events of one kind."""
+    return sim.Finding(len(run.of_kind(event)), [])
+
+
+def missed(**attributes):
+    ledger, error = explore(type("Changed", (Sound,), attributes))
+    assert error is None
+    return missed_goals(ledger.goals)
+
+
+@pytest.mark.parametrize(
+    "attributes",
+    [
+        {},
+        {
+            "assertions": (
+                sim.EventCount(event_kind="Started", max=1),
+                sim.EventCount(event_kind="Started", peer="a", max=1),
+            )
+        },
+        {"faults": sim.swarm(sim.RESTART, sim.PARTITION, sim.HEAL, sim.MESSAGE_LOSS), "budget": 20},
+        {"faults": sim.swarm(sim.PEER_KILL, peers=["b"])},
+    ],
+)
+def test_no_false_alarm(attributes):
+    """`max = 0` means never. A restart has an effect even if no record shows it, and one effect is enough."""
+    assert missed(**attributes) == []
+
+
+@pytest.mark.parametrize(
+    ("attributes", "reason"),
+    [
+        ({"assertions": (sim.EventCount(event_kind="Lost", max=5),)}, "no Lost occurred in any example"),
+        ({"assertions": (sim.EventCount(event_kind="Lost", min=0, max=5),)}, "no Lost occurred in any example"),
+        ({"assertions": (sim.EventCount(event_kind="Started", peer="b", max=5),)}, "no Started of b occurred"),
+        ({"assertions": (sim.EventRate(event_kind="Lost", window_ns=9, max_per_window=1),)}, "no Lost occurred"),
+        ({"assertions": (sim.EventCount(event_kind="Lots", max=0),)}, "no host records Lots"),
+        ({"assertions": ()}, "there is no assertion"),
+        (
+            {"assertions": tuple(sim.with_parameters(counted, event=kind) for kind in ("Started", "Lost"))},
+            "counted(event=Lost) is Inconclusive",
+        ),
+        (
+            {"assertions": (NEVER_LOST, sim.ConvergenceAfter.in_quiet_phase(within_ms=1))},
+            "ConvergenceAfter.in_quiet_phase (assertions[1]) gave no assertion",
+        ),
+        ({"faults": sim.swarm(sim.PARTITION, sim.HEAL)}, "no fault had an effect"),
+        ({"faults": sim.swarm(sim.RESTART, sim.RELAY_KILL), "budget": 20}, "the fault relay_kill cannot apply"),
+        ({"faults": sim.swarm(sim.RESTART, peers=["a", "serevr"])}, "faults are limited to serevr"),
+    ],
+)
+def test_what_was_not_tested_is_named(attributes, reason):
+    """Each has one reason, with its remedy."""
+    (line,) = missed(**attributes)
+    assert reason in line
+
+
+def test_a_parameter_cannot_replace_its_check():
+    """Both would be the field `kind` of the scenario file."""
+    with pytest.raises(TypeError, match="rename it"):
+        sim.with_parameters(counted, kind="Lost")
+
+
+MODULE = """
+import pytest
+import simharness as sim
+from tests.verdicts.test_vacuous import NEVER_LOST, KIND, Sound
+
+class Base(sim.SimulationMachine):
+    scenarios, max_duration_ms, budget = sim.meshes(KIND, peers=2), 500, 2
+
+class WithoutLine(Base):
+    assertions = (sim.EventCount(event_kind="Started", max=0),)
+
+class WithLine(Base):
+    assertions = (NEVER_LOST,)
+
+class Vacuous(Base):
+    assertions = (sim.EventCount(event_kind="Lost", max=5),)
+
+class NeverJudged(WithLine):
+    def teardown(self):
+        self.run.close()
+
+@pytest.mark.skip
+class Marked(WithoutLine):
+    pass
+
+class _Private(WithoutLine):
+    pass
+
+class NoTest(WithoutLine):
+    __test__ = False
+
+TestWithLine = WithLine.TestCase
+"""
+
+
+@pytest.mark.slow
+def test_pytest_runs_each_property_of_a_module_once(tmp_path):
+    """It needs no `TestCase` line. Base classes and imported properties are left out. A vacuous one fails."""
+    done = run_pytest(project(tmp_path, test_all=MODULE), "-v", env={"PYTHONHASHSEED": "0"})
+    lines = [line for line in done.stdout.splitlines() if line.startswith("test_all.py::")]
+    assert {name.split("::")[1] for name in lines} == {
+        *("WithoutLine", "Vacuous", "NeverJudged", "Marked", "TestWithLine")
+    }
+    assert "3 failed, 1 passed, 1 skipped" in done.stdout
+    assert "vacuous: no Lost occurred in any example" in done.stdout
+    assert "never_judged: no example was judged" in done.stdout
