@@ -100,4 +100,4 @@ def _exists(path: str) -> bool:
 
 def describe_escape(call: str, where: str, objection: str) -> str:
     """Return the report of a stopped call. The random names of the peers' directories are left out, so it is reproducible."""
-    return _PEER_DIRECTORY.sub("<directory of a peer>", f"{call}{where} was stopped: {objection}")
+    return _PEER_DIRECTORY.sub("<directory of a peer>", f"{call} was stopped{where}: {objection}")

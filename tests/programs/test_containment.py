@@ -73,8 +73,8 @@ def test_python_code_is_stopped_and_reported(name: str) -> None:
 
 def test_the_report_has_the_call_and_the_remedy() -> None:
     """It has no name of a temporary directory, so it is the same in each run."""
-    call, _, remedy = attempt("delete").partition(" was stopped: ")
-    assert call.startswith("os.remove('REAL/kept') at tests/programs/apps/escaping.py:")
+    call, _, remedy = attempt("delete").partition(": ")
+    assert call.startswith("os.remove('REAL/kept') was stopped at tests/programs/apps/escaping.py:")
     assert remedy.startswith("it would change REAL/kept, which is outside the peer's directory. Use a relative path")
     assert "it would change <directory of a peer>/new," in attempt("other_peer")
 

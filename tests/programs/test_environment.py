@@ -39,7 +39,7 @@ READINGS = {
     "write": "pathlib.Path('new').write_text('x')",
     "c_write": "ctypes.CDLL(None).mkdir(b'new', 0o700)",
     "output": "print('imported')",
-    "logging": "logging.warning('imported')",
+    "logging": "logging.getLogger('a').info('imported')",
     "thread": "threading.Thread(target=print, args=['thread']).start()",
     "open_file": "os.open(__file__, os.O_RDONLY) > 0",
 }
@@ -47,6 +47,7 @@ SHARED = {
     "env": "os.environ['DATABASE_URL'], os.environ.get('UNSET')",
     "c_env": "ctypes.PYFUNCTYPE(ctypes.c_char_p, ctypes.c_char_p)(('getenv', ctypes.CDLL(None)))(b'DATABASE_URL')",
     "zone": "time.timezone, time.tzname",
+    "log_level": "logging.basicConfig(level='DEBUG'), logging.root",
     "system": "platform.system()",
     "seeded": "random.Random(7).random()",
 }

@@ -1,7 +1,7 @@
 """Replaces harmless things that Python does with real files and processes, so that they need no exception from the rules.
 
 - Compiled modules are written to a temporary directory, not beside their source.
-- The locks of `multiprocessing` need no file in `/dev/shm`. Thread pools and progress bars create them.
+- The locks and values of `multiprocessing` need no file in `/dev/shm`. Thread pools and progress bars create such locks.
 - `ctypes.util.find_library` does not start `ldconfig`.
 """
 
@@ -93,6 +93,17 @@ class SemLock:
         return not self._value
 
 
+class SharedValueFinder:
+    """Lets `multiprocessing.Value` and `Array` keep their memory in the peer's directory."""
+
+    def find_spec(self, name: str, *_: object) -> None:
+        """Leave all modules to the next finder."""
+        if name == "multiprocessing.sharedctypes":
+            from multiprocessing import heap  # noqa: PLC0415  # few programs use it
+
+            heap.Arena._dir_candidates = []  # type: ignore[attr-defined]
+
+
 def _find_in_linker_cache(name: str) -> str | None:
     """Return the name of a shared library, as `ldconfig -p` lists it."""
     with suppress(OSError):
@@ -110,5 +121,6 @@ def install() -> None:
 
     SemLock.current_thread = _thread.get_ident
     vars(_multiprocessing)["SemLock"] = SemLock
+    sys.meta_path.insert(0, SharedValueFinder())
     if sys.platform == "linux":
         ctypes.util.find_library = _find_in_linker_cache

@@ -165,4 +165,3 @@ def install(log: EventLog, directory: str) -> None:
                 stream.muted = muted
 
     logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign]
-    logging.getLogger().setLevel(logging.INFO)

@@ -6,6 +6,7 @@ The template then ends, the engine starts another one without that module, and e
 
 import builtins
 import io
+import logging
 import os
 import random
 import sys
@@ -57,8 +58,7 @@ class ImportWatch:
             self._watch_environment(undo, [os.fsencode(name) for name in (*PEER_VARIABLES, *variables)])
             self._watch_arguments(undo)
             self._watch_directory(undo)
-            for name in ("stdout", "stderr"):
-                setattr(sys, name, _StandardStream(name, self._use))
+            self._watch_output()
             self._give_up = give_up
             yield
             self._give_up = None
@@ -127,6 +127,19 @@ class ImportWatch:
         methods = {name: watched(name) for name in ("__getitem__", "__iter__", "__len__", "__contains__", "copy")}
         undo.callback(setattr, sys, "argv", sys.argv)
         sys.argv = type("list", (list,), methods)(sys.argv)
+
+    def _watch_output(self) -> None:
+        """Watch printed text and log records. They are events of a peer."""
+        original = logging.Logger.callHandlers
+
+        def call_handlers(logger: logging.Logger, record: logging.LogRecord) -> None:
+            self._use("logging")
+            original(logger, record)
+
+        # It stays in place, because a module may wrap it once more.
+        logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign,assignment]
+        for name in ("stdout", "stderr"):
+            setattr(sys, name, _StandardStream(name, self._use))
 
     def _watch_directory(self, undo: ExitStack) -> None:
         """Watch the working directory, and relative paths."""

@@ -6,6 +6,7 @@ import faulthandler
 import fcntl
 import gc
 import importlib
+import logging
 import os
 import pkgutil
 import shutil
@@ -51,6 +52,7 @@ def serve(control: "_socket.socket", program: Program, watch: ImportWatch) -> No
         del os.environ[name]
     sysconfig.get_config_vars()  # it reads HOME, which would keep each package that calls it from being shared
     harmless_calls.redirect_bytecode(f"{directory}/bytecode")
+    logging.getLogger().setLevel(logging.INFO)  # before the imports, because a module may set another level
     gc.disable()
     gc.collect()
     gc.freeze()

@@ -165,6 +165,7 @@ def harmless():
     with suppress(KeyError):
         pwd.getpwnam("no such user")
     platform.processor()
+    multiprocessing.Value("i", 1)
     print(ctypes.util.find_library("m") is not None)
     with multiprocessing.RLock() as lock, ThreadPool(2) as pool:
         print(lock, pool.map(abs, [-1, -2]))
