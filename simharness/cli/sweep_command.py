@@ -24,7 +24,7 @@ from simharness.properties.vacuity import missed_goals
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable
 from simharness.shrink.shrinker import Shrinker
-from simharness.sweep.hash_seeds import HashSeedDifference, difference_by_hash_seed
+from simharness.sweep.process_comparison import Comparison, compare_processes
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.sweep.seed_run import Row, RowForm, Totals
@@ -65,27 +65,33 @@ def run(args: argparse.Namespace) -> int:
                 progress.step(f"seed {row['seed']} is {row['outcome']}; the sweep goes on")  # a log has no bar
             failure = "" if failing is None else f", seed {failing['seed']} is {failing['outcome']}"
             show(totals.seeds, f"{totals.seeds} of {last - first}{failure}")
-    difference = _hash_seed_difference(task, totals)
+    difference = _compare_processes(task, totals)
     _report(args, task, totals, difference, resumed=0 if file is None else min(file.rows_read, totals.seeds))
-    return FAILED if difference else exit_code(totals.outcomes, inconclusive=totals.is_inconclusive)
+    return FAILED if difference.lines else exit_code(totals.outcomes, inconclusive=totals.is_inconclusive)
 
 
-def _hash_seed_difference(task: Task, totals: Totals) -> HashSeedDifference | None:
-    """Return how the first failing seed, or else the first seed, differs between hash seeds."""
+def _compare_processes(task: Task, totals: Totals) -> Comparison:
+    """Return how the first failing seed, or else the first seed, differs between processes."""
     row = totals.first_failing or totals.first
-    if row is None or row["outcome"] == "Diverged" or task.target in PROPERTIES:
-        return None
+    if row is None or task.target in PROPERTIES:
+        return Comparison()
     example = task.example_of(row)
-    found = difference_by_hash_seed(example.scenario, example.limits, has_failed=_shown_by_file(row))
-    return found and found._replace(lines=(f"seed {row['seed']}: {found.lines[0]}", *found.lines[1:]))
+    comparison = compare_processes(example.scenario, example.limits, has_failed=_shown_by_file(row))
+    lines = comparison.lines
+    return comparison._replace(lines=lines and (f"seed {row['seed']}: {lines[0]}", *lines[1:]))
 
 
-def _report(
-    args: argparse.Namespace, task: Task, totals: Totals, difference: HashSeedDifference | None, *, resumed: int
-) -> None:
+def _print_comparison(comparison: Comparison) -> None:
+    for index, line in enumerate(comparison.lines):
+        print(f"{'' if index else 'differs':<13}{printable(line)}")
+    if comparison.left_out:
+        print(f"left out     {printable(comparison.left_out)}")
+
+
+def _report(args: argparse.Namespace, task: Task, totals: Totals, difference: Comparison, *, resumed: int) -> None:
     """Print the result. The first line names the failure and the defects that were switched on."""
     first = totals.first_failing
-    differs = () if difference is None else difference.lines
+    differs = difference.lines
     report: dict[str, Any] = {
         "space": task.name,
         "defects": task.defects,
@@ -98,6 +104,7 @@ def _report(
         "silent": totals.silent,
         "untested": missed_goals(totals.goals),
         "differs": differs,
+        "left_out": difference.left_out,
         "first_failing": first,
     }
     if args.json:
@@ -120,13 +127,14 @@ def _report(
         print(f"silent       {kind} was injected and never had an effect")
     for line in () if wrong else missed_goals(totals.goals):
         print(f"untested     {printable(line)}")
-    for place, line in enumerate(differs):
-        print(f"{'' if place else 'differs':<13}{printable(line)}")
+    _print_comparison(difference)
     if not wrong and totals.undecided is not None:
         print(
             f"undecided    seed {totals.undecided['seed']} is the first with an Inconclusive verdict, so the exit code is 3"
         )
-        print(f"look at      {shlex.join(['simharness', 'run', _write_scenario(args, task, totals.undecided)[1]])}")
+        print(
+            f"look at      {shlex.join(['simharness', 'run', _write_scenario(args, task, totals.undecided, Comparison())[1]])}"
+        )
     if first is not None:
         print(f"first        seed {first['seed']}: {_what_failed(first)}", flush=True)  # shrinking may take long
         print("\n".join(_replay_lines(first, *_write_scenario(args, task, first, difference))))
@@ -159,9 +167,7 @@ def _counts(counts: Any) -> str:
     return ", ".join(f"{count} {name}" for name, count in sorted(counts.items())) or "none"
 
 
-def _write_scenario(
-    args: argparse.Namespace, task: Task, row: Row, difference: HashSeedDifference | None = None
-) -> tuple[str, str]:
+def _write_scenario(args: argparse.Namespace, task: Task, row: Row, difference: Comparison) -> tuple[str, str]:
     """Write the scenario of a row that is no Pass, shrunk on request; return the command that replays it, and the file."""
     example = task.example_of(row)
     scenario, limits = example.scenario, example.limits
@@ -179,7 +185,7 @@ def _write_scenario(
         return path
 
     place = write(stem, scenario)
-    if args.shrink and shown_by_file and difference is None:  # else it may not fail in this process
+    if args.shrink and shown_by_file and not difference.lines:  # else it may not fail in this process
         with progress.bar("shrinking", hidden=args.json) as show:
             shrinker = Shrinker(scenario, KINDS, limits=limits, progress=lambda now: show(now.runs, f"{now.runs} runs"))
             try:
@@ -193,7 +199,7 @@ def _write_scenario(
             print(f"shrunk       {sizes}{'' if shrunk.complete else '; stopped at its limit'}")
     if shown_by_file:
         replay = run_command(str(place), limits if row.get("error", {}).get("rule") in BUDGET_RULES else RUNAWAY)
-        if difference is not None:
+        if difference.lines:
             replay = with_hash_seed(replay, difference.hash_seeds)
             replay += "  # not shrunk; use `shrink` in place of `run`" if args.shrink else ""
         return replay, str(place)

@@ -75,7 +75,9 @@ def with_parameters(function: Callable[..., Finding], **parameters: Any) -> Name
         TypeError: If a parameter is called `kind`. In a scenario file, that field names the check.
     """
     if "kind" in parameters:
-        raise TypeError(f"the check {function.__name__} has a parameter `kind`, which names the check itself; rename it")
+        raise TypeError(
+            f"the check {function.__name__} has a parameter `kind`, which names the check itself; rename it"
+        )
     return NamedCheck(kind=reference_of(function), parameters=parameters)
 
 

@@ -27,7 +27,9 @@ _MOST_LINES: Final = 6
 """The most evidence lines in the text of a failure."""
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped at its limit; `simharness shrink` on this file continues it"
 _KNOWN: Final = "known:    found earlier; it runs first until it passes. To forget it, remove {}"
-_NOT_IN_A_RUN: Final = ("nondeterminism",)
+SHARED_STATE: Final = "shared_state"
+"""The failure kind of hosts that keep state outside their instances."""
+_NOT_IN_A_RUN: Final = ("nondeterminism", SHARED_STATE)
 """Failure kinds that a single run of the scenario file cannot show."""
 
 
@@ -52,7 +54,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     can_shrink_more: bool = False
     """Whether shrinking stopped at its limit."""
     differs: tuple[str, ...] = ()
-    """Lines that say how an example of the property differs between hash seeds; empty if none is known to."""
+    """Lines that say how an example of the property differs between processes; empty if none is known to."""
     hash_seeds: tuple[int, ...] = ()
     """Two values of `PYTHONHASHSEED` with which its scenario gives different events, or none. Its replay has the first."""
 
@@ -117,7 +119,11 @@ def describe(failure: Failure, session: Session) -> str:
         *(f"{'' if place else 'warning:':<10}{line}" for place, line in enumerate(failure.differs)),
         *(f"replay:   {line}" for line in replay_lines(failure, session)),
         *(f"look at:  {line}" for line in look_lines(failure, session)),
-        *(("", failure.toml()) if failure.shown_by_file or not failure.hash_seeds else ()),  # else it is not shrunk
+        *(
+            ("", failure.toml())
+            if failure.kind != SHARED_STATE and (failure.shown_by_file or not failure.hash_seeds)
+            else ()
+        ),  # else it is not shrunk
     ]
     return without_controls("\n".join(lines))
 
@@ -135,7 +141,7 @@ def look_lines(failure: Failure, session: Session) -> tuple[str, ...]:
     """Return the page of the run, or further commands for a failure that one run of the file does not show."""
     if failure.shown_by_file:
         return (f"{folder(failure, session)}/{VIEW}",)
-    if not failure.test_id:
+    if not failure.test_id or failure.kind == SHARED_STATE:
         return ()
     place = shlex.quote(f"{folder(failure, session)}/bundle")
     if failure.kind == "nondeterminism":

@@ -67,6 +67,8 @@ class Ledger:
         """The virtual time of all examples."""
         self.largest: tuple[int, Any] = 0, None
         """The most records of one example, and its `Scenario`."""
+        self.left_out = ""
+        """Why no example was compared between processes, if that is so."""
 
 
 class Observer:

@@ -59,7 +59,7 @@ def write_failure(failure: Failure, session: Session, *, with_bundle: bool = Tru
                 most_messages=MOST_MESSAGES,
             )
         except EngineAbort:
-            assert failure.kind in ("engine_abort", "nondeterminism"), "a run that ended once ends again"
+            assert failure.kind == "engine_abort" or not failure.shown_by_file, "a run that ended once ends again"
 
     files = {"scenario.toml": failure.toml().encode(), _REPORT: report(failure, session).encode()}
     put_folder(Path(session.root, "failures", folder_name(failure)), files, add_bundle if with_bundle else None)

@@ -14,11 +14,10 @@ from msgspec.structs import replace
 from simharness.bundle.atomic_write import remove_leftovers
 from simharness.contracts.scenario import Scenario
 from simharness.core.errors import RefusedError
-from simharness.core.limits import Limits
 from simharness.core.safe_repr import without_controls
 from simharness.core.signals import ended_by_signals
 from simharness.properties import session_options
-from simharness.properties.failures import Failure, PropertyFailedError, describe, folder, raised
+from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, folder, raised
 from simharness.properties.faults import ENDS
 from simharness.properties.judge_run import add_to_ledger, diverged, judge_example
 from simharness.properties.machine import SimulationMachine, limits_of
@@ -38,7 +37,7 @@ from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.scenario.loader import load
 from simharness.scenario.swim_options import SwimOptions
 from simharness.simulation import Run, simulate
-from simharness.sweep.hash_seeds import difference_by_hash_seed
+from simharness.sweep.process_comparison import Comparison, compare_processes
 
 _NO_EXAMPLE: Final = "no example was judged. An override of `teardown` must call `super().teardown()`"
 
@@ -98,6 +97,8 @@ class Recorder:
         self._is_worker = hasattr(config, "workerinput")
         self._shared_names: frozenset[str] = frozenset()
         self._own_fixtures: dict[str, None] = {}
+        self._compared: list[str] = []
+        """The tests of which an example has run in new processes."""
 
     def scenario_file(self, path: Path, parent: pytest.Collector) -> pytest.Collector:
         """Return the collector of a scenario file."""
@@ -172,10 +173,12 @@ class Recorder:
                 raise VacuousError(without_controls("\n".join(f"{name}: {line}" for line in missed)), pytrace=False)
         machine = self._machine_to_compare(item)
         if machine is not None and not (ledger := self._session.ledger(machine.name)).failures:
-            found = difference_by_hash_seed(ledger.largest[1], limits_of(machine), has_failed=False)
-            if found is not None:
-                failure = diverged(ledger.largest[1], found.lines, test_id=self._session.test_id)
-                ledger.failures[failure.kind] = failure = replace(failure, hash_seeds=found.hash_seeds)
+            comparison = self._compare(item, machine, ledger.largest[1], has_failed=False)
+            if comparison.lines:
+                failure = diverged(ledger.largest[1], comparison.lines, test_id=self._session.test_id)
+                if comparison.shares_state:
+                    failure = replace(failure, kind=SHARED_STATE, headline=f"hosts share state in {machine.name}")
+                ledger.failures[failure.kind] = failure = replace(failure, hash_seeds=comparison.hash_seeds)
                 raise raised(failure, self._session)
         return result
 
@@ -185,14 +188,29 @@ class Recorder:
             self._own_fixtures[fixturedef.argname] = None
 
     def _machine_to_compare(self, item: pytest.Item) -> type[SimulationMachine] | None:
-        """Return the machine of a test, if it has an example that may run in other processes (ruling X4).
-
-        A fixture of the project may replace code of the hosts. Another process would run the real code.
-        """
+        """Return the machine of a test, if it has an example that can run in other processes (ruling X4)."""
         machine = _machine_of(getattr(item, "cls", None))
         ledger = None if machine is None else self._session.open_ledgers().get(machine.name)
-        has_fixtures = any(name in self._own_fixtures for name in getattr(item, "fixturenames", ()))
-        return None if ledger is None or ledger.largest[1] is None or has_fixtures else machine
+        return None if ledger is None or ledger.largest[1] is None else machine
+
+    def _compare(
+        self, item: pytest.Item, machine: type[SimulationMachine], scenario: Scenario, *, has_failed: bool
+    ) -> Comparison:
+        """Run an example in new processes. If that is left out, the summary says why."""
+        fixtures = [name for name in getattr(item, "fixturenames", ()) if name in self._own_fixtures]
+        comparison = compare_processes(scenario, limits_of(machine), has_failed=has_failed, fixtures=fixtures)
+        self._compared.append(item.nodeid)
+        self._session.ledger(machine.name).left_out = comparison.left_out
+        return comparison
+
+    def _with_difference(self, item: pytest.Item, machine: type[SimulationMachine], failure: Failure) -> Failure:
+        """Return a failure that says if its scenario differs between processes, or else the largest example, with larger sets."""
+        comparison = self._compare(item, machine, failure.scenario, has_failed=failure.shown_by_file)
+        largest = self._session.ledger(machine.name).largest[1]
+        if comparison.lines or comparison.left_out or largest == failure.scenario:
+            return replace(failure, differs=comparison.lines, hash_seeds=comparison.hash_seeds)
+        lines = self._compare(item, machine, largest, has_failed=False).lines
+        return replace(failure, differs=(f"in a larger example, {lines[0]}", *lines[1:])) if lines else failure
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(
@@ -204,11 +222,9 @@ class Recorder:
             # The traceback would show the code of Hypothesis and of the harness only.
             report.longrepr = str(call.excinfo.value)
             failure, machine = call.excinfo.value.failure, self._machine_to_compare(item)
-            if machine is not None and failure.shown_by_file:
+            if machine is not None and item.nodeid not in self._compared:
                 ledger = self._session.ledger(machine.name)
-                ledger.failures[failure.kind] = failure = _with_hash_seed_warning(
-                    failure, ledger.largest[1], limits_of(machine)
-                )
+                ledger.failures[failure.kind] = failure = self._with_difference(item, machine, failure)
                 report.longrepr = describe(failure, self._session)
         if call.when == "call" and self._observer.known is not None:
             _update_known(self._observer.known, None if call.excinfo is None else call.excinfo.value)
@@ -262,6 +278,7 @@ class Recorder:
         for line in (
             *summary.often_inconclusive(totals),
             *summary.doubtful_passes(totals),
+            *(f"{item.name}: {item.left_out}" for item in totals if item.left_out),
         ):
             terminalreporter.write_line(f"simharness: {without_controls(line)}", yellow=True)
 
@@ -282,17 +299,6 @@ def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:
     faults = machine.faults
     aimed = [f"event:{name}" for name in faults.events or ()]
     return (*faults.kinds, *aimed) if machine.requires is None else machine.requires
-
-
-def _with_hash_seed_warning(failure: Failure, largest: Scenario, limits: Limits) -> Failure:
-    """Return a failure that says if its scenario differs between hash seeds, or else the largest example, which has larger sets."""
-    found = difference_by_hash_seed(failure.scenario, limits, has_failed=True)
-    if found is not None:
-        return replace(failure, differs=found.lines, hash_seeds=found.hash_seeds)
-    found = None if largest == failure.scenario else difference_by_hash_seed(largest, limits, has_failed=False)
-    if found is None:
-        return failure
-    return replace(failure, differs=(f"in a larger example, {found.lines[0]}", *found.lines[1:]))
 
 
 def _machine_of(test: object) -> type[SimulationMachine] | None:

@@ -32,6 +32,7 @@ class PropertySummary(msgspec.Struct, kw_only=True):
     failed: bool = False
     remarks: dict[str, str] = {}
     """Remarks on event kinds that a Pass has limited and that never occurred (ruling C10)."""
+    left_out: str = ""
 
 
 def summary_of(name: str, ledger: Ledger, requires: Sequence[str], unused: Collection[str] = ()) -> PropertySummary:
@@ -44,6 +45,7 @@ def summary_of(name: str, ledger: Ledger, requires: Sequence[str], unused: Colle
         counters={counter: seen for counter, seen in ledger.counters.items() if counter not in unused},
         requires=list(requires),
         failed=bool(ledger.failures),
+        left_out=ledger.left_out,
         remarks=_remarks(ledger),
     )
 
@@ -99,6 +101,7 @@ def added_up(reported: Sequence[Any]) -> list[PropertySummary]:
         total.counters = dict(Counter(total.counters) + Counter(item.counters))
         total.requires = list(dict.fromkeys((*total.requires, *item.requires)))
         total.failed |= item.failed
+        total.left_out = total.left_out or item.left_out
         total.remarks = {**item.remarks, **total.remarks}
     return list(found.values())
 

@@ -11,8 +11,8 @@ import pytest
 from simharness.core.limits import RUNAWAY
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
-from simharness.sweep import hash_seeds
-from simharness.sweep.hash_seeds import HashSeedDifference, difference_by_hash_seed
+from simharness.sweep import process_comparison
+from simharness.sweep.process_comparison import Comparison, compare_processes
 from tests.cli.support import command, environment
 from tests.properties.running import project, pytest_command
 
@@ -83,19 +83,19 @@ def replayed(line: str, folder: Path) -> int:
     ).returncode
 
 
-def compared(folder: Path, monkeypatch: pytest.MonkeyPatch, *, has_failed: bool = False) -> HashSeedDifference | None:
+def compared(folder: Path, monkeypatch: pytest.MonkeyPatch, *, has_failed: bool = False) -> Comparison:
     monkeypatch.chdir(folder)
     monkeypatch.setattr(sys, "path", [*sys.path])
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
     try:
-        return difference_by_hash_seed(loads(_SCENARIO, Kinds()), RUNAWAY, has_failed=has_failed)
+        return compare_processes(loads(_SCENARIO, Kinds()), RUNAWAY, has_failed=has_failed)
     finally:
         del sys.modules["picking"]
 
 
 def test_a_sorted_set_is_no_difference(tmp_path, monkeypatch, capfd):
     """The other processes print nothing."""
-    assert compared(write(tmp_path, SORTED, "True"), monkeypatch, has_failed=True) is None
+    assert compared(write(tmp_path, SORTED, "True"), monkeypatch, has_failed=True) == Comparison()
     assert capfd.readouterr() == ("", "")
 
 
@@ -107,13 +107,15 @@ def test_the_order_of_a_set_gives_the_same_report_each_time(tmp_path, monkeypatc
 
 
 def test_another_cause_is_not_blamed_on_the_hash_seed(tmp_path, monkeypatch):
-    assert compared(write(tmp_path, "os.getpid()", "True"), monkeypatch, has_failed=True) is None
+    comparison = compared(write(tmp_path, "os.getpid()", "True"), monkeypatch, has_failed=True)
+    assert (comparison.lines[0].startswith("two new processes give"), comparison.hash_seeds) == (True, ())
 
 
 @pytest.mark.parametrize("pick", ["time.sleep(999)", "os.kill(os.getpid(), 9)"])
-def test_a_process_without_an_answer_is_no_difference(tmp_path, monkeypatch, pick):
-    monkeypatch.setattr(hash_seeds, "_PATIENCE_S", 2)
-    assert compared(write(tmp_path, pick), monkeypatch) is None
+def test_a_process_without_an_answer_is_named(tmp_path, monkeypatch, pick):
+    monkeypatch.setattr(process_comparison, "_PATIENCE_S", 2)
+    comparison = compared(write(tmp_path, pick), monkeypatch)
+    assert (comparison.lines, comparison.left_out.startswith("no example was compared")) == ((), True)
 
 
 @pytest.mark.parametrize("jobs", ["1", "2"])
@@ -155,9 +157,10 @@ def test_the_replay_of_a_property_has_a_hash_seed_that_fails(tmp_path):
 
 
 def test_a_set_that_shrinking_has_removed_is_reported(tmp_path):
-    """The order counts only with three peers."""
+    """The order counts only with three peers. The first example has three, and the property allows two."""
     write(tmp_path, f"{IN_SET_ORDER} if len(context.peers) > 2 else ''", "True")
-    tmp_path.joinpath("test_pick.py").write_text(_PROPERTY.replace("NODE: 2", "NODE: 3"))
+    peers = "NODE: sim.ints(0, 1).map(lambda fewer: 3 - fewer)"
+    tmp_path.joinpath("test_pick.py").write_text(_PROPERTY.replace("NODE: 2", peers))
     done = run(pytest_command(), tmp_path)
     assert "warning:  in a larger example, PYTHONHASHSEED=1 and" in done.stdout
     assert "replay:   simharness run" in done.stdout
@@ -168,6 +171,7 @@ def test_code_that_a_fixture_replaces_does_not_run(tmp_path, is_wrong, code):
     write(tmp_path, "os.mkdir('real')", is_wrong).joinpath("conftest.py").write_text(_FIXTURE)
     done = run(pytest_command(), tmp_path)
     assert (done.returncode, tmp_path.joinpath("real").exists()) == (code, False), done.stdout
+    assert "would run without the fixture no_files" in done.stdout
 
 
 @pytest.mark.parametrize(("is_wrong", "code"), [("False", 0), ("True", 1)])
@@ -175,10 +179,49 @@ def test_forbidden_sockets_change_no_result(tmp_path, is_wrong, code):
     """A worker needs a pair of sockets. Plugins such as pytest-socket forbid that."""
     write(tmp_path, SORTED, is_wrong).joinpath("conftest.py").write_text("import socket\nsocket.socketpair = None\n")
     done = run(pytest_command(), tmp_path)
-    assert (done.returncode, "NoneType" in done.stdout) == (code, False), done.stdout
+    assert (done.returncode, "simharness: pick: no example was compared" in done.stdout) == (code, True), done.stdout
 
 
 @pytest.mark.parametrize("words", [command(*SWEEP), pytest_command()], ids=["sweep", "pytest"])
 def test_both_remedies_work(tmp_path, words):
     assert run(words, write(tmp_path / "fixed", IN_SET_ORDER), PYTHONHASHSEED="0").returncode == 0
     assert run(words, write(tmp_path / "sorted", SORTED)).returncode == 0
+
+
+_PROGRAM_PROPERTY = """
+import simharness as sim
+
+class Pick(sim.SimulationMachine):
+    scenarios = sim.meshes("program", peers=1, config={"entry": "picking:main"})
+    assertions = (sim.EventCount(event_kind="ProgramFailed", max=0),)
+    max_duration_ms, budget = 1_000, 2
+
+TestPick = Pick.TestCase
+"""
+
+
+@pytest.mark.parametrize(
+    ("words", "printed", "code"),
+    [
+        (pytest_command(), "id(object) // 4096", 1),
+        (command(*SWEEP), "id(object)", 1),
+        (pytest_command(), "object()", 0),
+    ],
+    ids=["pytest", "sweep", "masked"],
+)
+def test_a_program_that_depends_on_an_address(tmp_path, words, printed, code):
+    """All forks of one template have the same addresses."""
+    project(tmp_path, picking=f"def main(): print({printed})", test_pick=_PROGRAM_PROPERTY)
+    done = run(words, tmp_path)
+    assert (done.returncode, "two new processes give different events" in done.stdout) == (code, bool(code)), (
+        done.stdout
+    )
+
+
+def test_a_sweep_says_that_it_has_compared_nothing(tmp_path):
+    """A host ends a new process of the comparison."""
+    done = run(
+        command(*SWEEP, "--jobs", "1"),
+        write(tmp_path, "os.environ.get('PYTHONHASHSEED') == '1' and os.kill(os.getpid(), 9)"),
+    )
+    assert (done.returncode, "left out     no example was compared" in done.stdout) == (0, True), done.stdout
