@@ -170,7 +170,8 @@ def _counts(counts: Any) -> str:
 def _write_scenario(args: argparse.Namespace, task: Task, row: Row, difference: Comparison) -> tuple[str, str]:
     """Write the scenario of a row that is no Pass, shrunk on request; return the command that replays it, and the file."""
     example = task.example_of(row)
-    scenario, limits = example.scenario, example.limits
+    origin, limits = example.origin(), example.limits
+    scenario = origin.with_limits(example.scenario)
     if example.failed_assert is not None and not args.json:
         print(f"error        {printable(describe_exception(example.failed_assert))}")
     stem = f"{task.name if task.name in PROPERTIES else default_name(task.target)}-{row['seed']}"
@@ -187,7 +188,9 @@ def _write_scenario(args: argparse.Namespace, task: Task, row: Row, difference: 
     place = write(stem, scenario)
     if args.shrink and shown_by_file and not difference.lines:  # else it may not fail in this process
         with progress.bar("shrinking", hidden=args.json) as show:
-            shrinker = Shrinker(scenario, KINDS, limits=limits, progress=lambda now: show(now.runs, f"{now.runs} runs"))
+            shrinker = Shrinker(
+                scenario, KINDS, origin=origin, limits=limits, progress=lambda now: show(now.runs, f"{now.runs} runs")
+            )
             try:
                 shrunk = shrinker.run()
             except KeyboardInterrupt:

@@ -21,12 +21,13 @@ from simharness.contracts.fault_ends import is_end
 from simharness.contracts.mutations import DuplicateBurst, Mutation, PeerKill, RelayCapacityChange, Restart, kind_of
 from simharness.contracts.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.contracts.triggers import Triggered, mutation_of
-from simharness.core.units import NS_PER_MS
+from simharness.core.units import NS_PER_MS, U64_MAX
 from simharness.properties.assertion_templates import Declared, Facts, bound
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Swarm
 from simharness.properties.number_strategies import POOL
 from simharness.properties.session_options import KINDS
+from simharness.properties.spaces import Space, facts_of
 from simharness.runner import kinds_of
 from simharness.shrink import passes
 from simharness.shrink.origin import Candidate, Choices, Origin
@@ -81,12 +82,25 @@ class SpaceOrigin(Origin):
 
     def assertions(self, scenario: Scenario) -> tuple[Assertion, ...]:
         """Return the assertions of the space for a scenario."""
-        bare = structs.replace(scenario, mutations=())
-        return bound(self.declared, Facts(scenario=bare, end_ns=scenario.duration_ns, mutations=scenario.mutations))
+        return bound(self.declared, facts_of(scenario))
 
     def with_limits(self, scenario: Scenario) -> Scenario:
         """Allow nothing."""
         return structs.replace(scenario, shrink=ShrinkLimits(faults=()))
+
+
+def origin_of_seed(space: Space, seed: int) -> SpaceOrigin:
+    """Return the origin of `space.scenario(seed)`. Its choices are the index of each number that can vary, and the seed."""
+    numbers = space.numbers_of(seed)
+    varying = {name: values for name, values in space.numbers.items() if len(values) > 1}
+
+    @st.composite
+    def scenarios(draw: st.DrawFn) -> Scenario:
+        drawn = {name: values[draw(st.integers(0, len(values) - 1))] for name, values in varying.items()}
+        return space.base({**numbers, **drawn}, draw(st.integers(0, U64_MAX)))
+
+    choices = (*[values.index(numbers[name]) for name, values in varying.items()], seed)
+    return SpaceOrigin(scenarios=scenarios(), declared=space.assertions, choices=choices)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import cached_property
+from functools import cached_property, partial
 from hashlib import shake_256
 from inspect import signature
 from types import FunctionType, MappingProxyType
@@ -20,9 +20,11 @@ from simharness.core.safe_repr import describe_exception
 from simharness.core.side_effects import side_effects_limited
 from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine, limits_of, machine_settings
+from simharness.properties.origins import origin_of_seed
 from simharness.properties.space_property import SpaceMachine
 from simharness.properties.spaces import Space, facts_of
 from simharness.properties.vacuity import goals_of_templates
+from simharness.shrink.origin import Origin
 
 SEPARATOR: Final = "::"
 """Separates file and class in the id of a test."""
@@ -45,6 +47,8 @@ class DrawnExample(NamedTuple):
     """Its run, if it had to run to be drawn."""
     failed_assert: BaseException | None = None
     """The error of an `assert` in a rule or invariant of the property."""
+    origin: Callable[[], Origin] = Origin
+    """Returns what could have been drawn instead. Only a failing example needs it."""
 
 
 def _assert_errors() -> tuple[type[BaseException], ...]:
@@ -76,7 +80,8 @@ class SpaceExamples:
         """Return an example. All its numbers are drawn before the run."""
         with _code_of_user(self.name, seed):
             scenario = self._space.scenario(seed)
-            return DrawnExample(scenario, self._limits, goals_of_templates(self._space.assertions, facts_of(scenario)))
+            goals = goals_of_templates(self._space.assertions, facts_of(scenario))
+            return DrawnExample(scenario, self._limits, goals, origin=partial(origin_of_seed, self._space, seed))
 
 
 class _ExampleEndedError(Exception):
@@ -140,12 +145,12 @@ class _Recorder(SimulationMachine):
 
     def so_far(self) -> DrawnExample:
         """Return the example until now."""
-        return DrawnExample(self.run.scenario(self.name), self._limits)
+        return DrawnExample(self.run.scenario(self.name), self._limits, origin=self.origin)
 
     def _judge(self, example: Example) -> None:
         """Keep the example. An aborted one has no further steps."""
         self._concluded = True
-        type(self).found = DrawnExample(example.run.scenario, self._limits, ran=example)
+        type(self).found = DrawnExample(example.run.scenario, self._limits, ran=example, origin=self.origin)
         if example.run.abort is not None:
             raise _ExampleEndedError
 

@@ -35,9 +35,12 @@ class Space(msgspec.Struct, frozen=True, kw_only=True):
 
         The numbers come from the stream ("mutation", 0) under the seed, one draw each; the scenario's own seed is the same.
         """
+        return self.with_assertions(self.base(self.numbers_of(seed), seed))
+
+    def numbers_of(self, seed: int) -> Numbers:
+        """Return the numbers of a seed."""
         stream = Root(seed).mutation(0)
-        drawn = {name: values[stream.below(len(values))] for name, values in self.numbers.items()}
-        return self.with_assertions(self.base(drawn, seed))
+        return {name: values[stream.below(len(values))] for name, values in self.numbers.items()}
 
     def base(self, numbers: Numbers, seed: int) -> Scenario:
         """Return the scenario of these numbers, without assertions."""

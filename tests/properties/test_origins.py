@@ -1,6 +1,7 @@
 """A shrunk scenario is one that its property could have drawn, so it passes once the bug is fixed (ruling K11)."""
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import strategies as st
@@ -8,6 +9,7 @@ from hypothesis.stateful import initialize
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.cli.main import main
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import LossBurst, PeerPause
@@ -162,6 +164,21 @@ def test_a_space_shrinks_by_its_numbers() -> None:
     KINDS.register(StreamKind())
     small = shrunk_again(file_of(LossySpace))
     assert (len(small.peers), small.mutations) == (4, _lossy({"peers": 4, "loss_ms": 200}).mutations)
+
+
+@pytest.mark.parametrize(("test", "peers", "faults"), [("OddRings", 3, ("loss_burst",)), ("LossySpace", 4, ())])
+def test_a_sweep_shrinks_within_the_same_limits(
+    test: str, peers: int, faults: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Both of its files have the limits, and the shrunk one has the fewest peers."""
+    KINDS.register(StreamKind())
+    monkeypatch.chdir(tmp_path)
+    assert main(["sweep", f"{__name__}::{test}", "--seeds", "1..6", "--jobs", "1", "--shrink"]) == 1
+    small, large = [
+        loads(file.read_text("utf-8"), KINDS) for file in sorted(tmp_path.glob(".simharness/sweeps/*.toml"))
+    ]
+    assert small.shrink == large.shrink == ShrinkLimits(faults=faults)
+    assert len(small.peers) == peers < len(large.peers)
 
 
 def test_faults_of_own_code_stay() -> None:
