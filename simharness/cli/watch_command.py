@@ -34,6 +34,8 @@ _SCRATCH: Final = ".simharness-watch-"
 Verdicts = Mapping[str, str]
 """The outcome of each assertion, in declared order."""
 
+_ABORT: Final = "engine"
+"""The name of the only verdict of an aborted run."""
 _WORST_FIRST: Final = ("Fail", "Inconclusive", "Pass")
 _SUBJECTS: Final = ("peer", "relay", "name", "message_kind", "event_kind")
 """The parameters that tell assertions of one kind apart."""
@@ -76,7 +78,8 @@ def run(args: argparse.Namespace) -> int:
         first = [f"{what}: {outcome}" for what, outcome in found.verdicts.items()]
         new = first if known is None else changes(known, found.verdicts)
         tell(Turn(changed, found.verdicts, new, found.trouble))
-        known = found.verdicts
+        if _ABORT not in found.verdicts:  # an aborted run has none either
+            known = found.verdicts
     return PASSED
 
 
@@ -184,7 +187,7 @@ def _row_files() -> dict[Path, tuple[int, int]]:
 def of_run(report: Mapping[str, Any]) -> Verdicts:
     """Return the verdicts of one run from the report of `simharness run --json`."""
     if "error" in report:
-        return {"engine": f"aborted: {report['error']['rule']}"}  # the full text is in the turn
+        return {_ABORT: f"aborted: {report['error']['rule']}"}  # the full text is in the turn
     found = {}
     for verdict in report["verdicts"]:
         about = ", ".join(f"{name}={value}" for name, value in verdict["parameters"].items() if name in _SUBJECTS)

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -76,12 +77,13 @@ def test_the_text_alone_replays_a_failure(failing):
     line = re.search(r"replay: +pytest (.*)", session.stdout).group(1)
     assert line == "test_gap.py::TestNoGap::runTest --hypothesis-seed=1 --sim-profile=dev"
     before = (place / folder / "scenario.toml").read_bytes()
+    rows = (place / ".simharness/properties/no_gap.ndjson").read_text().splitlines()
+    shutil.rmtree(place / ".simharness/known")  # as on another machine
     again = run_pytest(place, "-q", *line.split())
     assert again.returncode == 1
     assert (place / folder / "scenario.toml").read_bytes() == before
     assert "properties" in session.stdout
     assert re.search(r"no_gap +\d+ +\d+ +\d+ +\d+ +0 +.*loss_burst \d+", session.stdout)
-    rows = (place / ".simharness/properties/no_gap.ndjson").read_text().splitlines()
     assert {json.loads(row)["outcome"] for row in rows} == {"Pass", "Fail"}
 
 
