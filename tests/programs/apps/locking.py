@@ -176,4 +176,5 @@ async def tasks_with_timeout():
 async def acquired_by_wait_for():
     lock = asyncio.Lock()
     await asyncio.wait_for(lock.acquire(), 1)
-    await asyncio.gather(lock.acquire(), asyncio.sleep(99))
+    _next = asyncio.create_task(lock.acquire())
+    await asyncio.sleep(99)
