@@ -1,6 +1,7 @@
 """A chat room over websockets. Clients reconnect; each message is numbered by its sender."""
 
 import asyncio
+import contextlib
 import logging
 import os
 
@@ -30,11 +31,12 @@ async def serve() -> None:
 async def listen(connection: websockets.ClientConnection) -> None:
     """Complain about messages of one sender that come out of order."""
     last: dict[str, int] = {}
-    async for message in connection:
-        sender, _, number = str(message).partition(" ")
-        if int(number) <= last.get(sender, -1):
-            log.error({"kind": "OutOfOrder", "sender": sender, "number": int(number)})
-        last[sender] = int(number)
+    with contextlib.suppress(websockets.ConnectionClosed):  # `main` then connects again
+        async for message in connection:
+            sender, _, number = str(message).partition(" ")
+            if int(number) <= last.get(sender, -1):
+                log.error({"kind": "OutOfOrder", "sender": sender, "number": int(number)})
+            last[sender] = int(number)
 
 
 async def main() -> None:

@@ -1,6 +1,7 @@
 """News over an amqtt broker, with QoS 1 and a session that outlives the subscriber's connection."""
 
 import asyncio
+import contextlib
 import logging
 import os
 from pathlib import Path
@@ -35,18 +36,20 @@ async def connect(member: str, broker: str) -> MQTTClient:
 
 
 async def publish(client: MQTTClient) -> None:
-    """Publish numbered items."""
+    """Publish numbered items. An item without an acknowledgement is published again."""
     await asyncio.sleep(1)
-    for number in range(1_000_000):
-        await client.publish("news", str(number).encode(), qos=1)
+    number = 0
+    while True:
+        with contextlib.suppress(TimeoutError):
+            await client.publish("news", str(number).encode(), qos=1)
+            number += 1
         await asyncio.sleep(0.2)
 
 
 async def subscribe(client: MQTTClient) -> None:
     """Read items; each must follow the last one or repeat an earlier one."""
     await client.subscribe([("news", 1)])
-    while True:
-        message = await client.deliver_message()
+    while message := await client.deliver_message():  # None after the connection is lost
         number, last = int(bytes(message.data)), int(LAST.read_text()) if LAST.exists() else -1
         if number > last + 1:
             log.error({"kind": "MessageLost", "after": last, "got": number})

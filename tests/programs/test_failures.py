@@ -17,8 +17,7 @@ from tests.cli.support import Terminal
 from tests.programs.apps import failing, locking
 from tests.programs.running import Ran, S, run, scenario_of
 
-APPS = "tests/programs/apps"
-IN_FAIL = f"AssertionError at {APPS}/failing.py:{inspect.getsourcelines(failing.fail)[1] + 1}"
+IN_FAIL = f"AssertionError at failing.py:{inspect.getsourcelines(failing.fail)[1] + 1}"
 TAKE = inspect.getsourcelines(locking.take)[1]
 
 
@@ -157,7 +156,7 @@ def test_sigterm_excuses_only_the_end_that_it_causes(handling: str, failed: list
 def test_a_deadlock_is_a_failure(program: str) -> None:
     """A deadlock is one failure at a line of the program, also while other threads or tasks can run (ruling PG3)."""
     (signature,) = signatures(run(f"locking:{program}"))
-    assert signature.startswith(f"deadlock at {APPS}/locking.py:")
+    assert signature.startswith(f"deadlock at locking.py:")
 
 
 @pytest.mark.parametrize(
@@ -176,8 +175,8 @@ def test_waiting_for_ever_is_no_deadlock(program: str) -> None:
 
 def test_a_deadlock_names_threads_locks_and_lines() -> None:
     """The thread that only serves is not part of the text."""
-    waits = f"waits at {APPS}/locking.py:{TAKE + 3} in take: with second:"
-    acquired = f"acquired at {APPS}/locking.py:{TAKE + 1}"
+    waits = f"waits at locking.py:{TAKE + 3} in take: with second:"
+    acquired = f"acquired at locking.py:{TAKE + 1}"
     assert run("locking:opposite_order").failures()[0].split("\n")[1:] == [
         f"  thread MainThread {waits}",
         f"    for the lock `accounts`, which thread Thread-2 (take) {acquired}",

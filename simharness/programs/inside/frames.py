@@ -61,7 +61,10 @@ class SourceLine(NamedTuple):
         return self.origin <= Origin.ENTRY_PACKAGE
 
     def __str__(self) -> str:
-        return f"{self.file}:{self.number}"
+        """Return `file:line`. The text is the same for every search path, so pytest and `run` give one signature."""
+        path = Path(self.file)
+        is_short = self.origin in {Origin.PROJECT, Origin.STANDARD_LIBRARY} and not path.name.startswith("__")
+        return f"{path.name if is_short else '/'.join(path.parts[-2:])}:{self.number}"
 
     def quoted(self) -> str:
         """Return the line with its function and its text. Of the standard library only the function, as its lines vary."""
