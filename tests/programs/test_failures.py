@@ -43,7 +43,7 @@ def names(ran: Ran, kind: str = "ProgramFailed") -> list[str]:
 def test_an_unhandled_error_is_one_failure(program: str) -> None:
     """Wherever an error ends, it is one event with its traceback and its signature (ruling PG1)."""
     ran = run(f"failing:{program}")
-    assert signatures(ran) == [IN_FAIL]
+    assert [signature.removesuffix(" (unread)") for signature in signatures(ran)] == [IN_FAIL]
     assert 'raise AssertionError("two leaders")' in ran.failures()[0]
 
 
@@ -63,7 +63,8 @@ def test_an_error_that_a_framework_only_logs_is_a_failure(program: str) -> None:
     """A server that catches the error of a handler and writes its traceback has not handled it (ruling PG1)."""
     if importlib.util.find_spec(package := program.partition("_")[0]) is None:
         pytest.skip(f"{package} is not installed")
-    assert signatures(run(f"failing:{program}")) == [IN_FAIL]
+    (signature,) = signatures(run(f"failing:{program}"))
+    assert signature.removesuffix(" (unread)") == IN_FAIL
 
 
 @pytest.mark.parametrize(
@@ -96,7 +97,7 @@ def test_a_handled_error_is_no_failure(program: str) -> None:
 def test_a_kill_does_not_hide_an_error(kill: type[PeerKill]) -> None:
     """Unread errors and deadlocks are recorded before a kill. A network error might still have been read (rulings H8, PG1)."""
     mutations: tuple[Mutation, ...] = (kill(at_ns=5 * S, peer="a"),)
-    assert signatures(run("failing:kept_task", mutations=mutations)) == [IN_FAIL]
+    assert signatures(run("failing:kept_task", mutations=mutations)) == [f"{IN_FAIL} (unread)"]
     assert names(run("locking:opposite_order", mutations=mutations)) == ["deadlock"]
     ran = run("failing:kept_network_error", mutations=mutations)
     assert (names(ran), names(ran, "ProgramErrorTolerated")) == ([], ["ConnectionResetError"])
@@ -109,6 +110,7 @@ def test_a_kill_does_not_hide_an_error(kill: type[PeerKill]) -> None:
         ("failing:kept_network_error", "BrokenPipeError", ["ConnectionResetError"], []),
         ("failing:two_kinds", "ConnectionError", ["AssertionError"], []),
         ("failing:handler", IN_FAIL, [], ["AssertionError"]),
+        ("failing:kept_task", f"{IN_FAIL} (unread)", [], ["AssertionError"]),
         ("failing:handler", f"{IN_FAIL}0", ["AssertionError"], []),
         ("failing:fail", "builtins.AssertionError", [], ["AssertionError"]),
         ("failing:after_sigterm", "exit status 3", [], ["exit status 3"]),

@@ -10,6 +10,7 @@ from simharness.programs.inside import frames
 from simharness.programs.inside.frames import Origin, SourceLine
 from simharness.programs.inside.output import EventLog
 
+_UNREAD: Final = " (unread)"
 _RECORDED: Final = "_simharness_recorded"
 """Marks an error that has an event. A list of such errors would keep their frames, and the sockets in them, alive."""
 
@@ -23,7 +24,13 @@ class Failures:
         """The setting `tolerate`: names of exception classes, signatures, and `deadlock`."""
 
     def add_error(
-        self, error: BaseException, context: str = "", *, at: Sequence[SourceLine] = (), tolerated: bool = False
+        self,
+        error: BaseException,
+        context: str = "",
+        *,
+        at: Sequence[SourceLine] = (),
+        tolerated: bool = False,
+        is_held: bool = False,
     ) -> None:
         """Record an error that no code of the program handles, once.
 
@@ -32,6 +39,7 @@ class Failures:
             context: A line that says where it appeared, if its traceback does not.
             at: Its stack, if it has no traceback.
             tolerated: Tolerate it, whatever the setting says.
+            is_held: The program still holds it unread. Its signature says so, or a shrinker could cut off the code that reads it.
         """
         if _RECORDED in vars(error):
             return
@@ -42,7 +50,7 @@ class Failures:
         self._log.add(
             PROGRAM_FAILED if fatal and not tolerated else PROGRAM_ERROR_TOLERATED,
             error="".join(traceback.format_exception_only(error)).strip(),
-            signature=_signature(cause, at),
+            signature=_signature(cause, at) + (_UNREAD if is_held else ""),
             traceback=(f"{context}\n" if context else "") + _traceback(error, at),
             tolerate=type(cause).__name__,
         )
@@ -65,7 +73,7 @@ class Failures:
         for kind in type(error).__mro__:
             package = kind.__module__.partition(".")[0]
             names += [kind.__name__, f"{package}.{kind.__name__}", f"{kind.__module__}.{kind.__qualname__}"]
-        return any(name in self.tolerate for name in names)
+        return any(name.removesuffix(_UNREAD) in names for name in self.tolerate)
 
 
 def _leaves(error: BaseException) -> list[BaseException]:

@@ -245,15 +245,15 @@ def _unread_error(future: Any) -> BaseException | None:
     return getattr(future.failResult, "value", None)
 
 
-def _add_unread(failures: Failures, future: Any, error: BaseException | None, *, tolerated: bool = False) -> None:
+def _add_unread(failures: Failures, future: Any, error: BaseException | None, **options: bool) -> None:
     if isinstance(future, asyncio.Task):
         context = f"No code read this error of the task {future.get_name()}:"
-        failures.add_background_error(error, context, tolerated=tolerated)
+        failures.add_background_error(error, context, **options)
     elif not isinstance(future, _FUTURES):
         context = "No errback read this error of a Deferred:"
-        failures.add_background_error(error, context, at=_stack_of(future.failResult), tolerated=tolerated)
+        failures.add_background_error(error, context, at=_stack_of(future.failResult), **options)
     elif (line := getattr(future, _SET_AT, None)) is not None:
-        failures.add_background_error(error, "No code read this error of a future:", at=[line], tolerated=tolerated)
+        failures.add_background_error(error, "No code read this error of a future:", at=[line], **options)
 
 
 def all_futures() -> list[Any]:
@@ -270,7 +270,9 @@ def add_unread_errors(failures: Failures, futures: Iterable[Any], *, is_killed: 
     unread = [(future, error) for future in futures if (error := _unread_error(future)) is not None]
     for future, error in sorted(unread, key=lambda pair: frames.lines_of(pair[1])):
         if not _is_about_to_be_read(future):
-            _add_unread(failures, future, error, tolerated=is_killed and isinstance(error, _NETWORK_ERRORS))
+            _add_unread(
+                failures, future, error, is_held=True, tolerated=is_killed and isinstance(error, _NETWORK_ERRORS)
+            )
 
 
 def _is_about_to_be_read(future: Any) -> bool:
