@@ -101,6 +101,7 @@ def test_a_refused_child_process_is_a_failure_even_if_it_is_caught() -> None:
     assert "os.system(b'true') is not simulated" in failure["error"]
     assert failure["signature"].startswith("NotSimulatedError at tests/programs/apps/escaping.py:")
     assert run("escaping:hides_a_child_process", tolerate=["NotSimulatedError"]).failures() == []
+    assert run("escaping:hides_a_child_process", tolerate=["OSError"]).failures() != []
 
 
 @pytest.mark.parametrize("power_loss", [False, True])

@@ -36,7 +36,7 @@ def names(ran: Ran, kind: str = "ProgramFailed") -> list[str]:
     [
         *("handler", "protocol", "callback", "generator_finalizer", "task_group", "kept_gather", "kept_executor_job"),
         *("kept_task", "loose_task", "task_kept_until_exit", "task_cancelled_after_its_error", "task_only_waited_for"),
-        *("loose_job", "kept_job", "unread_map", "coroutine_in_other_thread"),
+        *("loose_job", "kept_job", "job_of_thread_pool", "unread_map", "coroutine_in_other_thread"),
         *("socket_server", "wsgi_server", "finalizer", "exit_function", "low_level_thread"),
     ],
 )
@@ -85,7 +85,7 @@ def test_a_failure_without_a_traceback(program: str, name: str) -> None:
     "program",
     [
         *("task_read_later", "gathered_errors", "cancelled_before_start", "abandoned_job", "own_exception_handler"),
-        *("reset_connection", "logged_by_the_program", "first_error_of_map", "job_read_later"),
+        *("reset_connection", "logged_by_the_program", "cancelled_then_read", "first_error_of_map", "job_read_later"),
     ],
 )
 def test_a_handled_error_is_no_failure(program: str) -> None:
@@ -158,7 +158,7 @@ def test_sigterm_excuses_only_the_end_that_it_causes(handling: str, failed: list
 def test_a_deadlock_is_a_failure(program: str) -> None:
     """A deadlock is one failure at a line of the program, also while other threads or tasks can run (ruling PG3)."""
     (signature,) = signatures(run(f"locking:{program}"))
-    assert signature.startswith(f"deadlock at locking.py:")
+    assert signature.startswith("deadlock at locking.py:")
 
 
 @pytest.mark.parametrize(

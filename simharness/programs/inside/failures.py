@@ -70,7 +70,8 @@ class Failures:
 
     def _tolerates(self, error: BaseException, at: Sequence[SourceLine]) -> bool:
         names = [self._log.text(_signature(error, at))]
-        for kind in type(error).__mro__:
+        # A program that tolerates `OSError` for its network must still learn of a call that is not simulated.
+        for kind in [type(error)] if type(error).__module__.startswith("simharness.") else type(error).__mro__:
             package = kind.__module__.partition(".")[0]
             names += [kind.__name__, f"{package}.{kind.__name__}", f"{kind.__module__}.{kind.__qualname__}"]
         return any(name.removesuffix(_UNREAD) in names for name in self.tolerate)

@@ -3,6 +3,7 @@
 import _random
 import asyncio
 import atexit
+import gc
 import importlib
 import inspect
 import os
@@ -140,6 +141,7 @@ class Program:
         self._end_is_explained |= not self._scenario_signals.isdisjoint(signals.handled_in(stack))
 
     def _end(self, status: int) -> NoReturn:
+        gc.collect()  # as Python does at exit, so that the finalizers of cycles run
         self.log.finish_lines()
         self._exit(status)
 

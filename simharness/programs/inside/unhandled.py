@@ -18,6 +18,7 @@ import threading
 import traceback
 import warnings
 from collections.abc import Callable, Iterable
+from importlib.machinery import PathFinder
 from types import CoroutineType
 from typing import Any, Final
 
@@ -27,12 +28,13 @@ from simharness.programs.inside.frames import SourceLine
 from simharness.programs.inside.type_entries import replace_in_type
 
 _FUTURES: Final = (asyncio.Future, concurrent.futures.Future)
+_OTHER_FUTURES: Final = (("multiprocessing.pool", "ApplyResult"), ("twisted.internet.defer", "DebugInfo"))
 _FORWARDING_MODULES: Final = ("/asyncio/tasks.py", "/asyncio/futures.py", "/concurrent/futures/thread.py")
 """Code that stores the error of a task or of a pool's job in a future, as `gather` and `run_in_executor` do."""
 _SET_AT: Final = "_simharness_set_at"
 """The line that stored an error in a future."""
 _SETTLED: Final = "_simharness_settled"
-"""Marks a future of `concurrent.futures` that the program has read or cancelled."""
+"""Marks the future of a pool that the program has read or cancelled."""
 _CANCELLED: Final = "<cancelled>"
 """The `__name__` of a coroutine that a cancelled task was still to start."""
 _NETWORK_ERRORS: Final = (OSError, EOFError)
@@ -65,6 +67,24 @@ def _replace(owner: Any, name: str, function: Callable[..., Any]) -> None:
         setattr(owner, name, function)
     except TypeError:  # a type from C code
         replace_in_type(owner, {name: function})
+
+
+def _after_import(name: str, change: Callable[[Any], object]) -> None:
+    """Call `change` with a module, as soon as the program has imported it."""
+
+    class Finder:
+        @staticmethod
+        def find_spec(wanted: str, path: Any, _target: object = None) -> Any:
+            spec: Any = PathFinder.find_spec(name, path) if wanted == name else None
+            if spec is not None:
+                execute = spec.loader.exec_module
+                spec.loader.exec_module = lambda module: (execute(module), change(module))
+            return spec
+
+    if name in sys.modules:
+        change(sys.modules[name])
+    else:
+        sys.meta_path.insert(0, Finder)
 
 
 # --- hooks of last resort --------------------------------------------------------------------------------------------
@@ -168,18 +188,7 @@ def _watch_twisted(failures: Failures) -> None:
                 context = "Twisted caught this error and only logged it:"
                 failures.add_background_error(failure.value, context, at=_stack_of(failure))
 
-    class Finder:
-        """Finds no module. It only learns when the program starts to use Twisted."""
-
-        @staticmethod
-        def find_spec(name: str, *_: object) -> None:
-            if name == "twisted.internet.defer":
-                __import__("twisted.logger").logger.globalLogPublisher.addObserver(observe)
-
-    if "twisted.internet.defer" in sys.modules:
-        Finder.find_spec("twisted.internet.defer")
-    else:
-        sys.meta_path.insert(0, Finder)
+    _after_import("twisted.logger", lambda module: module.globalLogPublisher.addObserver(observe))
 
 
 def _stack_of(failure: Any) -> list[SourceLine]:
@@ -201,38 +210,37 @@ def _watch_futures(failures: Failures) -> None:
 
     def cancel(task: "asyncio.Task[Any]", msg: object = None) -> bool:
         # `cancel` makes asyncio forget the error of a task that has already failed, although no code has seen it.
-        error = _unread_error(task)
-        if error is not None and frames.caller().is_own:
-            _add_unread(failures, task, error)
+        if _unread_error(task) is not None and frames.caller().is_own:
+            return False
         _excuse_coroutines(task)
         return cancel_task(task, msg)
 
     for kind in _FUTURES:
         _before(kind, "set_exception", stored)
     _replace(asyncio.Task, "cancel", cancel)
-    _watch_pool_futures(failures)
+    _watch_pool_futures(failures, concurrent.futures.Future, "result", "exception")
+    # `Executor.map` cancels the other jobs after the first error, and `wait_for` cancels a job that takes too long.
+    _before(concurrent.futures.Future, "cancel", lambda future: setattr(future, _SETTLED, True))
+    _after_import("multiprocessing.pool", lambda module: _watch_pool_futures(failures, module.ApplyResult, "get"))
 
 
-def _watch_pool_futures(failures: Failures) -> None:
-    """Make the futures of `concurrent.futures` report an unread error when they are dropped, as those of asyncio do."""
-    kind = concurrent.futures.Future
+def _watch_pool_futures(failures: Failures, kind: type, *readers: str) -> None:
+    """Make the futures of a pool of threads report an unread error when they are dropped, as those of asyncio do."""
 
     def marking(method: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(method)
-        def marked(self: "concurrent.futures.Future[Any]", *args: Any, **kwargs: Any) -> Any:
+        def marked(self: object, *args: Any, **kwargs: Any) -> Any:
             try:
                 return method(self, *args, **kwargs)
             finally:
-                if self._exception is not None:  # else the call may have timed out
-                    vars(self)[_SETTLED] = True
+                if _unread_error(self) is not None:  # else the call may have timed out
+                    setattr(self, _SETTLED, True)
                 del self  # the error refers to this frame, and the future to the error
 
         return marked
 
-    for name in ("result", "exception"):
+    for name in readers:
         _replace(kind, name, marking(getattr(kind, name)))
-    # `Executor.map` cancels the other jobs after the first error, and `wait_for` cancels a job that takes too long.
-    _before(kind, "cancel", lambda future: setattr(future, _SETTLED, True))
     _replace(kind, "__del__", lambda future: _add_unread(failures, future, _unread_error(future)))
 
 
@@ -240,26 +248,36 @@ def _unread_error(future: Any) -> BaseException | None:
     """Return the error of a task or a future, if no code has read it."""
     if isinstance(future, asyncio.Future):
         return future._exception if future._log_traceback else None
-    if isinstance(future, concurrent.futures.Future):
-        return None if _SETTLED in vars(future) else vars(future).get("_exception")
-    return getattr(future.failResult, "value", None)
+    fields: dict[str, Any] = {} if _SETTLED in vars(future) else vars(future)
+    if "failResult" in fields:  # of Twisted
+        return getattr(fields["failResult"], "value", None)
+    if fields.get("_success") is False and fields.get("_error_callback") is None:  # of `multiprocessing.pool`
+        return fields.get("_value")
+    return fields.get("_exception")
 
 
 def _add_unread(failures: Failures, future: Any, error: BaseException | None, **options: bool) -> None:
+    stack: list[SourceLine] = []
+    if error is None:
+        return
     if isinstance(future, asyncio.Task):
-        context = f"No code read this error of the task {future.get_name()}:"
-        failures.add_background_error(error, context, **options)
+        holder = f"the task {future.get_name()}"
+    elif hasattr(future, "failResult"):
+        holder, stack = "a Deferred", _stack_of(future.failResult)
     elif not isinstance(future, _FUTURES):
-        context = "No errback read this error of a Deferred:"
-        failures.add_background_error(error, context, at=_stack_of(future.failResult), **options)
-    elif (line := getattr(future, _SET_AT, None)) is not None:
-        failures.add_background_error(error, "No code read this error of a future:", at=[line], **options)
+        holder = "a pool's job"
+    elif hasattr(future, _SET_AT):
+        holder, stack = "a future", [getattr(future, _SET_AT)]
+    else:
+        return
+    failures.add_background_error(error, f"No code read this error of {holder}:", at=stack, **options)
 
 
 def all_futures() -> list[Any]:
-    """Return the tasks and futures of the process, and the objects in which Twisted keeps the error of a `Deferred`."""
-    kinds = (*_FUTURES, getattr(sys.modules.get("twisted.internet.defer"), "DebugInfo", _FUTURES))
-    return [each for each in gc.get_objects() if issubclass(type(each), kinds)]
+    """Return the tasks and futures of the process, also those of `multiprocessing.pool` and of Twisted."""
+    kinds = (*_FUTURES, *[getattr(sys.modules.get(module), name, _FUTURES) for module, name in _OTHER_FUTURES])
+    futures = [each for each in gc.get_objects() if issubclass(type(each), kinds)]
+    return [future for future in futures if getattr(future, "_loop", True) is not None]  # else `__init__` has not run
 
 
 def add_unread_errors(failures: Failures, futures: Iterable[Any], *, is_killed: bool) -> None:

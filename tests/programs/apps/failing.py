@@ -118,6 +118,15 @@ def kept_job():
     time.sleep(99)
 
 
+def job_of_thread_pool():
+    from multiprocessing.pool import ThreadPool
+
+    pool = ThreadPool(1)
+    pool.apply_async(fail)
+    with contextlib.suppress(ZeroDivisionError):
+        pool.apply(divmod, (1, 0))
+
+
 def unread_map():
     with ThreadPoolExecutor() as pool:
         pool.map(fail, [1])
@@ -146,7 +155,8 @@ def wsgi_server():
 
 
 def finalizer():
-    type("Resource", (), {"__del__": fail})()
+    resource = type("Resource", (), {"__del__": fail})()
+    resource.cycle = resource
 
 
 def exit_function():
@@ -263,6 +273,14 @@ async def task_read_later():
     task = asyncio.create_task(fail_later())
     await asyncio.sleep(5)
     with contextlib.suppress(AssertionError):
+        await task
+
+
+async def cancelled_then_read():
+    task = asyncio.create_task(fail_later())
+    await asyncio.sleep(2)
+    task.cancel()
+    with contextlib.suppress(AssertionError, asyncio.CancelledError):
         await task
 
 
