@@ -113,6 +113,17 @@ def _find_in_linker_cache(name: str) -> str | None:
     return None
 
 
+def _without_thread_names(find: Callable[[Any, Any], Any]) -> Any:
+    """Hide the C functions for the name of a thread. trio gives them a simulated thread's number, which they take for a pointer."""
+
+    def find_function(library: object, name: object) -> Any:
+        if name in {"pthread_setname_np", "pthread_getname_np"}:
+            raise AttributeError(name)
+        return find(library, name)
+
+    return find_function
+
+
 def install() -> None:
     """Replace the locks and the search for libraries."""
     import _multiprocessing  # type: ignore[import-not-found]  # noqa: PLC0415
@@ -124,3 +135,4 @@ def install() -> None:
     sys.meta_path.insert(0, SharedValueFinder())
     if sys.platform == "linux":
         ctypes.util.find_library = _find_in_linker_cache
+        ctypes.CDLL.__getitem__ = _without_thread_names(ctypes.CDLL.__getitem__)  # type: ignore[method-assign]

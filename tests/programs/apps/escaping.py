@@ -166,6 +166,6 @@ def harmless():
         pwd.getpwnam("no such user")
     platform.processor()
     multiprocessing.Value("i", 1)
-    print(ctypes.util.find_library("m") is not None)
+    print(ctypes.util.find_library("m") is not None and not hasattr(ctypes.CDLL(None), "pthread_setname_np"))
     with multiprocessing.RLock() as lock, ThreadPool(2) as pool:
         print(lock, pool.map(abs, [-1, -2]))
