@@ -74,7 +74,7 @@ def test_python_code_is_stopped_and_reported(name: str) -> None:
 def test_the_report_has_the_call_and_the_remedy() -> None:
     """It has no name of a temporary directory, so it is the same in each run."""
     call, _, remedy = attempt("delete").partition(": ")
-    assert call.startswith("os.remove('REAL/kept') was stopped at tests/programs/apps/escaping.py:")
+    assert call.startswith("os.remove('REAL/kept') was stopped at escaping.py:")
     assert remedy.startswith("it would change REAL/kept, which is outside the peer's directory. Use a relative path")
     assert "it would change <directory of a peer>/new," in attempt("other_peer")
 
@@ -99,7 +99,7 @@ def test_a_refused_child_process_is_a_failure_even_if_it_is_caught() -> None:
     """A scenario may tolerate it, for a program that does without (ruling Z6)."""
     (failure,) = run("escaping:hides_a_child_process").of("a", "ProgramFailed")
     assert "os.system(b'true') is not simulated" in failure["error"]
-    assert failure["signature"].startswith("NotSimulatedError at tests/programs/apps/escaping.py:")
+    assert failure["signature"].startswith("NotSimulatedError at escaping.py:")
     assert run("escaping:hides_a_child_process", tolerate=["NotSimulatedError"]).failures() == []
     assert run("escaping:hides_a_child_process", tolerate=["OSError"]).failures() != []
 

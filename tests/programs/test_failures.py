@@ -187,6 +187,12 @@ def test_a_deadlock_names_threads_locks_and_lines() -> None:
     ]
 
 
+def test_the_name_of_a_thread_has_no_address() -> None:
+    """An address would give each run its own digest."""
+    (waiting,) = run("locking:named_by_address").of("a", "ProgramWaiting")
+    assert any("thread worker-... in" in place for place in waiting["places"])
+
+
 @sim.check
 def in_time(trace: sim.RunTrace) -> sim.Finding:
     """A lease is used before its end."""

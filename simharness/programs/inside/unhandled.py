@@ -26,6 +26,7 @@ from simharness.programs.inside import frames, real
 from simharness.programs.inside.failures import Failures
 from simharness.programs.inside.frames import SourceLine
 from simharness.programs.inside.type_entries import replace_in_type
+from simharness.programs.inside.waiters import name_of
 
 _FUTURES: Final = (asyncio.Future, concurrent.futures.Future)
 _OTHER_FUTURES: Final = (("multiprocessing.pool", "ApplyResult"), ("twisted.internet.defer", "DebugInfo"))
@@ -261,7 +262,7 @@ def _add_unread(failures: Failures, future: Any, error: BaseException | None, **
     if error is None:
         return
     if isinstance(future, asyncio.Task):
-        holder = f"the task {future.get_name()}"
+        holder = name_of("the task", future.get_name())
     elif hasattr(future, "failResult"):
         holder, stack = "a Deferred", _stack_of(future.failResult)
     elif not isinstance(future, _FUTURES):

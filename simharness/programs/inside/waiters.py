@@ -1,6 +1,7 @@
 """Lists the threads and tasks of a program, and where each one waits."""
 
 import asyncio
+import re
 import threading
 from collections.abc import Iterable, Sequence
 from functools import cached_property
@@ -14,6 +15,12 @@ from simharness.programs.inside.scheduler import ThreadScheduler
 MAX_LINES: Final = 12
 """The most lines that describe the waiters of one program."""
 _MAX_NAMES: Final = 2
+_ADDRESS: Final = re.compile(r"(0x)?[0-9][0-9a-fA-F]{7,}")
+
+
+def name_of(noun: str, name: object) -> str:
+    """Return the name of a thread or a task without an `id()`. Some libraries put one there, and it differs between equal runs."""
+    return f"{noun} {_ADDRESS.sub('...', str(name))}"
 
 
 class Waiter:
@@ -67,7 +74,7 @@ def threads_of(scheduler: ThreadScheduler) -> list[Waiter]:
         thread = suspended[-1].f_locals["thread"] if suspended else scheduler.current
         if any(SourceLine.of(frame).origin is not Origin.SIMULATOR for frame in stack):
             is_blocked = thread in scheduler.waiting and thread.deadline_ns is None and not thread.ready()
-            name = f"thread {names.get(thread.ident, thread.ident)}"
+            name = name_of("thread", names.get(thread.ident, thread.ident))
             waiters.append(Waiter(thread.ident, name, stack, is_blocked=is_blocked))
     return sorted(waiters, key=lambda waiter: waiter.key)
 
@@ -80,7 +87,7 @@ def tasks_of(futures: Iterable[object]) -> list[Waiter]:
             awaited = task._fut_waiter  # type: ignore[attr-defined]
             if stack := _await_chain(task.get_coro()):
                 is_blocked = awaited is not None and not awaited.done()
-                waiters.append(Waiter(task, f"task {task.get_name()}", stack, is_blocked=is_blocked))
+                waiters.append(Waiter(task, name_of("task", task.get_name()), stack, is_blocked=is_blocked))
     return sorted(waiters, key=lambda waiter: (len(waiter.name), waiter.name, waiter.line))
 
 

@@ -133,6 +133,10 @@ async def idle_tasks():
     await asyncio.wait([asyncio.create_task(asyncio.Queue().get()), asyncio.Future()])
 
 
+def named_by_address():
+    threading.Thread(target=time.sleep, args=[99], name=f"worker-{id(object())}").start()
+
+
 def slow_holder():
     lock = threading.Lock()
     with lock:
