@@ -28,6 +28,8 @@ _HASH_SLOT: Final = object.__basicsize__ + 13 * ctypes.sizeof(ctypes.c_void_p)
 """Offset of `tp_hash` in a type object: it follows the length and twelve other pointers."""
 _WEAK_HASH: Final = object.__basicsize__ + 2 * ctypes.sizeof(ctypes.c_void_p)
 """Offset of the cached hash in a weak reference: it follows the object and the callback."""
+_TYPE_POINTER: Final = object.__basicsize__ - ctypes.sizeof(ctypes.c_void_p)
+"""Offset of the type in each object: it is the last field of the header."""
 _NO_HASH: Final = -1
 _FIRST_NUMBER: Final = 1 << 20
 _LEAST_KEPT: Final = 1_000
@@ -143,10 +145,20 @@ def _hash_anew() -> None:
         elif type(each).__name__ == "_lru_cache_wrapper":
             each.cache_clear()
     for each in objects:
-        if isinstance(each, dict | set) and any(type(key) is not str for key in each):
-            content: Any = list(each.items() if isinstance(each, dict) else each)
-            each.clear()
-            each.update(content)
+        if (isinstance(each, dict | set) or type(each) is frozenset) and any(type(key) is not str for key in each):
+            _rebuild(each)
+
+
+def _rebuild(container: Any) -> None:
+    """Insert the keys of a container again. A frozen set is a set meanwhile: both types have the same layout."""
+    content = list(container.items() if isinstance(container, dict) else container)
+    own_type = ctypes.c_void_p.from_address(id(container) + _TYPE_POINTER)
+    before = own_type.value
+    if type(container) is frozenset:
+        own_type.value = id(set)
+    container.clear()
+    container.update(content)
+    own_type.value = before
 
 
 def start_program() -> None:

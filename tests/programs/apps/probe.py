@@ -104,7 +104,7 @@ os.path.isfile("/etc/hosts"), os.path.exists("/etc/passwd"), os.access("/etc/pas
 read("/proc/self/status")
 read("/etc/../sys/fs/cgroup/cpu.max")
 os.listdir("/sys/class/net")
-mimetypes.guess_type("package.deb")
+mimetypes.guess_type("document.ez")
 str(uuid.uuid1()), uuid.getnode(), ssl.RAND_bytes(4).hex()
 sys.getrecursionlimit(), threading.stack_size(), collections()
 """.strip().splitlines()

@@ -226,6 +226,7 @@ def finalizers():
         thread = threading.Thread(target=keep)
         thread.start()
         thread.join()
+        del thread  # from Python 3.14 on it keeps the context
         order.append("joined")
     _thread.start_new_thread(id, (Connection(),))
     time.sleep(1)
