@@ -108,7 +108,7 @@ def _traits_of(machine: type[SimulationMachine]) -> tuple[str, ...] | None:
 def _samples(strategy: st.SearchStrategy[Any]) -> list[Any]:
     values: list[Any] = []
 
-    @settings(database=None, deadline=None)
+    @settings(database=None, deadline=None, derandomize=False)
     @given(strategy)
     def draw(value: Any) -> None:
         values.append(value)
