@@ -168,7 +168,8 @@ class Recorder:
         """Fail a property that passed vacuously, or whose run depends on the hash seed."""
         result = yield
         for name, ledger in self._session.open_ledgers().items():
-            missed = missed_goals(ledger.goals) if ledger.examples else [_NO_EXAMPLE]
+            is_unjudged = not ledger.examples and _machine_of(getattr(item, "cls", None)) is not None
+            missed = [_NO_EXAMPLE] if is_unjudged else missed_goals(ledger.goals)
             if missed and not ledger.failures:
                 raise VacuousError(without_controls("\n".join(f"{name}: {line}" for line in missed)), pytrace=False)
         machine = self._machine_to_compare(item)
