@@ -178,7 +178,8 @@ def test_a_sweep_shrinks_within_the_same_limits(
         loads(file.read_text("utf-8"), KINDS) for file in sorted(tmp_path.glob(".simharness/sweeps/*.toml"))
     ]
     assert small.shrink == large.shrink == ShrinkLimits(faults=faults)
-    assert len(small.peers) == peers < len(large.peers)
+    assert len(small.peers) == peers
+    assert small.seed < large.seed  # only the strategy can change it
 
 
 def test_faults_of_own_code_stay() -> None:
