@@ -355,4 +355,7 @@ def _replaced(choices: Choices, index: int, value: object) -> Choices:
 
 
 def _varied(choices: Choices, random: Stream) -> Choices:
-    return _replaced(choices, random.below(len(choices)), random.below(_CHOICE_VALUES))
+    """Replace one to three choices. One alone often gives a scenario that was tried before, because it has few values."""
+    for _ in range(1 + random.below(3)):
+        choices = _replaced(choices, random.below(len(choices)), random.below(_CHOICE_VALUES))
+    return choices
