@@ -175,3 +175,11 @@ def test_nothing_of_the_shell_reaches_a_program() -> None:
     ]
     assert outputs[0] == outputs[1]
     assert b"0o22" in outputs[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("package", ["rich.console", "httpx", "fastapi"])
+def test_common_packages_are_shared(package: str) -> None:
+    """Else each start of a peer would import them, which takes up to a second."""
+    pytest.importorskip(package)
+    assert warm_template(TemplateKey((package,), (), (), (), ())).not_shared == {}

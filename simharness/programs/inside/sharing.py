@@ -20,14 +20,16 @@ from simharness.programs.inside import real
 from simharness.programs.inside.randomness import SystemRandomness
 
 PEER_VARIABLES: Final = ("HOME", "HOSTNAME", "PEER", "PEERS", "TMPDIR")
-_HARMLESS_MODULES: Final = (
+_HARMLESS_CODE: Final = (
     "multiprocessing.process",  # each peer draws a new key, see `randomness.py`
     "numpy",  # calls `os.uname` for the version of the kernel
     "numpy._core._add_newdocs_scalars",  # calls `os.uname` for the name of the processor
+    "opentelemetry.context.create_key",  # a random name for a key that never leaves the process
     "pysyncobj.monotonic",  # checks that the clock does not go backwards
     "rich",  # keeps the working directory to shorten tracebacks
+    "rich.style",  # draws the first id of hyperlinks in a terminal
 )
-"""These modules use the state of a peer without an effect. The list only saves time: many programs import them."""
+"""These modules and functions use the state of a peer without an effect. The list only saves time: many programs import them."""
 
 
 class ImportWatch:
@@ -59,6 +61,7 @@ class ImportWatch:
             self._watch_arguments(undo)
             self._watch_directory(undo)
             self._watch_output()
+            self._spare_generator(undo)
             self._give_up = give_up
             yield
             self._give_up = None
@@ -81,7 +84,7 @@ class ImportWatch:
                 self._use(what)
 
     def _use(self, what: str) -> None:
-        if self._give_up is not None and _importing_module() not in _HARMLESS_MODULES:
+        if self._give_up is not None and not _is_harmless():
             give_up, self._give_up = self._give_up, None
             give_up(what)
 
@@ -115,6 +118,12 @@ class ImportWatch:
 
         store(Variables(os.environb))
         undo.callback(lambda: store(dict(os.environb)))
+
+    def _spare_generator(self, undo: ExitStack) -> None:
+        """Keep harmless code away from the global generator. `importing` sees that it was used, but not by which code."""
+        original = random.getrandbits
+        undo.callback(setattr, random, "getrandbits", original)
+        random.getrandbits = lambda bits, /: 0 if self._give_up and _is_harmless() else original(bits)
 
     def _watch_arguments(self, undo: ExitStack) -> None:
         def watched(name: str) -> Callable[..., Any]:
@@ -164,11 +173,15 @@ class ImportWatch:
                 setattr(module, name, partial(call, getattr(module, name)))
 
 
-def _importing_module() -> str:
-    """Return the innermost module whose import is running."""
-    modules = (frame for frame, _ in traceback.walk_stack(sys._getframe()) if frame.f_code.co_name == "<module>")
-    name: str = next(modules).f_globals.get("__name__", "")
-    return name
+def _is_harmless() -> bool:
+    """Tell whether the innermost module whose import is running, or a function that it has called, is known to be harmless."""
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        module, function = frame.f_globals.get("__name__", ""), frame.f_code.co_name
+        if function == "<module>":
+            return module in _HARMLESS_CODE
+        if f"{module}.{function}" in _HARMLESS_CODE:
+            return True
+    return False
 
 
 class _StandardStream:
