@@ -84,7 +84,7 @@ class Send(msgspec.Struct, frozen=True, gc=False):
 class RecordEvent(msgspec.Struct, frozen=True, gc=False):
     """Write one event: a JSON object that starts with `kind`. The engine stamps time, host and kind tag (ruling E24).
 
-    The engine does not copy the object, so a host must not change it afterwards.
+    The engine copies the object. Checks get it as JSON has it, with lists in place of tuples.
     """
 
     event: dict[str, Any]

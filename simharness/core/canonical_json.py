@@ -31,6 +31,23 @@ def parse(data: bytes | str) -> Any:
     return orjson.loads(data)
 
 
+def copy(table: dict[str, Any]) -> Any:
+    """Return an object as a reader of its JSON gets it: with lists for tuples, and without shared parts.
+
+    Raises:
+        ValueError: If it is `unwritable`.
+    """
+    for value in table.values():  # most objects are flat, and need no search for floats
+        if type(value) is not str and type(value) is not int and type(value) not in _PLAIN:
+            if (reason := unwritable(table)) is not None:
+                raise ValueError(reason)
+            break
+    try:
+        return orjson.loads(orjson.dumps(table))
+    except TypeError as error:  # an integer beyond 64 bits, a key that is no string, a lone surrogate
+        raise ValueError(unwritable(table) or str(error)) from None
+
+
 def readable(value: Any) -> str:
     """Return a string without quotes, and any other value as JSON. What JSON cannot hold is shown as Python does."""
     return str(value) if isinstance(value, str) or unwritable(value) else compact(value).decode()

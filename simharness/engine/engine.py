@@ -520,6 +520,8 @@ class Engine(HostCalls):
             if rebuilt and slot.starts:
                 slot.held.insert(0, slot.first_call(self._now_ns))
             self._wake(slot)
+        else:
+            slot.restarts_at_halt = slot.ended  # as a service manager does, wait for a graceful shutdown (ruling M8)
 
     def _take_snapshots(self) -> None:
         """Record one snapshot of every peer that is not dead, in id order (ruling E12)."""

@@ -22,11 +22,12 @@ from simharness.contracts.host import (
     Wire,
 )
 from simharness.contracts.message_events import delivered_event, sent_event
-from simharness.contracts.mutations import Mutation
+from simharness.contracts.mutations import Mutation, PeerResurrect
 from simharness.contracts.network import Arrive, Drop, Notice, SendOutcome
 from simharness.contracts.records import EventRecord, Record
 from simharness.contracts.scenario import Scenario
 from simharness.contracts.triggers import Triggered, aimed
+from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, SimharnessError
 from simharness.core.rng import Root
 from simharness.core.safe_repr import describe_exception, frames_of, shown, text_of
@@ -317,16 +318,30 @@ class HostCalls:
                 if not isinstance(name, str):
                     self._abort("unwritable-event", f"{shown(event)} is not an object with a kind that is text", slot)
                 if self._wanted_events is None or name in self._wanted_events:
-                    self._write(EventRecord(self._now_ns, self._records, slot.id, slot.tag, event))
+                    self._write(EventRecord(self._now_ns, self._records, slot.id, slot.tag, self._copy_of(event, slot)))
                     self.event_counts.add(name, slot.id, self._now_ns)
                     if self._triggers:
                         self._enqueue_triggered(slot.id, name)
             elif kind is ScheduleTimer:
                 self._schedule(slot, action)  # type: ignore[arg-type]
             elif kind is Halt:
-                slot.halt(deaf=in_recv and slot.ticked)
+                self._halt(slot, deaf=in_recv and slot.ticked)
             else:
                 self._abort("unknown-action", f"{shown(action)} is not an action of §4.6", slot)
+
+    def _halt(self, slot: PeerState, *, deaf: bool) -> None:
+        slot.halt(deaf=deaf)
+        if slot.restarts_at_halt:
+            slot.restarts_at_halt = False
+            self._mutate_later(PeerResurrect(at_ns=self._now_ns, peer=slot.id))
+
+    def _copy_of(self, event: dict[str, Any], slot: PeerState) -> dict[str, Any]:
+        """Return an event as its bundle has it. The host may change its own object later, and checks must not see that."""
+        try:
+            copy: dict[str, Any] = canonical_json.copy(event)
+        except ValueError as error:
+            self._abort("unwritable-event", str(error), slot)
+        return copy
 
     def _enqueue_triggered(self, host_id: str, kind: str) -> None:
         """Enqueue the mutations that wait for the event which a host has just recorded."""

@@ -60,6 +60,7 @@ class PeerState:
         self.halted = False  # no ticks: `Halt` came from `tick` or from `recv`
         self.deaf = False  # no `recv` either: `Halt` came from `recv` (ruling E5)
         self.ended = False  # a fault has ended the process, or told it to end
+        self.restarts_at_halt = False  # a resurrect came while the process was still ending
         self.no_ticks_before_ns = self.no_calls_before_ns = self.paused_until_ns = 0
         self.held: list[tuple[Any, ...]] = []  # entries that a pause has delayed, in queue order
         self.last_sender_first = False
@@ -131,7 +132,7 @@ class PeerState:
         """Stop the machine: queued ticks become invalid, a pause ends (ruling K2), and unsynced data is lost (K3)."""
         kept_ppm = 0 if self.disk_faults is None else self.disk_faults.end_crash()
         self.close()
-        self.dead = True
+        self.dead, self.restarts_at_halt = True, False
         self.life += 1
         self.paused_until_ns = 0
         self.held = []
@@ -158,7 +159,7 @@ class PeerState:
         self.dead = self.halted = self.deaf = False
         self._update_call_times()
         rebuilt = not preserve_state or self.closed or self.ended or getattr(self.kind, "always_rebuilt", False)
-        self.ended = False
+        self.ended = self.restarts_at_halt = False
         if rebuilt:
             self.close()
             self.instance += 1

@@ -360,6 +360,11 @@ def _records_at_fault(fault: Any, seen: Effects) -> int:
     return seen.acted(fault.peer).count(fault.at_ns)
 
 
+def _records_since_fault(fault: ProcessSignal, seen: Effects) -> int:
+    """Count what the peer recorded at the fault or later: a graceful shutdown takes time."""
+    return sum(at_ns >= fault.at_ns for at_ns in seen.acted(fault.peer))
+
+
 def _misread(fault: ClockOffset | ClockDrift, seen: Effects) -> int:
     return sum(peer == fault.peer and at_ns >= fault.at_ns for peer, at_ns in seen.skewed_calls)
 
@@ -449,7 +454,9 @@ FAULTS: Final[Mapping[str, Fault]] = {
         in_delays=True,
     ),
     PROCESS_EXIT: Fault(draws=_at_peer(ProcessExit), possible=_has_target(ProcessExit), effect=_records_at_fault),
-    PROCESS_SIGNAL: Fault(draws=_at_peer(ProcessSignal), possible=_has_target(ProcessSignal), effect=_records_at_fault),
+    PROCESS_SIGNAL: Fault(
+        draws=_at_peer(ProcessSignal), possible=_has_target(ProcessSignal), effect=_records_since_fault
+    ),
     CLOCK_OFFSET: Fault(
         draws=_clock_offsets,
         possible=_has_target(ClockOffset),

@@ -103,6 +103,12 @@ def test_a_restart_runs_the_program_again(stop: type[PeerKill | ProcessExit]) ->
     assert [line.split()[0] for line in ran.printed()] == ["1", "2", "1", "2"]
 
 
+def test_a_restart_waits_for_a_graceful_shutdown() -> None:
+    """Ruling M8: the resurrect comes while the process still drains."""
+    faults = ProcessSignal(at_ns=S, peer="a"), PeerResurrect(at_ns=2 * S, peer="a")
+    assert run("waiting:drains", mutations=faults).printed() == ["up", "drained", "up"]
+
+
 def test_a_pause_stops_the_program_and_not_the_clock() -> None:
     ran = run("waiting:forever", mutations=(PeerPause(at_ns=S + 1, peer="a", duration_ns=4 * S),), seconds=7)
     assert [line.split()[1] for line in ran.printed()] == ["1000001.0", "1000005.000000001", "1000006.000000001"]

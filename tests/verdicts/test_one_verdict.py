@@ -5,8 +5,11 @@ import shlex
 
 import orjson
 import pytest
+from hypothesis import find
 
+import simharness as sim
 from simharness.cli import watch_command
+from simharness.core.errors import EngineAbort
 from tests.cli.support import Terminal
 from tests.documents import ROOT
 from tests.properties.running import project, run_pytest
@@ -75,3 +78,36 @@ def test_all_commands_agree(simharness: Terminal, monkeypatch: pytest.MonkeyPatc
     assert simharness("sweep", target, "--seeds", "0..8", "--jobs", "1").code == sweep_code
     replay = re.search(r"^replay: +simharness (.*)", done.stdout, re.MULTILINE)
     assert (replay and simharness(*shlex.split(replay[1]), "--no-page").code) == replay_code
+
+
+class Voter:
+    """Records a list that it changes later, and the value of its setting."""
+
+    def __init__(self, context):
+        self.votes, self.value = ["a"], (0, 0.5 if context.config else 0)
+
+    def start(self, now_ns):
+        return [sim.RecordEvent({"kind": "Committed", "votes": self.votes, "value": self.value})]
+
+    def tick(self, now_ns):
+        self.votes.append("b")
+        return []
+
+    def recv(self, message, now_ns):
+        return []
+
+
+VOTER = sim.JsonKind("tests.verdicts.test_one_verdict:VOTER", Voter)
+
+
+def test_a_check_sees_an_event_as_it_was_recorded() -> None:
+    """Ruling E28: a run in memory has the values of the bundle, and refuses what a bundle refuses."""
+    plain, with_float = (
+        find(sim.scenarios(sim.meshes(VOTER, peers=1, config=config), duration_ms=500), lambda _: True)
+        for config in ({}, {"float": True})
+    )
+    assert [line.event for line in sim.run(plain).trace.lines] == [
+        {"kind": "Committed", "votes": ["a"], "value": [0, 0]}
+    ]
+    with pytest.raises(EngineAbort, match="unwritable-event"):
+        sim.run(with_float)

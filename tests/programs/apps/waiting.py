@@ -231,3 +231,12 @@ def finalizers():
     _thread.start_new_thread(id, (Connection(),))
     time.sleep(1)
     print(*order)
+
+
+def drains():
+    stopping = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+    print("up")
+    stopping.wait()
+    time.sleep(3)
+    print("drained")
