@@ -4,6 +4,7 @@ The scenario file is the best record: it is small, and it does not depend on ran
 assertions of its time. So it runs only while the property has not changed. Else the search repeats the seed that failed.
 """
 
+import os
 from contextlib import suppress
 from hashlib import sha256, shake_256
 from pathlib import Path
@@ -21,7 +22,7 @@ from simharness.properties.failures import Failure, file_name
 from simharness.properties.judge_run import Example, run_example
 from simharness.properties.machine import SimulationMachine, limits_of
 from simharness.properties.profiles import PROFILES
-from simharness.properties.session_options import Session
+from simharness.properties.session_options import ROOT, Session
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 
@@ -39,13 +40,20 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class KnownFailure:
-    """The latest failure of the running test's property, in `known/` of the output directory."""
+    """The latest failure of the running test's property, in `known/` of the output directory.
 
-    def __init__(self, machine: type[SimulationMachine], session: Session) -> None:
+    Args:
+        machine: The property. Its record does not depend on the name of its test.
+        session: The running test.
+        root: The root directory of pytest. Unlike the working directory, it is the same in each session of a project.
+    """
+
+    def __init__(self, machine: type[SimulationMachine], session: Session, root: Path) -> None:
         self._machine, self._session = machine, session
-        name = f"known/{file_name(session.test_id, machine.name)}.json"
-        self._path = Path(session.root, name)
-        self.shown_path = f"{session.options.artefacts}/{name}"
+        options, module = session.options, session.test_id.partition("::")[0]
+        directory = root / ROOT if options.artefacts == ROOT else Path(session.root)
+        self._path = directory / "known" / f"{file_name(f'{module}::{machine.name}', machine.name)}.json"
+        self.shown_path = os.path.relpath(self._path, options.directory)
         self._traits = _traits_of(machine)
         self._record: _Record | None = None
         with suppress(OSError, msgspec.MsgspecError):

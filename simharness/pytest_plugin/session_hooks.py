@@ -144,7 +144,7 @@ class Recorder:
         if machine is None:
             return
         ledger = session.ledger(machine.name)
-        self._observer.known = known = KnownFailure(machine, session)
+        self._observer.known = known = KnownFailure(machine, session, item.config.rootpath)
         example = known.replay()
         is_same_search = known.repeat_search(
             has_seed=item.config.getoption("hypothesis_seed", None) is not None,

@@ -45,13 +45,16 @@ def known(directory: Path) -> list[Path]:
 
 
 def test_a_known_failure_fails_until_the_code_is_fixed(tmp_path: Path) -> None:
-    """A budget of one example has no faults, so no search would find it. Another assertion does not hide it."""
+    """A budget of one example has no faults, so no search would find it. Another assertion, name or directory does not hide it."""
     assert session(tmp_path, "", "--hypothesis-seed=1")[0] == 1
     more = 'budget = 1; assertions += (sim.EventCount(event_kind="Other", max=0),)'
     for options in ((), ("--hypothesis-seed=2",)):
         code, text = session(tmp_path, more, *options)
         assert (code, "event_count(event_kind=Lost, max=0) is Fail" in text) == (1, True)
         assert f"To forget it, remove {known(tmp_path)[0].relative_to(tmp_path)}" in text
+    tmp_path.joinpath("sub").mkdir()
+    project(tmp_path, test_lost=_MODULE.format(change="budget = 1\nTestLost = NothingLost.TestCase"))
+    assert "To forget it, remove ../.simharness/known/" in run_pytest(tmp_path / "sub", "-q", "..").stdout
     assert (session(tmp_path, FIXED="1")[0], known(tmp_path)) == (0, [])
 
 
