@@ -34,4 +34,8 @@ def _find(run: RunTrace, name: str, judge: Callable[[Sequence[Operation], Model]
     places = sorted(place for one in judgement.operations for place in (one.start, one.end) if place is not None)
     # The last answer shows the violation, so it is the time of the failure. Its call comes next: a terminal shows few lines.
     first = places[-1:] + [one.start for one in judgement.operations if one.end == places[-1]]
-    return Finding(len(operations), [run.lines[place] for place in dict.fromkeys(first + places)])
+    # Operations without an answer fit any order. So a dead server leaves nothing to judge.
+    return Finding(
+        sum(operation.end is not None for operation in operations),
+        [run.lines[place] for place in dict.fromkeys(first + places)],
+    )

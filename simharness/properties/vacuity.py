@@ -69,7 +69,7 @@ def goals_of_faults(faults: Swarm, start: FaultState) -> Goals:
     goals = {f"fault:{kind}": (FAULTS[kind].applies or FAULTS[kind].possible)(start) for kind in kinds}
     names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
     goals |= {f"peer:{name}": name in names for name in faults.peers}
-    return goals | ({EFFECT: False} if kinds else {})
+    return goals | ({EFFECT: False} if faults.kinds else {})
 
 
 def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[str, bool], kinds: KindRegistry) -> Goals:

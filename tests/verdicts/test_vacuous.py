@@ -20,6 +20,14 @@ class Idle:
         return []
 
 
+class Unanswered(Idle):
+    """A client of a dead server."""
+
+    def start(self, now_ns):
+        return [sim.RecordEvent({"kind": "Operation", "type": "invoke", "call": "write", "argument": 1})]
+
+
+UNANSWERED = sim.JsonKind("tests.verdicts.test_vacuous:UNANSWERED", Unanswered)
 KIND = sim.JsonKind("tests.verdicts.test_vacuous:KIND", Idle, event_kinds=["Started", "Lost"])
 NEVER_LOST = sim.EventCount(event_kind="Lost", max=0)
 
@@ -79,6 +87,8 @@ def test_no_false_alarm(attributes):
             "ConvergenceAfter.in_quiet_phase (assertions[1]) gave no assertion",
         ),
         ({"faults": sim.swarm(sim.PARTITION, sim.HEAL)}, "no fault had an effect"),
+        ({"faults": sim.swarm(sim.HEAL)}, "no fault had an effect"),
+        ({"assertions": (sim.linearizable,), "scenarios": sim.meshes(UNANSWERED, peers=1)}, "found no case to judge"),
         ({"faults": sim.swarm(sim.RESTART, sim.RELAY_KILL), "budget": 20}, "the fault relay_kill cannot apply"),
         ({"faults": sim.swarm(sim.RESTART, peers=["a", "serevr"])}, "faults are limited to serevr"),
     ],
