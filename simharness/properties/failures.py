@@ -208,7 +208,7 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
     return Failure(
         kind=failed.kind,
         headline=headline,
-        evidence=(*_lines(shown, records), *report, *_interruption(records)),
+        evidence=(*([failed.note] if failed.note else ()), *_lines(shown, records), *report, *_interruption(records)),
         claim=claim_of(failed),
         **fields,
     )

@@ -112,7 +112,11 @@ class SeededExamples:
                     return (recorder.found or recorder.begun.so_far())._replace(failed_assert=error)  # type: ignore[no-any-return]
             if recorder.found is not None:
                 return recorder.found  # type: ignore[no-any-return]
-        raise InputError(file=self.name, field="scenarios", rule=f"gave no example in {_ATTEMPTS} attempts")
+        raise InputError(
+            file=self.name,
+            field="scenarios",
+            rule=f"gave no example in {_ATTEMPTS} attempts; a filter rejects all, or an override of `teardown` lacks `super()`",
+        )
 
     @cached_property
     def _run(self) -> Callable[[bytes], object]:

@@ -52,6 +52,7 @@ class EventCountChecker(Checker):
         if cut:
             self.conclude("Inconclusive")
         elif max(self._count, len(self._first)) < self._min:
+            self.note = f"the run has {max(self._count, len(self._first))} such events"
             self.conclude("Fail", whole_stream(end_ns))
         else:
             self.conclude("Pass")

@@ -52,7 +52,7 @@ class Failures:
             error="".join(traceback.format_exception_only(error)).strip(),
             signature=_signature(cause, at) + (_UNREAD if is_held else ""),
             traceback=(f"{context}\n" if context else "") + _traceback(error, at),
-            tolerate=type(cause).__name__,
+            tolerate=_signature(cause, at),  # the whole class could hide other errors
         )
 
     def add_background_error(self, error: BaseException | None, context: str = "", **options: object) -> None:
