@@ -125,9 +125,8 @@ def test_a_host_that_breaks_off_is_an_abort(simharness: Terminal, scenario: str,
     assert (error["rule"], error["host"], detail in error["detail"]) == (rule, "f", True)
     assert said.err.count("\n") == 1
     assert simharness("sweep", scenario, "--seeds", "0..1", "--jobs", "1").code == 4
-    said = simharness("run", scenario, "--out", "x")
-    shown = said.out if rule == "unwritable-event" else Path("x.html").read_text("utf-8")
-    assert f"EngineAbort::{rule}" in shown
+    simharness("run", scenario, "--out", "x")
+    assert f"EngineAbort::{rule}" in Path("x.html").read_text("utf-8")
 
 
 @pytest.mark.parametrize(
@@ -193,7 +192,7 @@ def test_an_abort_shrinks(simharness: Terminal, scenario: str) -> None:
     said = simharness("shrink", scenario, "--out", "small.toml")
     assert said.code == 0
     lines = said.out.splitlines()
-    assert lines[0].startswith("still aborts  host-raised ValueError at f, at 0.3")
+    assert lines[0].startswith("still aborts  host-raised ValueError (foreign_x.py, line 9) at f, at 0.3")
     assert "assertions   1 -> 0" in lines
     said = simharness("run", "small.toml", "--json")
     assert (said.code, said.json["runs"][0]["error"]["rule"]) == (4, "host-raised")

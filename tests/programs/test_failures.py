@@ -227,7 +227,7 @@ def test_a_failure_shows_its_traceback_and_the_setting(simharness: Terminal) -> 
     )
     for report in reports(scenario, simharness):
         assert report.count(' raise AssertionError("two leaders")\n') == 1
-        assert 'tolerate = ["AssertionError"]' in report
+        assert 'tolerate = ["AssertionError at failing.py:' in report
 
 
 def reports(scenario: sim.Scenario, simharness: Terminal) -> tuple[str, str]:
