@@ -17,7 +17,7 @@ from simharness.core.code_reference import load_reference
 from simharness.core.units import U63_MAX
 from simharness.properties import session_options
 from simharness.properties.failures import Failure, PropertyFailedError
-from simharness.properties.judge_run import ExampleResult
+from simharness.properties.judge_run import ExampleResult, judge_example, run_example
 from simharness.properties.machine import SimulationMachine, machine_settings
 from simharness.properties.session_options import KINDS, Options
 from simharness.registry import PLANTED_BUGS
@@ -27,7 +27,7 @@ from simharness.simulation import simulate
 _SEED: Final = 0
 _RUNS: Final = 8
 """How often a file is run again if its runs should differ. With two members, a random order is the same in half of the runs."""
-_FAILING: Final = ("Fail", "Abort")
+_FAILING: Final = ("Fail", "Abort", "Diverged")
 _Count = Annotated[int, msgspec.Meta(ge=0, le=U63_MAX)]
 
 
@@ -43,7 +43,7 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
     scenario: str = ""
     """The scenario file that shows the failure."""
     without_bug: str | None = None
-    """The outcome of that file without the bug: Pass, Inconclusive, Fail or Abort. None if it is no scenario file."""
+    """The outcome of that file without the bug: Pass, Inconclusive, Fail, Abort or Diverged. None if it is no scenario file."""
     problems: tuple[str, ...] = ()
     """How the failure differs from the expected one."""
 
@@ -173,9 +173,7 @@ def with_file(found: Found, no_bug: Mapping[str, Any], digest: str = "") -> Foun
 
 
 def _outcome(scenario: Scenario) -> str:
-    run = simulate(scenario, KINDS, catch_abort=True)
-    outcomes = ["Abort"] if run.abort else [verdict.outcome for verdict in run.verdicts]
-    return next((outcome for outcome in (*_FAILING, "Inconclusive") if outcome in outcomes), "Pass")
+    return judge_example(run_example(scenario, KINDS), KINDS, twice=False).outcome
 
 
 def _outcome_of_reruns(scenario: Scenario) -> str:

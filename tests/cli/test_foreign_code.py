@@ -197,7 +197,8 @@ def test_an_abort_shrinks(simharness: Terminal, scenario: str) -> None:
     said = simharness("run", "small.toml", "--json")
     assert (said.code, said.json["runs"][0]["error"]["rule"]) == (4, "host-raised")
     said = simharness("shrink", scenario, "--out", "small.toml", "--json")
-    assert said.json["failure"] == {"kind": "host-raised ValueError", "subject": "foreign", "aborts": True}
+    error = "ValueError (foreign_x.py, line 9)"
+    assert said.json["failure"] == {"kind": "host-raised", "subject": "foreign", "aborts": True, "error": error}
     assert said.json["after"]["duration_ns"] < said.json["before"]["duration_ns"]
     said = simharness("sweep", scenario, "--seeds", "0..2", "--jobs", "1", "--shrink")
     assert said.code == 4
