@@ -4,7 +4,7 @@ It passes packets, time and signals to the program's process, and returns the pr
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -24,6 +24,7 @@ from simharness.contracts.host import (
     Wire,
 )
 from simharness.contracts.program_events import PROGRAM_KIND
+from simharness.contracts.records import ENGINE_EVENTS
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, InputError
 from simharness.programs.call_monitor import EscapeError
@@ -190,7 +191,7 @@ class ProgramHost:
             raise InputError(file=self._context.config["entry"], field="(code)", rule=waiting.refused)
         if waiting.refused or waiting.error:
             raise self._abort("program-cannot-start", waiting.refused or waiting.error, now_ns)
-        actions: list[Action] = [RecordEvent(event) for event in waiting.events]
+        actions: list[Action] = [self._record(event) for event in waiting.events]
         actions += [Send(target, None, self._wire(data)) for target, data in waiting.packets]
         if waiting.debugged and self._breakpoint is not None:
             self._breakpoint.reached = True
@@ -200,6 +201,12 @@ class ProgramHost:
             self._ended = True
             actions.append(Halt())
         return actions
+
+    def _record(self, event: dict[str, Any]) -> RecordEvent:
+        if event["kind"] in ENGINE_EVENTS:  # assertions and reports could not tell the two apart
+            rule = f"logs an event of the kind {event['kind']!r}, which is reserved for the simulator. Rename the event"
+            raise InputError(file=self._context.config["entry"], field="(code)", rule=rule)
+        return RecordEvent(event)
 
     def _receive(self, now_ns: int) -> Waiting:
         """Return what ends the turn. While a debugger may be open, there is no limit of real time."""

@@ -98,7 +98,7 @@ class Turn(msgspec.Struct, array_like=True, gc=False):
     factor_x100: int = 100
     """Slowdown of the program's own work, in hundredths of its normal time."""
     last: str = ""
-    """`kill` or `end` if a fault or the end of the run kills the process next. The program does not run in such a turn."""
+    """`kill` or `end` if a fault or the end of the run kills the process next. At `end`, it may run on alone (ruling PG7)."""
 
 
 class Waiting(msgspec.Struct, array_like=True, gc=False):

@@ -9,6 +9,7 @@ import pytest
 import simharness as sim
 from simharness.contracts.host import PeerFacts
 from simharness.contracts.mutations import Mutation, PeerKill, ProcessExit, ProcessSignal
+from simharness.core.errors import InputError
 from simharness.core.tagged_values import untagged
 from simharness.programs.kind import KIND
 from simharness.properties.failures import of_verdicts
@@ -38,10 +39,12 @@ def names(ran: Ran, kind: str = "ProgramFailed") -> list[str]:
         *("kept_task", "loose_task", "task_kept_until_exit", "task_cancelled_after_its_error", "task_only_waited_for"),
         *("loose_job", "kept_job", "job_of_thread_pool", "unread_map", "coroutine_in_other_thread"),
         *("socket_server", "wsgi_server", "finalizer", "exit_function", "low_level_thread"),
+        *("second_child_of_gather", "abandoned_shield", "mistake_of_abandoned_job"),
+        *("raised_after_the_end", "kept_by_a_busy_program"),
     ],
 )
 def test_an_unhandled_error_is_one_failure(program: str) -> None:
-    """Wherever an error ends, it is one event with its traceback and its signature (ruling PG1)."""
+    """Wherever an error ends, it is one event with its traceback and its signature (rulings PG1, PG7, PG8)."""
     ran = run(f"failing:{program}")
     assert [signature.removesuffix(" (unread)") for signature in signatures(ran)] == [IN_FAIL]
     assert 'raise AssertionError("two leaders")' in ran.failures()[0]
@@ -86,11 +89,48 @@ def test_a_failure_without_a_traceback(program: str, name: str) -> None:
     [
         *("task_read_later", "gathered_errors", "cancelled_before_start", "abandoned_job", "own_exception_handler"),
         *("reset_connection", "logged_by_the_program", "cancelled_then_read", "first_error_of_map", "job_read_later"),
+        *("children_fail_alike", "second_child_read_later", "slow_http_client"),
     ],
 )
 def test_a_handled_error_is_no_failure(program: str) -> None:
     """The program catches the error, reads it, or has given up on the work that raises it."""
     assert signatures(run(f"failing:{program}")) == []
+
+
+@pytest.mark.parametrize(
+    ("program", "name"),
+    [
+        ("file_error_of_protocol", "FileNotFoundError"),
+        ("timeout_in_http_handler", "TimeoutError"),
+        ("exit_of_thread", "SystemExit"),
+        ("wrapped_after_the_end", "RuntimeError"),
+    ],
+)
+def test_an_error_that_python_would_not_show_is_a_failure(program: str, name: str) -> None:
+    """The standard library drops the error, or the run ends before the program raises it again (rulings PG1, PG7)."""
+    assert names(run(f"failing:{program}")) == [name]
+
+
+@pytest.mark.parametrize("program", ["read_after_the_end", "read_after_an_answer"])
+def test_the_end_of_the_run_is_no_false_alarm(program: str) -> None:
+    """A program that would read its error later passes. Nothing else that it does after the end is recorded (ruling PG7)."""
+    ran = run(f"failing:{program}", peers=("a", "b"))
+    assert [event["kind"] for _, peer, event in ran.events if peer == "a" and "Program" in event["kind"]] == [
+        "ProgramWaiting"
+    ]
+
+
+def test_an_event_is_recorded_whatever_the_logger_drops() -> None:
+    """Else an assertion that the event never occurs could not fail (ruling PG9)."""
+    ran = run("failing:dropped_events")
+    assert [event["despite"] for event in ran.of("a", "Seen")] == ["level", "adapter", "filter", "disabled", "disable"]
+    assert ran.of("a", "ProgramLogged") == []
+
+
+def test_an_event_kind_of_the_engine_is_refused() -> None:
+    """Assertions would count the events of the program and of the engine together (ruling PG9)."""
+    with pytest.raises(InputError, match="'Delivered', which is reserved"):
+        run("failing:reserved_event")
 
 
 @pytest.mark.parametrize("kill", [PeerKill, ProcessExit, ProcessSignal])

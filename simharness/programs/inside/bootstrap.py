@@ -9,6 +9,7 @@ from typing import Final
 from simharness.programs.inside import (
     blocking,
     clock,
+    file_locks,
     file_times,
     files,
     harmless_calls,
@@ -52,6 +53,7 @@ def main() -> None:
     source = randomness.SystemRandomness()
     randomness.install(source)
     files.install()
+    file_locks.install()
     file_times.install()
     sqlite.install(virtual_clock.time, source.urandom)
     networking.install(Stack("template", ["template"]))

@@ -23,7 +23,7 @@ _OWNERSHIP: Final = "_simharness_ownership"
 _ACQUIRING: Final = ("Semaphore.acquire", "Lock.acquire", "Lock.__enter__", "RLock.acquire", "RLock._acquire_restore")
 _NEEDS_ANOTHER: Final = (
     *("Future.result", "Future.exception", "wait", "as_completed"),
-    *("Queue.put", "Queue.join", "Barrier.wait"),
+    *("Queue.put", "Queue.join", "Barrier.wait", "_wait_for_file_lock"),
 )
 """Calls that wait for other code to finish its work. `Event.wait` and `Queue.get` also wait for work, which may never come."""
 _TIMEOUT_CLASS: Final = re.compile("timeout|cancelscope", re.IGNORECASE)
@@ -230,7 +230,7 @@ def _waits_inside(waiter: Waiter) -> bool:
         return True  # the thread of its event loop decides
     if (loop := idle_loop_of(waiter)) is not None:
         return len(loop._selector.get_map()) == 1  # the pipe that wakes the loop
-    return any(function in waiter.calls for function in (*_ACQUIRING, "ThreadHandle.join"))
+    return any(function in waiter.calls for function in (*_ACQUIRING, "ThreadHandle.join", "_wait_for_file_lock"))
 
 
 def _needs_another(waiter: Waiter) -> bool:

@@ -13,6 +13,7 @@ from simharness.programs.inside.output import EventLog
 _UNREAD: Final = " (unread)"
 _RECORDED: Final = "_simharness_recorded"
 """Marks an error that has an event. A list of such errors would keep their frames, and the sockets in them, alive."""
+_HELD: Final = "_simharness_held"
 
 
 class Failures:
@@ -23,6 +24,11 @@ class Failures:
         self.tolerate: Sequence[str] = ()
         """The setting `tolerate`: names of exception classes, signatures, and `deadlock`."""
 
+    def mark_held(self, error: BaseException) -> None:
+        """Note that the program holds an error unread as it is stopped. An error after the end of the run is not marked."""
+        if not self._log.is_closed:
+            vars(error)[_HELD] = True
+
     def add_error(
         self,
         error: BaseException,
@@ -30,7 +36,6 @@ class Failures:
         *,
         at: Sequence[SourceLine] = (),
         tolerated: bool = False,
-        is_held: bool = False,
     ) -> None:
         """Record an error that no code of the program handles, once.
 
@@ -39,7 +44,6 @@ class Failures:
             context: A line that says where it appeared, if its traceback does not.
             at: Its stack, if it has no traceback.
             tolerated: Tolerate it, whatever the setting says.
-            is_held: The program still holds it unread. Its signature says so, or a shrinker could cut off the code that reads it.
         """
         if _RECORDED in vars(error):
             return
@@ -47,7 +51,9 @@ class Failures:
         causes = _leaves(error)
         fatal = [cause for cause in causes if not self._tolerates(cause, at)]
         cause = (fatal or causes)[0]
-        self._log.add(
+        is_held = _comes_from_held(error, set())
+        # After the end of the run, only the errors that the program held by then count.
+        (self._log.add_even_if_closed if is_held else self._log.add)(
             PROGRAM_FAILED if fatal and not tolerated else PROGRAM_ERROR_TOLERATED,
             error="".join(traceback.format_exception_only(error)).strip(),
             signature=_signature(cause, at) + (_UNREAD if is_held else ""),
@@ -75,6 +81,16 @@ class Failures:
             package = kind.__module__.partition(".")[0]
             names += [kind.__name__, f"{package}.{kind.__name__}", f"{kind.__module__}.{kind.__qualname__}"]
         return any(name.removesuffix(_UNREAD) in names for name in self.tolerate)
+
+
+def _comes_from_held(error: BaseException | None, seen: set[int]) -> bool:
+    """Return whether an error is marked by `mark_held`, contains such an error, or was raised from one."""
+    if error is None or id(error) in seen:
+        return False
+    seen.add(id(error))
+    # Not `__context__`: a handler may try again, and fail only because the program runs alone.
+    sources = (error.__cause__, *_leaves(error))
+    return _HELD in vars(error) or any(_comes_from_held(source, seen) for source in sources)
 
 
 def _leaves(error: BaseException) -> list[BaseException]:

@@ -6,7 +6,7 @@ import numbers
 import re
 import sys
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
@@ -28,8 +28,15 @@ class EventLog:
         self._places = re.compile("(?!)")
         self.directory = "/"
         """The program's directory. Texts show it as a dot."""
+        self.is_closed = False
+        """Whether the run has ended. The program may still run."""
 
     def add(self, kind: str, /, **fields: Any) -> None:
+        """Record one event, unless the run has ended."""
+        if not self.is_closed:
+            self.add_even_if_closed(kind, **fields)
+
+    def add_even_if_closed(self, kind: str, /, **fields: Any) -> None:
         """Record one event."""
         self._events.append({"kind": kind, **{name: self.plain(value) for name, value in fields.items()}})
 
@@ -132,12 +139,46 @@ class ByteWriter(io.RawIOBase):
         return True
 
 
+def running_log_call() -> Mapping[str, Any]:
+    """Return the arguments of the call, such as `info`, that asks `isEnabledFor`. It is empty if other code asks."""
+    frame = sys._getframe(1)
+    while frame.f_back is not None and (
+        frame.f_code.co_name == "isEnabledFor" or frame.f_globals.get("__package__") == __package__
+    ):
+        frame = frame.f_back
+    return frame.f_locals if frame.f_globals is vars(logging) else {}
+
+
+def _is_event(message: object) -> bool:
+    return isinstance(message, Mapping) and isinstance(message.get("kind"), str)
+
+
+def watch_dropped_events(observe: Callable[[Any], object]) -> None:
+    """Call `observe` with each event that a logger drops, because of a level or a filter, or because it is disabled."""
+    is_enabled_for, passes = logging.Logger.isEnabledFor, logging.Logger.filter
+
+    def watched_is_enabled_for(logger: logging.Logger, level: int) -> bool:
+        is_enabled = is_enabled_for(logger, level)
+        if not is_enabled and _is_event(message := running_log_call().get("msg")):
+            observe(message)
+        return is_enabled
+
+    def watched_filter(logger: logging.Logger, record: logging.LogRecord) -> Any:
+        result = passes(logger, record)
+        if not result and _is_event(record.msg):
+            observe(record.msg)
+        return result
+
+    logging.Logger.isEnabledFor = watched_is_enabled_for  # type: ignore[method-assign,assignment]
+    logging.Logger.filter = watched_filter  # type: ignore[method-assign,assignment]
+
+
 def install(log: EventLog, directory: str) -> None:
     """Record printed lines and log records as events.
 
     Every record that a logger is enabled for becomes one event, whatever handlers the program uses. If a handler also writes it to
     a standard stream, it is not recorded twice. A log record whose message is a dictionary with `kind` becomes an event of that
-    kind.
+    kind, whatever the level of its logger is.
     """
     log.directory = directory
     streams = LineWriter(log, "stdout", 1), LineWriter(log, "stderr", 2)
@@ -145,11 +186,12 @@ def install(log: EventLog, directory: str) -> None:
     sys.stderr = sys.__stderr__ = streams[1]  # type: ignore[assignment,misc]
     original = logging.Logger.callHandlers
 
+    def add_event(message: Any) -> None:
+        log.add(message["kind"], **{str(name): value for name, value in message.items() if name != "kind"})
+
     def call_handlers(self: logging.Logger, record: logging.LogRecord) -> None:
-        message: Any = record.msg
-        if isinstance(message, Mapping) and isinstance(message.get("kind"), str):
-            fields = {str(name): value for name, value in message.items() if name != "kind"}
-            log.add(message["kind"], **fields)
+        if _is_event(record.msg):
+            add_event(record.msg)
         else:
             text = record.getMessage()
             if record.exc_info and record.exc_info[1] is not None:
@@ -165,3 +207,4 @@ def install(log: EventLog, directory: str) -> None:
                 stream.muted = muted
 
     logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign]
+    watch_dropped_events(add_event)

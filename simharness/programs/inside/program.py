@@ -21,6 +21,7 @@ from simharness.contracts.program_events import PROGRAM_WAITING
 from simharness.programs.inside import (
     deadlocks,
     debugger,
+    file_locks,
     file_times,
     files,
     frames,
@@ -77,6 +78,7 @@ class Program:
         machine.set_up(self._machine, start)
         self._signals.pid = self._machine.pid
         files.FILES.copies = start.copies
+        file_locks.allow(start.directory)
         file_times.FILE_TIMES.start(start.directory, lambda: self._surroundings.wall_ns)
         self.randomness.reseed(start.seed)
         if start.debug_at_ns is not None:
@@ -90,6 +92,9 @@ class Program:
         unhandled.install(self._failures)
         deadlocks.install()
         self._surroundings.at_last_turn = self._inspect
+        self._surroundings.after_running_alone = lambda: unhandled.add_unread_errors(
+            self._failures, unhandled.all_futures(), is_killed=False
+        )
         refusals.confine_peer(start.writable, channel, self.log.text, self._failures.add_error)
         self._surroundings.begin_turn()
         if start.coverage is not None:
@@ -162,16 +167,24 @@ class Program:
         self._inspect("kill" if is_killed else "exit")
         self.log.add("ProgramEnded", **{kind: number})
 
-    def _inspect(self, reason: str) -> None:
-        """Record what only the end shows: unread errors and a deadlock. At the end of the run, also where the program waits."""
+    def _inspect(self, reason: str) -> bool:
+        """Record what only the end shows: unread errors and a deadlock. At the end of the run, also where the program waits.
+
+        Return whether the program must run on alone, to show whether it reads the errors that it holds (ruling PG7).
+        """
         futures = unhandled.all_futures()
-        unhandled.add_unread_errors(self._failures, futures, is_killed=reason == "kill")
+        if reason != "end":
+            unhandled.add_unread_errors(self._failures, futures, is_killed=reason == "kill")
         threads = waiters.threads_of(self._scheduler)
         everyone = threads + waiters.tasks_of(futures)
         is_idle = sum(thread.is_blocked for thread in threads) == max(len(threads), len(self._scheduler.waiting))
         deadlocks.add_deadlock(self._failures, everyone, is_idle=is_idle)
-        if reason == "end":
-            self.log.add(PROGRAM_WAITING, places=waiters.describe(everyone))
+        if reason != "end":
+            return False
+        self.log.add(PROGRAM_WAITING, places=waiters.describe(everyone))
+        self._scheduler.breakpoint = None
+        self.log.is_closed = bool(unhandled.hold_unread_errors(self._failures, futures))
+        return self.log.is_closed
 
 
 def _load(entry: str) -> Callable[[], Any]:

@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from simharness.programs.inside import real
+from simharness.programs.inside import output, real
 from simharness.programs.inside.randomness import SystemRandomness
 
 PEER_VARIABLES: Final = ("HOME", "HOSTNAME", "PEER", "PEERS", "TMPDIR")
@@ -147,6 +147,7 @@ class ImportWatch:
 
         # It stays in place, because a module may wrap it once more.
         logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign,assignment]
+        output.watch_dropped_events(lambda _: self._use("logging"))
         for name in ("stdout", "stderr"):
             setattr(sys, name, _StandardStream(name, self._use))
 

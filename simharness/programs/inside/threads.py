@@ -225,8 +225,9 @@ class Threads:
         def run() -> None:
             try:
                 function(*args, **kwargs)
-            except SystemExit:
-                pass
+            except SystemExit as exit_:
+                if exit_.code:  # Python ignores it, so the program's own hook must not see it
+                    sys.__excepthook__(SystemExit, exit_, exit_.__traceback__)
             except BaseException as error:  # noqa: BLE001  # as the original: reported, never raised
                 sys.excepthook(type(error), error, error.__traceback__)
 

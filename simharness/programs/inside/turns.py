@@ -1,6 +1,6 @@
 """The turns of a process. The program runs until all its threads wait; then the engine sends the next input."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final, NoReturn
 
 import msgspec
@@ -15,6 +15,9 @@ from simharness.programs.process_protocol import Channel, DisconnectedError, Tur
 _FULL_PACE: Final = 100
 _WORK_NS: Final = 10_000
 """Computing time per turn for each hundredth of slowness. A peer at half speed computes for one millisecond per turn."""
+ALONE_NS: Final = 30 * 1_000_000_000
+MAX_TURNS_ALONE: Final = 1_000
+"""Bounds of each of the two phases in which a program runs on after the end of the run (ruling PG7)."""
 
 _decode_turn = msgspec.msgpack.Decoder(Turn).decode
 
@@ -39,8 +42,10 @@ class Surroundings:
         """Whether a debugger has opened."""
         self.at_disconnect: Callable[[], None] = lambda: None
         """Called when the engine has ended the connection, before the process ends."""
-        self.at_last_turn: Callable[[str], None] = lambda _: None
-        """Called with `Turn.last` if the program has not ended."""
+        self.at_last_turn: Callable[[str], bool] = lambda _: False
+        """Called with `Turn.last` if the program has not ended. Returns whether the program must run on alone."""
+        self.after_running_alone: Callable[[], None] = lambda: None
+        self._turns_alone: Iterator[tuple[int, bool]] | None = None
 
     def wait(self, until_ns: int | None) -> None:
         """End the turn. The next one begins at `until_ns` or earlier."""
@@ -49,6 +54,9 @@ class Surroundings:
         timer_ns = self._stack.next_timer_ns()
         if timer_ns is not None and (until_ns is None or timer_ns < until_ns):
             until_ns = timer_ns
+        if self._turns_alone is not None:
+            self._wait_alone(self._turns_alone, until_ns)
+            return
         wake_ns = None if until_ns is None else until_ns - STEADY_START_NS
         self._channel.send(Waiting(packets, self._log.take(), wake_ns, ended=self._has_ended, debugged=self.debugged))
         self.begin_turn()
@@ -57,7 +65,9 @@ class Surroundings:
         """Wait for the engine, and process its input."""
         try:
             while (turn := _decode_turn(self._channel.receive())).last:
-                self.at_last_turn(turn.last)
+                if self.at_last_turn(turn.last):
+                    self._turns_alone = self._plan_turns_alone()
+                    return
                 self._channel.send(Waiting([], self._log.take(), None))
         except DisconnectedError:
             self.at_disconnect()
@@ -70,6 +80,31 @@ class Surroundings:
         self._stack.advance(self.now_ns)
         if turn.signal and not self._has_ended:
             self._deliver_signal(turn.signal)
+
+    def _plan_turns_alone(self) -> Iterator[tuple[int, bool]]:
+        """Yield for each turn the end of its phase, and whether connections are reset in it."""
+        for resets in (False, True):
+            end_ns = self.now_ns + ALONE_NS
+            for _ in range(MAX_TURNS_ALONE):
+                if self.now_ns < end_ns:
+                    yield end_ns, resets
+
+    def _wait_alone(self, turns: Iterator[tuple[int, bool]], until_ns: int | None) -> None:
+        """Begin the next turn without the engine. After the last one, answer the engine, which then kills the process."""
+        if (turn := next(turns, None)) is None:
+            self.after_running_alone()
+            self._turns_alone = None
+            self._channel.send(Waiting([], self._log.take(), None))
+            self.begin_turn()
+            return
+        end_ns, resets = turn
+        self.turns += 1
+        # The program may wait for an answer without a timeout. A reset lets it go on.
+        if not (resets and self._stack.reset_remote_connections()):
+            passed_ns = max(0, (end_ns if until_ns is None else min(until_ns, end_ns)) - self.now_ns)
+            self.now_ns += passed_ns
+            self.wall_ns += passed_ns
+        self._stack.advance(self.now_ns)
 
     def run_without_program(self) -> NoReturn:
         """Run the machine's network without the program, as a kernel does after a process has ended.

@@ -1,13 +1,15 @@
 """Finds the errors that no code of a program handles (ruling PG1).
 
-An error that leaves the program's code ends in one of three places:
+An error that leaves the program's code ends in one of four places:
 
 - a hook of last resort, which Python or an event loop calls;
 - a library that catches it and only writes its traceback, as servers do for their handlers;
+- a library that takes it for an error of its own connection;
 - a task or a future whose result no code reads.
 """
 
 import asyncio
+import asyncio.sslproto
 import concurrent.futures
 import functools
 import gc
@@ -25,6 +27,7 @@ from typing import Any, Final
 from simharness.programs.inside import frames, real
 from simharness.programs.inside.failures import Failures
 from simharness.programs.inside.frames import SourceLine
+from simharness.programs.inside.output import running_log_call
 from simharness.programs.inside.type_entries import replace_in_type
 from simharness.programs.inside.waiters import name_of
 
@@ -35,7 +38,11 @@ _FORWARDING_MODULES: Final = ("/asyncio/tasks.py", "/asyncio/futures.py", "/conc
 _SET_AT: Final = "_simharness_set_at"
 """The line that stored an error in a future."""
 _SETTLED: Final = "_simharness_settled"
-"""Marks the future of a pool that the program has read or cancelled."""
+"""Marks the future of a pool that the program has read."""
+_ABANDONED: Final = "_simharness_abandoned"
+"""Marks the future of a pool that the program has cancelled. Its job may still run."""
+_MISTAKES: Final = (AssertionError, AttributeError, NameError, TypeError, ZeroDivisionError)
+"""Errors that show a mistake in the code. Callers do not expect them, as they may expect a `KeyError` or a `ValueError`."""
 _CANCELLED: Final = "<cancelled>"
 """The `__name__` of a coroutine that a cancelled task was still to start."""
 _NETWORK_ERRORS: Final = (OSError, EOFError)
@@ -47,7 +54,9 @@ def install(failures: Failures) -> None:
     _watch_last_resorts(failures)
     _watch_coroutines(failures)
     _watch_tracebacks(failures)
+    _watch_connections(failures)
     _watch_futures(failures)
+    _watch_abandoned_work()
     _watch_twisted(failures)
 
 
@@ -93,8 +102,7 @@ def _after_import(name: str, change: Callable[[Any], object]) -> None:
 
 def _watch_last_resorts(failures: Failures) -> None:
     def thread_failed(failure: threading.ExceptHookArgs) -> None:
-        if failure.exc_type is not SystemExit:
-            failures.add_background_error(failure.exc_value)
+        failures.add_background_error(failure.exc_value)
 
     def unraisable(failure: Any) -> None:
         # The finalizers of libraries often fail after their event loop is closed. The program cannot prevent that.
@@ -165,12 +173,7 @@ def _watch_tracebacks(failures: Failures) -> None:
 
 def _logged_error() -> object:
     """Return the error whose traceback the running call of a logger has, or None."""
-    frame = sys._getframe(2)
-    while frame.f_code.co_name == "isEnabledFor" and frame.f_back is not None:  # of an adapter
-        frame = frame.f_back
-    if frame.f_globals is not vars(logging):
-        return None
-    call = frame.f_locals
+    call = running_log_call()
     info = call.get("kwargs", {}).get("exc_info")
     if isinstance(info, tuple | BaseException):
         return info[1] if isinstance(info, tuple) else info
@@ -197,6 +200,28 @@ def _stack_of(failure: Any) -> list[SourceLine]:
     return [SourceLine(file, number, function) for function, file, number, *_ in failure.frames]
 
 
+# --- libraries that take an error for one of their connection --------------------------------------------------------
+
+
+def _watch_connections(failures: Failures) -> None:
+    def add_if_own(error: BaseException | None, context: str) -> None:
+        if error is not None and any(line.is_own for line in frames.lines_of(error)):
+            failures.add_background_error(error, context)
+
+    def transport_failed(_transport: object, exc: BaseException, *_: object, **__: object) -> None:
+        if isinstance(exc, OSError):  # the loop's exception handler gets all other errors
+            add_if_own(exc, "asyncio caught this error of a protocol and only closed the connection:")
+
+    def request_failed(handler: Any, *_: object, **__: object) -> None:
+        is_timeout = frames.caller().function == "BaseHTTPRequestHandler.handle_one_request"
+        if is_timeout and handler.connection.gettimeout() is None:  # so the client is not the cause
+            add_if_own(sys.exception(), "http.server caught this error and only closed the connection:")
+
+    _before(asyncio.selector_events._SelectorTransport, "_fatal_error", transport_failed)  # type: ignore[attr-defined]
+    _before(asyncio.sslproto.SSLProtocol, "_fatal_error", transport_failed)
+    _after_import("http.server", lambda module: _before(module.BaseHTTPRequestHandler, "log_error", request_failed))
+
+
 # --- tasks and futures -----------------------------------------------------------------------------------------------
 
 
@@ -220,9 +245,37 @@ def _watch_futures(failures: Failures) -> None:
         _before(kind, "set_exception", stored)
     _replace(asyncio.Task, "cancel", cancel)
     _watch_pool_futures(failures, concurrent.futures.Future, "result", "exception")
-    # `Executor.map` cancels the other jobs after the first error, and `wait_for` cancels a job that takes too long.
-    _before(concurrent.futures.Future, "cancel", lambda future: setattr(future, _SETTLED, True))
     _after_import("multiprocessing.pool", lambda module: _watch_pool_futures(failures, module.ApplyResult, "get"))
+
+
+def _watch_abandoned_work() -> None:
+    """Keep a mistake unread if it occurs in work that the program no longer waits for (ruling PG8)."""
+
+    def cancelled(future: object) -> None:
+        # `Executor.map` cancels the other jobs after the first error. They probably fail alike.
+        is_map = frames.caller().file.endswith("/concurrent/futures/_base.py")
+        setattr(future, _SETTLED if is_map else _ABANDONED, True)
+
+    def keeping_mistakes(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
+        def exception(future: Any) -> Any:
+            # When their own future is done, `gather` and `shield` read an error only to silence it.
+            error, frame = _unread_error(future), sys._getframe(1)
+            if _is_mistake(error) and frame.f_code.co_qualname.startswith(("gather.<locals>.", "shield.<locals>.")):
+                outer = frame.f_locals.get("outer")
+                if isinstance(outer, asyncio.Future) and outer.done() and type(outer._exception) is not type(error):
+                    return error
+            return read(future)
+
+        return exception
+
+    _before(concurrent.futures.Future, "cancel", cancelled)
+    for kind in (asyncio.Task, asyncio.Future):
+        _replace(kind, "exception", keeping_mistakes(kind.exception))
+
+
+def _is_mistake(error: BaseException | None) -> bool:
+    """Return whether own code has raised one of `_MISTAKES`. A library may do so because the program has closed its connection."""
+    return isinstance(error, _MISTAKES) and any(line.is_own for line in frames.lines_of(error)[-1:])
 
 
 def _watch_pool_futures(failures: Failures, kind: type, *readers: str) -> None:
@@ -254,12 +307,18 @@ def _unread_error(future: Any) -> BaseException | None:
         return getattr(fields["failResult"], "value", None)
     if fields.get("_success") is False and fields.get("_error_callback") is None:  # of `multiprocessing.pool`
         return fields.get("_value")
-    return fields.get("_exception")
+    error = fields.get("_exception")
+    return None if _ABANDONED in fields and not _is_mistake(error) else error
+
+
+def _is_reported(future: Any) -> bool:
+    """Return whether the error of a future must be read, and is not only a notice of a library."""
+    return isinstance(future, asyncio.Task) or not isinstance(future, _FUTURES) or hasattr(future, _SET_AT)
 
 
 def _add_unread(failures: Failures, future: Any, error: BaseException | None, **options: bool) -> None:
     stack: list[SourceLine] = []
-    if error is None:
+    if error is None or not _is_reported(future):
         return
     if isinstance(future, asyncio.Task):
         holder = name_of("the task", future.get_name())
@@ -267,10 +326,8 @@ def _add_unread(failures: Failures, future: Any, error: BaseException | None, **
         holder, stack = "a Deferred", _stack_of(future.failResult)
     elif not isinstance(future, _FUTURES):
         holder = "a pool's job"
-    elif hasattr(future, _SET_AT):
-        holder, stack = "a future", [getattr(future, _SET_AT)]
     else:
-        return
+        holder, stack = "a future", [getattr(future, _SET_AT)]
     failures.add_background_error(error, f"No code read this error of {holder}:", at=stack, **options)
 
 
@@ -281,17 +338,24 @@ def all_futures() -> list[Any]:
     return [future for future in futures if getattr(future, "_loop", True) is not None]  # else `__init__` has not run
 
 
+def hold_unread_errors(failures: Failures, futures: Iterable[Any]) -> list[tuple[Any, BaseException]]:
+    """Return the tasks and futures that hold an unread error, each with that error, and mark the errors as held."""
+    unread = [(future, error) for future in futures if (error := _unread_error(future)) is not None]
+    unread = [(future, error) for future, error in unread if _is_reported(future)]
+    for _, error in unread:
+        failures.mark_held(error)
+    return unread
+
+
 def add_unread_errors(failures: Failures, futures: Iterable[Any], *, is_killed: bool) -> None:
     """Record the errors that tasks and futures still hold when the process or the run ends.
 
     A fault may kill a correct program between a network error and the `await` that reads it. So a kill tolerates such errors.
     """
-    unread = [(future, error) for future in futures if (error := _unread_error(future)) is not None]
+    unread = hold_unread_errors(failures, futures)
     for future, error in sorted(unread, key=lambda pair: frames.lines_of(pair[1])):
         if not _is_about_to_be_read(future):
-            _add_unread(
-                failures, future, error, is_held=True, tolerated=is_killed and isinstance(error, _NETWORK_ERRORS)
-            )
+            _add_unread(failures, future, error, tolerated=is_killed and isinstance(error, _NETWORK_ERRORS))
 
 
 def _is_about_to_be_read(future: Any) -> bool:

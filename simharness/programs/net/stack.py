@@ -73,6 +73,14 @@ class Stack:
         outgoing, self._outgoing = self._outgoing, []
         return outgoing
 
+    def reset_remote_connections(self) -> bool:
+        """Reset the connections to other machines. Return whether there was one."""
+        remote = [each for each in self._connections.values() if not self._is_local(each.remote.address)]
+        for connection in remote:
+            connection.lose()
+            self.update(connection)
+        return bool(remote)
+
     def process_ended(self) -> None:
         """Close everything, as a kernel does when a process ends. Connections with unread data are reset.
 

@@ -190,6 +190,10 @@ class Connection:
                 self._receive_data(sequence, segment)
                 self._note_end(now_ns)
 
+    def lose(self) -> None:
+        """End the connection as if the other side had reset it."""
+        self._end(errno.ECONNRESET)
+
     def expire(self, now_ns: int) -> None:
         """Handle the timer if it is due: resend data, probe a closed window, or give up."""
         if self.timer_ns is None or now_ns < self.timer_ns:

@@ -5,6 +5,7 @@ import asyncio
 import atexit
 import contextlib
 import enum
+import http.server
 import logging
 import os
 import signal
@@ -15,7 +16,7 @@ import threading
 import time
 import urllib.request
 import wsgiref.simple_server
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import timedelta
 from decimal import Decimal
 
@@ -173,6 +174,37 @@ async def task_group():
         group.create_task(fail_later())
 
 
+async def second_child_of_gather():
+    with contextlib.suppress(ConnectionError):
+        await asyncio.gather(lose_connection(), fail_later())
+    await asyncio.sleep(99)
+
+
+async def abandoned_shield():
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(asyncio.shield(fail_later()), 0.5)
+    await asyncio.sleep(99)
+
+
+async def mistake_of_abandoned_job():
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(asyncio.to_thread(lambda: time.sleep(2) or fail()), 1)
+    await asyncio.sleep(99)
+
+
+async def raised_after_the_end():
+    task = asyncio.create_task(fail_later())
+    await asyncio.sleep(15)
+    await task
+
+
+async def kept_by_a_busy_program():
+    _task = asyncio.create_task(fail_later())
+    await asyncio.sleep(9.999)
+    while True:
+        await asyncio.sleep(0.001)
+
+
 def aiohttp_handler():
     import aiohttp.web
 
@@ -250,6 +282,38 @@ async def unread_future():
     await asyncio.sleep(99)
 
 
+async def file_error_of_protocol():
+    class Protocol(asyncio.Protocol):
+        def data_received(self, _data):
+            os.rmdir("missing")
+
+    await asyncio.get_running_loop().create_server(Protocol, "0.0.0.0", 7000)
+    _, writer = await asyncio.open_connection("a", 7000)
+    writer.write(b"x")
+    await asyncio.sleep(99)
+
+
+def exit_of_thread():
+    threading.Thread(target=sys.exit).start()
+    threading.Thread(target=sys.exit, args=["fatal"]).start()
+
+
+def timeout_in_http_handler(timeout=None, wait=lambda _: Future().result(timeout=1)):
+    handler = type("Handler", (http.server.BaseHTTPRequestHandler,), {"do_GET": wait, "timeout": timeout})
+    threading.Thread(target=http.server.HTTPServer(("", 7000), handler).serve_forever).start()
+    with contextlib.suppress(OSError):
+        urllib.request.urlopen("http://a:7000")
+
+
+async def wrapped_after_the_end():
+    task = asyncio.create_task(lose_connection())
+    await asyncio.sleep(15)
+    try:
+        await task
+    except ConnectionError as error:
+        raise RuntimeError from error
+
+
 async def two_kinds():
     async def fail_now():
         fail()
@@ -297,8 +361,49 @@ async def cancelled_before_start():
 
 async def abandoned_job():
     with contextlib.suppress(TimeoutError):
-        await asyncio.wait_for(asyncio.to_thread(lambda: time.sleep(2) or fail()), 1)
+        await asyncio.wait_for(asyncio.to_thread(lambda: time.sleep(2) or socket.create_connection(("a", 1))), 1)
     await asyncio.sleep(99)
+
+
+async def children_fail_alike():
+    with contextlib.suppress(AssertionError):
+        await asyncio.gather(fail_later(), fail_later())
+    with contextlib.suppress(OSError):
+        await asyncio.gather(lose_connection(), lose_connection(), asyncio.wait_for(asyncio.sleep(2), 1))
+    await asyncio.sleep(99)
+
+
+async def second_child_read_later():
+    tasks = [asyncio.create_task(lose_connection()), asyncio.create_task(fail_later())]
+    with contextlib.suppress(ConnectionError):
+        await asyncio.gather(*tasks)
+    await asyncio.sleep(2)
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def slow_http_client():
+    timeout_in_http_handler(1, lambda handler: handler.rfile.read(1))
+
+
+async def read_after_the_end():
+    task = asyncio.create_task(fail_later())
+    await asyncio.sleep(15)
+    with contextlib.suppress(AssertionError):
+        await task
+    print("after the end")
+    TASKS.append(asyncio.create_task(lose_connection()))
+    await asyncio.sleep(1)
+    fail()
+
+
+async def read_after_an_answer():
+    async def ask():
+        reader, _writer = await asyncio.open_connection("b", 7000)
+        await reader.read()
+
+    with socket.create_server(("", 7000)):
+        await asyncio.sleep(1)
+        await asyncio.gather(lose_connection(), ask(), return_exceptions=True)
 
 
 async def own_exception_handler():
@@ -373,6 +478,24 @@ VALUES = {
 def values():
     logging.info({"kind": "Values", **VALUES})
     logging.info({"kind": "Object", "leader": object()})
+
+
+def dropped_events():
+    log = logging.getLogger("quiet")
+    log.debug({"kind": "Seen", "despite": "level"})
+    logging.LoggerAdapter(log).debug({"kind": "Seen", "despite": "adapter"})
+    log.addFilter(lambda _: False)
+    log.info({"kind": "Seen", "despite": "filter"})
+    log.disabled = True
+    log.log(logging.ERROR, {"kind": "Seen", "despite": "disabled"})
+    logging.disable()
+    logging.error({"kind": "Seen", "despite": "disable"})
+    logging.error("only a text")
+
+
+def reserved_event():
+    time.sleep(1)
+    logging.info({"kind": "Delivered"})
 
 
 def late_lease():
