@@ -259,8 +259,9 @@ def _watch_abandoned_work() -> None:
     def keeping_mistakes(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
         def exception(future: Any) -> Any:
             # When their own future is done, `gather` and `shield` read an error only to silence it.
-            error, frame = _unread_error(future), sys._getframe(1)
-            if _is_mistake(error) and frame.f_code.co_qualname.startswith(("gather.<locals>.", "shield.<locals>.")):
+            frame = sys._getframe(1)
+            is_callback = frame.f_code.co_qualname.startswith(("gather.<locals>.", "shield.<locals>."))
+            if is_callback and _is_mistake(error := _unread_error(future)):
                 outer = frame.f_locals.get("outer")
                 if isinstance(outer, asyncio.Future) and outer.done() and type(outer._exception) is not type(error):
                     return error
