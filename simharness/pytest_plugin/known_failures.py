@@ -51,8 +51,8 @@ class KnownFailure:
     def __init__(self, machine: type[SimulationMachine], session: Session, root: Path) -> None:
         self._machine, self._session = machine, session
         options, module = session.options, session.test_id.partition("::")[0]
-        directory = root / ROOT if options.artefacts == ROOT else Path(session.root)
-        self._path = directory / "known" / f"{file_name(f'{module}::{machine.name}', machine.name)}.json"
+        directory = root.joinpath(ROOT) if options.artefacts == ROOT else Path(session.root)
+        self._path = directory.joinpath("known", f"{file_name(f'{module}::{machine.name}', machine.name)}.json")
         self.shown_path = os.path.relpath(self._path, options.directory)
         self._traits = _traits_of(machine)
         self._record: _Record | None = None

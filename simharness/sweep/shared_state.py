@@ -47,7 +47,7 @@ class _Project:
         package = name.partition(".")[0]
         if name in self._loaded_before or package == "simharness" or not issubclass(type(module), ModuleType):
             return False
-        file = str(vars(module).get("__file__") or next(iter(vars(module).get("__path__", ())), ""))
+        file = str(module.__dict__.get("__file__") or next(iter(module.__dict__.get("__path__", ())), ""))
         is_installed = "-packages" in file or file.startswith(self._standard_library)
         return bool(file) and not file.endswith(".so") and (package in self.packages or not is_installed)
 
@@ -86,7 +86,7 @@ class _Modules:
 
 
 def _variables(prefix: str, owner: object, module: str) -> Iterator[tuple[str, str]]:
-    for name, value in vars(owner).items():
+    for name, value in owner.__dict__.items():
         path = f"{prefix}.{name}"
         if isinstance(value, FunctionType):
             yield f"a default argument of {path}", repr((value.__defaults__, value.__kwdefaults__))
