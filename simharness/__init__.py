@@ -1,33 +1,130 @@
-"""Deterministic simulation of distributed protocols, driven by Hypothesis.
+"""Deterministic simulation of distributed protocols, driven by Hypothesis. Use it as `import simharness as sim`.
 
-`import simharness as sim` gives every name of `simharness.api` and `simharness.properties.api`. They are imported when one of them
-is used, so that the command line starts fast.
+The imports below are the one list of public names. Type checkers read it as it stands. At run time each name is imported on first
+use, so that the command line, and a host that needs only `sim.Send`, start without Hypothesis.
 """
-
-from importlib import import_module
 
 TYPE_CHECKING = False  # as in `typing`, which is slow to import
 if TYPE_CHECKING:
-    from typing import Any
+    from simharness.api import load as load
+    from simharness.api import run as run
+    from simharness.assertions.histories.models import Model as Model
+    from simharness.contracts.assertions import AllAliveAt as AllAliveAt
+    from simharness.contracts.assertions import EventCount as EventCount
+    from simharness.contracts.assertions import EventRate as EventRate
+    from simharness.contracts.assertions import MessageSizeBounded as MessageSizeBounded
+    from simharness.contracts.assertions import Verdict as Verdict
+    from simharness.contracts.checks import Finding as Finding
+    from simharness.contracts.checks import Line as Line
+    from simharness.contracts.checks import RunTrace as RunTrace
+    from simharness.contracts.checks import agree as agree
+    from simharness.contracts.checks import check as check
+    from simharness.contracts.checks import with_parameters as with_parameters
+    from simharness.contracts.disk import DiskFullError as DiskFullError
+    from simharness.contracts.disk import append as append
+    from simharness.contracts.disk import put as put
+    from simharness.contracts.host import Action as Action
+    from simharness.contracts.host import App as App
+    from simharness.contracts.host import Codec as Codec
+    from simharness.contracts.host import Complaint as Complaint
+    from simharness.contracts.host import Halt as Halt
+    from simharness.contracts.host import Host as Host
+    from simharness.contracts.host import HostContext as HostContext
+    from simharness.contracts.host import HostMessage as HostMessage
+    from simharness.contracts.host import PeerFacts as PeerFacts
+    from simharness.contracts.host import ProcessExited as ProcessExited
+    from simharness.contracts.host import RecordEvent as RecordEvent
+    from simharness.contracts.host import ScheduleTimer as ScheduleTimer
+    from simharness.contracts.host import Send as Send
+    from simharness.contracts.host import SendFailed as SendFailed
+    from simharness.contracts.host import Slow as Slow
+    from simharness.contracts.host import TerminationRequested as TerminationRequested
+    from simharness.contracts.host import TimerFired as TimerFired
+    from simharness.contracts.host import Validated as Validated
+    from simharness.contracts.host import Wire as Wire
+    from simharness.contracts.host import WorkerExited as WorkerExited
+    from simharness.contracts.idle_ticks import IdleTicks as IdleTicks
+    from simharness.contracts.json_kind import JsonKind as JsonKind
+    from simharness.contracts.scenario import Scenario as Scenario
+    from simharness.properties.assertion_templates import AllAliveThroughout as AllAliveThroughout
+    from simharness.properties.assertion_templates import ConvergenceAfter as ConvergenceAfter
+    from simharness.properties.assertion_templates import DeadPeerResurrectsWithin as DeadPeerResurrectsWithin
+    from simharness.properties.assertion_templates import NameResolvesWithin as NameResolvesWithin
+    from simharness.properties.assertion_templates import NoDeadWhenProbesOk as NoDeadWhenProbesOk
+    from simharness.properties.assertion_templates import NoFlapWhileProbesOk as NoFlapWhileProbesOk
+    from simharness.properties.assertion_templates import PeerDetectedDeadWithin as PeerDetectedDeadWithin
+    from simharness.properties.assertion_templates import RelayQueueDepthBounded as RelayQueueDepthBounded
+    from simharness.properties.assertion_templates import SelfIncarnationBounded as SelfIncarnationBounded
+    from simharness.properties.assertion_templates import WorkerAliveThroughout as WorkerAliveThroughout
+    from simharness.properties.conformance import HostKindConformance as HostKindConformance
+    from simharness.properties.consistency import linearizable as linearizable
+    from simharness.properties.consistency import sequentially_consistent as sequentially_consistent
+    from simharness.properties.faults import BANDWIDTH_DROP as BANDWIDTH_DROP
+    from simharness.properties.faults import CLOCK_DRIFT as CLOCK_DRIFT
+    from simharness.properties.faults import CLOCK_OFFSET as CLOCK_OFFSET
+    from simharness.properties.faults import DISK_CRASH as DISK_CRASH
+    from simharness.properties.faults import DISK_FULL as DISK_FULL
+    from simharness.properties.faults import DUPLICATE_BURST as DUPLICATE_BURST
+    from simharness.properties.faults import HEAL as HEAL
+    from simharness.properties.faults import LATENCY_SPIKE as LATENCY_SPIKE
+    from simharness.properties.faults import LOSS_BURST as LOSS_BURST
+    from simharness.properties.faults import MESSAGE_DELAY as MESSAGE_DELAY
+    from simharness.properties.faults import MESSAGE_LOSS as MESSAGE_LOSS
+    from simharness.properties.faults import ONE_WAY_CUT as ONE_WAY_CUT
+    from simharness.properties.faults import PARTITION as PARTITION
+    from simharness.properties.faults import PEER_KILL as PEER_KILL
+    from simharness.properties.faults import PEER_PAUSE as PEER_PAUSE
+    from simharness.properties.faults import PEER_RESURRECT as PEER_RESURRECT
+    from simharness.properties.faults import PEER_SLOW as PEER_SLOW
+    from simharness.properties.faults import PROCESS_EXIT as PROCESS_EXIT
+    from simharness.properties.faults import PROCESS_SIGNAL as PROCESS_SIGNAL
+    from simharness.properties.faults import RELAY_BOOT as RELAY_BOOT
+    from simharness.properties.faults import RELAY_BUFFER as RELAY_BUFFER
+    from simharness.properties.faults import RELAY_CAPACITY_CHANGE as RELAY_CAPACITY_CHANGE
+    from simharness.properties.faults import RELAY_KILL as RELAY_KILL
+    from simharness.properties.faults import RELAY_PEER_CONN_DOWN as RELAY_PEER_CONN_DOWN
+    from simharness.properties.faults import RESTART as RESTART
+    from simharness.properties.faults import WORKER_EXIT as WORKER_EXIT
+    from simharness.properties.faults import aimed_at as aimed_at
+    from simharness.properties.faults import swarm as swarm
+    from simharness.properties.machine import SimulationMachine as SimulationMachine
+    from simharness.properties.number_strategies import ints as ints
+    from simharness.properties.scenario_strategies import fault_timelines as fault_timelines
+    from simharness.properties.scenario_strategies import scenarios as scenarios
+    from simharness.properties.space_property import SpaceMachine as SpaceMachine
+    from simharness.properties.spaces import Space as Space
+    from simharness.properties.topologies import chains as chains
+    from simharness.properties.topologies import links as links
+    from simharness.properties.topologies import meshes as meshes
+    from simharness.properties.topologies import relayed as relayed
+    from simharness.properties.topologies import relays as relays
+    from simharness.properties.topologies import rings as rings
+    from simharness.properties.topologies import stars as stars
+    from simharness.simulation import Run as Run
+else:  # hidden from type checkers, which accept every name of a module that has `__getattr__`
+    from functools import cache as _cache
 
-    from simharness.api import *  # noqa: F403  # for type checkers only
-    from simharness.properties.api import *  # noqa: F403  # for type checkers only
+    @_cache
+    def _modules() -> dict[str, str]:
+        """Return the module of each public name, read from the imports above."""
+        import ast  # noqa: PLC0415  # most commands use no public name
+        from pathlib import Path  # noqa: PLC0415  # it is no public name
 
-_MODULES = ("simharness.api", "simharness.properties.api")
+        block = next(node for node in ast.parse(Path(__file__).read_bytes()).body if isinstance(node, ast.If))
+        return {alias.name: node.module for node in block.body for alias in node.names}
 
+    def __getattr__(name: str) -> object:
+        """Import a public name."""
+        from importlib import import_module  # noqa: PLC0415  # it is no public name
 
-def __getattr__(name: str) -> "Any":
-    """Return a name of the public API."""
-    if name == "__all__":
-        return __dir__()
-    if not name.startswith("_"):
-        for module in map(import_module, _MODULES):
-            if name in module.__all__:
-                globals()[name] = value = getattr(module, name)  # hosts use names such as `sim.Send` for each message
-                return value
-    raise AttributeError(f"module 'simharness' has no attribute {name!r}")
+        if name == "__all__":
+            return __dir__()
+        if name.startswith("_") or name not in _modules():
+            raise AttributeError(f"module 'simharness' has no attribute {name!r}")
+        value = getattr(import_module(_modules()[name]), name)
+        globals()[name] = value  # hosts use names such as `sim.Send` for each message
+        return value
 
-
-def __dir__() -> list[str]:
-    """Return the names of the public API."""
-    return sorted({name for module in _MODULES for name in import_module(module).__all__})
+    def __dir__() -> list[str]:
+        """Return the public names."""
+        return sorted(_modules())

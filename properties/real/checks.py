@@ -1,6 +1,6 @@
 """Checks over the events of the programs in this folder."""
 
-from simharness.properties import Finding, RunTrace, agree, check
+from simharness import Finding, RunTrace, agree, check
 
 
 @check

@@ -7,8 +7,7 @@ import pytest
 from hypothesis import strategies as st
 
 from properties.real.checks import each_number_once, one_entry_per_place
-from simharness.contracts.scenario import Scenario
-from simharness.properties import (
+from simharness import (
     HEAL,
     LATENCY_SPIKE,
     PARTITION,
@@ -25,6 +24,7 @@ from simharness.properties import (
     meshes,
     swarm,
 )
+from simharness.contracts.scenario import Scenario
 
 pytest.importorskip("pysyncobj", reason="needs the extra `real`")
 

@@ -7,7 +7,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from simharness import api
+import simharness as sim
 from simharness.cli import run_command
 from simharness.contracts.call_trace import Call, Message
 from simharness.contracts.checks import Line, RunTrace
@@ -58,7 +58,7 @@ def test_the_scenario_passes_without_its_bug(tmp_path: Path) -> None:
     correct = SCENARIO.read_text("utf-8").replace('planted_bug = "vote_not_saved"', 'planted_bug = ""')
     file = tmp_path / "correct.toml"
     file.write_text(correct, "utf-8")
-    assert [verdict.outcome for verdict in api.run(file).verdicts] == ["Pass"]
+    assert [verdict.outcome for verdict in sim.run(file).verdicts] == ["Pass"]
 
 
 def test_a_bundle_has_the_page_of_its_scenario(simharness: Terminal) -> None:
@@ -241,7 +241,7 @@ class _Elements(HTMLParser):
 def test_names_are_text() -> None:
     """Markup and control characters in names, tags and events are shown as they are."""
     evil = '<b onclick="x">&\x00'
-    scenario = api.load(SCENARIO)
+    scenario = sim.load(SCENARIO)
     line = Line(0, 5, "a", evil, {"kind": evil, evil: evil})
     message = Message(
         source="a", target="b", wire=Wire(evil, b""), kind=KIND, sent_at_ns=1, sent_by=0, ended_at_ns=9, lost=evil
@@ -270,7 +270,7 @@ def test_a_partial_bundle_says_that_it_is_partial(simharness: Terminal) -> None:
 
 def test_faults_of_one_direction_and_of_one_kind_of_message_are_labelled() -> None:
     """The label says what the fault hits; a cut lasts until the network heals."""
-    scenario = api.load(SCENARIO)
+    scenario = sim.load(SCENARIO)
     faults = [
         {"kind": "one_way_cut", "peers_a": ["a"], "peers_b": ["b", "c"]},
         {"kind": "message_loss", "message_kind": "Vote", "duration_ns": 3},

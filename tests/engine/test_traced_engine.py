@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness import api
+import simharness as sim
 from simharness.contracts.call_trace import CallTrace
 from simharness.registry import Kinds
 from simharness.simulation import simulate
@@ -14,7 +14,7 @@ from tests.documents import ROOT
 )
 def test_the_trace_changes_no_record(file: str) -> None:
     """The digest is the same with and without it. Each cause comes before its effect."""
-    scenario, trace = api.load(ROOT / f"scenarios/{file}.toml"), CallTrace()
+    scenario, trace = sim.load(ROOT / f"scenarios/{file}.toml"), CallTrace()
     assert (
         simulate(scenario, Kinds(), trace=trace, catch_abort=True).digest
         == simulate(scenario, Kinds(), catch_abort=True).digest

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect
-from simharness.properties import (
+from simharness import (
     CLOCK_OFFSET,
     HEAL,
     LOSS_BURST,
@@ -25,6 +24,7 @@ from simharness.properties import (
     meshes,
     swarm,
 )
+from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect
 from tests.programs.running import S, run
 
 

@@ -59,7 +59,7 @@ def project(path: Path, **files: str) -> Path:
 
 STREAM_PROPERTY = """
 from simharness.contracts.assertions import EventCount
-from simharness.properties import LOSS_BURST, SimulationMachine, ints, meshes, swarm
+from simharness import LOSS_BURST, SimulationMachine, ints, meshes, swarm
 from tests.properties.toy import StreamKind
 
 

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 from hypothesis import find
 
+from simharness import SimulationMachine, ints, links, meshes, relays, swarm
 from simharness.contracts.assertions import MessageSizeBounded
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import (
@@ -36,7 +37,6 @@ from simharness.contracts.mutations import (
 )
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_MS, NS_PER_S
-from simharness.properties import SimulationMachine, ints, links, meshes, relays, swarm
 from simharness.properties.coverage import COUNTERS, check_counter, count, needs_observer
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState

@@ -3,19 +3,11 @@
 import pytest
 from hypothesis import find
 
+from simharness import HEAL, PARTITION, PEER_KILL, PEER_RESURRECT, SimulationMachine, meshes, swarm
 from simharness.contracts.assertions import EventCount
 from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.core.units import NS_PER_MS
-from simharness.properties import (
-    HEAL,
-    PARTITION,
-    PEER_KILL,
-    PEER_RESURRECT,
-    SimulationMachine,
-    meshes,
-    session_options,
-    swarm,
-)
+from simharness.properties import session_options
 from simharness.properties.machine import Base
 from simharness.properties.session_options import Options
 from simharness.scenario.emit import emit

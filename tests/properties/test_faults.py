@@ -9,6 +9,7 @@ from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 from hypothesis.stateful import RULE_MARKER
 
+from simharness import SimulationMachine, meshes, relayed, scenarios, swarm
 from simharness.contracts.mutations import (
     MUTATION_TYPES,
     ClockDrift,
@@ -26,7 +27,6 @@ from simharness.contracts.mutations import (
 )
 from simharness.contracts.records import MutationRecord
 from simharness.core.errors import InputError
-from simharness.properties import SimulationMachine, meshes, relayed, scenarios, swarm
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import ENDS, FAULTS, Swarm
 from simharness.properties.seeded_examples import SeededExamples

@@ -12,19 +12,8 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 
+from simharness import LOSS_BURST, SimulationMachine, chains, ints, links, meshes, relayed, rings, stars, swarm
 from simharness.contracts.assertions import EventCount
-from simharness.properties import (
-    LOSS_BURST,
-    SimulationMachine,
-    chains,
-    ints,
-    links,
-    meshes,
-    relayed,
-    rings,
-    stars,
-    swarm,
-)
 from simharness.properties.faults import FAULTS
 from simharness.properties.profiles import FIX
 from simharness.properties.topologies import relays

@@ -5,13 +5,7 @@ import re
 import msgspec
 import pytest
 
-from simharness.contracts.assertions import EventCount
-from simharness.contracts.host import Halt, RecordEvent, ScheduleTimer, Send
-from simharness.contracts.mutations import LossBurst
-from simharness.contracts.scenario import faults_of
-from simharness.contracts.triggers import Triggered
-from simharness.core.units import NS_PER_MS
-from simharness.properties import (
+from simharness import (
     LATENCY_SPIKE,
     LOSS_BURST,
     PARTITION,
@@ -26,6 +20,12 @@ from simharness.properties import (
     meshes,
     swarm,
 )
+from simharness.contracts.assertions import EventCount
+from simharness.contracts.host import Halt, RecordEvent, ScheduleTimer, Send
+from simharness.contracts.mutations import LossBurst
+from simharness.contracts.scenario import faults_of
+from simharness.contracts.triggers import Triggered
+from simharness.core.units import NS_PER_MS
 from simharness.properties.failures import describe, folder_name, replay_lines
 from simharness.properties.machine import machine_settings
 from simharness.properties.profiles import CI, FIX, NIGHTLY

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import find
 from msgspec.structs import replace
 
+from simharness import SimulationMachine, chains, meshes, relayed, rings, stars
 from simharness.contracts.checks import MARK, Line, RunTrace
 from simharness.contracts.records import ENGINE_EVENTS, EventRecord
 from simharness.core.errors import InputError
-from simharness.properties import SimulationMachine, chains, meshes, relayed, rings, stars
 from simharness.properties.registry import LIBRARY, PROPERTIES, property_named
 from simharness.properties.session_options import KINDS
 from simharness.scenario.loader import load

@@ -5,12 +5,12 @@ from hypothesis import find, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from simharness import ConvergenceAfter as Convergence
+from simharness import NoFlapWhileProbesOk, PeerDetectedDeadWithin, meshes, scenarios, swarm
 from simharness.contracts.assertions import AllAliveAt, ConvergenceAfter, EventCount, NamedCheck
 from simharness.contracts.mutations import Partition, PeerKill, kind_of
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_MS, NS_PER_S
-from simharness.properties import ConvergenceAfter as Convergence
-from simharness.properties import NoFlapWhileProbesOk, PeerDetectedDeadWithin, meshes, scenarios, swarm
 from simharness.properties.faults import FAULTS
 from simharness.properties.registry import PROPERTIES, property_named
 from simharness.properties.seeded_examples import examples_of_machine

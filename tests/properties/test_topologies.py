@@ -4,11 +4,7 @@ import pytest
 from hypothesis import find, given, settings
 from hypothesis import strategies as st
 
-from simharness.contracts.mutations import PeerKill
-from simharness.contracts.topology import Topology
-from simharness.core.errors import InputError, ScenarioError
-from simharness.core.units import NS_PER_MS
-from simharness.properties import (
+from simharness import (
     HEAL,
     LATENCY_SPIKE,
     LOSS_BURST,
@@ -24,10 +20,14 @@ from simharness.properties import (
     relays,
     rings,
     scenarios,
-    session_options,
     stars,
     swarm,
 )
+from simharness.contracts.mutations import PeerKill
+from simharness.contracts.topology import Topology
+from simharness.core.errors import InputError, ScenarioError
+from simharness.core.units import NS_PER_MS
+from simharness.properties import session_options
 from simharness.properties.faults import FAULTS
 from simharness.properties.session_options import KINDS, Options
 from simharness.properties.topologies import peer_ids

@@ -5,7 +5,7 @@ from typing import Any, ClassVar
 import pytest
 from hypothesis.stateful import Bundle, rule
 
-from simharness.properties import (
+from simharness import (
     PARTITION,
     AllAliveThroughout,
     EventCount,
@@ -142,7 +142,7 @@ def test_values_of_the_right_form_are_taken() -> None:
 def test_pytest_shows_the_slip(tmp_path: Any) -> None:
     """A module with one is a collection error that says what is wrong; nothing runs."""
     text = """
-from simharness.properties import EventCount, SimulationMachine, meshes
+from simharness import EventCount, SimulationMachine, meshes
 
 
 class Quiet(SimulationMachine):

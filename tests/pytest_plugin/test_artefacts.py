@@ -2,13 +2,13 @@
 
 import pytest
 
+from simharness import SimulationMachine, ints, meshes
 from simharness.bundle.atomic_write import remove_leftovers
 from simharness.bundle.output_paths import put_file
 from simharness.bundle.reader import Bundle
 from simharness.contracts.assertions import EventCount
 from simharness.core.canonical_json import parse
 from simharness.core.errors import InputError
-from simharness.properties import SimulationMachine, ints, meshes
 from simharness.properties.failures import folder_name
 from simharness.properties.scenario_header import header_of
 from simharness.properties.session_options import KINDS, Options, Session

@@ -17,8 +17,8 @@ import pytest
 from hypothesis import find
 
 import simharness
+from simharness import meshes
 from simharness.core.signals import ended_by_signals
-from simharness.properties import meshes
 from simharness.properties.failures import Failure, folder, look_lines, replay_lines
 from simharness.properties.session_options import Options, Session
 from simharness.pytest_plugin import session_hooks
@@ -88,7 +88,7 @@ def test_the_text_alone_replays_a_failure(failing):
 
 
 CHECK = """
-from simharness.properties import Finding, SimulationMachine, check, meshes
+from simharness import Finding, SimulationMachine, check, meshes
 
 @check
 def nothing_heard(run):
@@ -267,7 +267,7 @@ def test_a_machine_that_cannot_be_run_is_refused_where_it_stands(tmp_path, worke
 
 VACUOUS = """
 from simharness.contracts.assertions import EventCount, MessageSizeBounded
-from simharness.properties import LOSS_BURST, SimulationMachine, aimed_at, meshes, swarm
+from simharness import LOSS_BURST, SimulationMachine, aimed_at, meshes, swarm
 
 class Silent(SimulationMachine):
     scenarios = meshes(peers=2, config={"targets": []})
@@ -396,7 +396,7 @@ def test_an_interrupted_session_leaves_nothing_half_written(tmp_path, how):
 
 
 ABSENT = """
-from simharness.properties import EventCount, EventRate, SimulationMachine, meshes
+from simharness import EventCount, EventRate, SimulationMachine, meshes
 from tests.properties.toy import StreamKind
 
 

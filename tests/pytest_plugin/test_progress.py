@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import find
 
-from simharness.properties import meshes
+from simharness import meshes
 from simharness.properties.failures import Failure, folder
 from simharness.properties.session_options import Ledger, Options, Session
 from simharness.pytest_plugin.progress import TerminalObserver

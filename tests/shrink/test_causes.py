@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness import api
+import simharness as sim
 from simharness.contracts.assertions import NamedCheck
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import LossBurst, PeerPause, Restart
@@ -45,7 +45,7 @@ def _explain(scenario: Scenario, most_runs: int = 400) -> tuple[list[tuple[str, 
 
 def test_a_forgotten_vote() -> None:
     """Three faults are needed. After both servers have restarted, nothing but a timeout is left to chance."""
-    needed, found = _explain(api.load(ROOT / "scenarios/raft/forgotten_vote.toml"))
+    needed, found = _explain(sim.load(ROOT / "scenarios/raft/forgotten_vote.toml"))
     assert needed == [
         ("c: down, at 0.000 s", []),
         ("network cut: a | b, c, at 0.570 s", []),
@@ -137,7 +137,7 @@ def _with_defect(file: str, defect: str) -> Scenario:
 @pytest.mark.slow
 def test_the_gossip_flap() -> None:
     """A scenario without mutations needs an impairment of its links."""
-    assert _explain(api.load(ROOT / "scenarios/reproduction/gossip_flap.toml"), 40)[0] == [
+    assert _explain(sim.load(ROOT / "scenarios/reproduction/gossip_flap.toml"), 40)[0] == [
         ("jitter: latency differs between messages", [])
     ]
 
@@ -145,7 +145,7 @@ def test_the_gossip_flap() -> None:
 def test_what_passes_has_no_cause() -> None:
     """A scenario without a failure is refused."""
     with pytest.raises(InputError):
-        explain(api.load(ROOT / "scenarios/raft/healthy.toml"), Kinds(), 1)
+        explain(sim.load(ROOT / "scenarios/raft/healthy.toml"), Kinds(), 1)
 
 
 def test_new_random_numbers_from_a_time_on() -> None:

@@ -8,9 +8,9 @@ from typing import ClassVar
 import pytest
 from hypothesis import strategies as st
 
+from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
 from simharness.contracts.checks import Finding, RunTrace, agree, check
 from simharness.core.errors import InputError
-from simharness.properties import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
@@ -20,7 +20,7 @@ from simharness.sweep.seed_run import row_of
 from tests.cli.support import Terminal
 
 _PROPERTY = """
-from simharness.properties import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
+from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
 
 class Busy(SimulationMachine):
     scenarios = meshes(peers=2)

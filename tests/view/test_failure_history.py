@@ -1,6 +1,6 @@
 """What the page lists of a run that failed."""
 
-from simharness import api
+import simharness as sim
 from simharness.contracts.call_trace import Call
 from simharness.contracts.checks import Line, RunTrace
 from simharness.view.failure_history import failure_history
@@ -20,7 +20,7 @@ def test_what_happened_to_the_same_order_elsewhere() -> None:
     ]
     lines = [Line(at, at, host, event["kind"], event) for at, (host, event) in enumerate(said)]
     story = RunStory(
-        trace=RunTrace(api.load(ROOT / "scenarios/raft/healthy.toml"), lines),
+        trace=RunTrace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call(host, at, (0,) if at == 3 else ()) for at, (host, _) in enumerate(said)],
         messages=(),
         call_of={at: at for at in range(len(lines))},

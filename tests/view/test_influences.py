@@ -1,6 +1,6 @@
 """Which records the page names first among those that led to a failure."""
 
-from simharness import api
+import simharness as sim
 from simharness.contracts.call_trace import Call
 from simharness.contracts.checks import Line, RunTrace
 from simharness.view.influences import rank_influences
@@ -18,7 +18,7 @@ def test_rare_records_come_before_periodic_ones() -> None:
     events.append({"kind": "Lost", "index": 3})
     lines = [Line(at, at, "a", str(event["kind"]), event) for at, event in enumerate(events)]
     story = RunStory(
-        trace=RunTrace(api.load(ROOT / "scenarios/raft/healthy.toml"), lines),
+        trace=RunTrace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
         messages=(),
         call_of={at: at for at in range(len(lines))},

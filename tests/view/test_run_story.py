@@ -1,6 +1,6 @@
 """What led to a failure: the calls before it."""
 
-from simharness import api
+import simharness as sim
 from simharness.contracts.call_trace import Call
 from simharness.contracts.checks import Line, RunTrace
 from simharness.view.run_story import Failure, RunStory, calls_before
@@ -15,7 +15,7 @@ def test_many_ways_to_the_same_call() -> None:
     ]
     shown = Line(0, 499, "a", "Failed", {"kind": "Failed"})
     story = RunStory(
-        trace=RunTrace(api.load(ROOT / "scenarios/raft/healthy.toml"), [shown]),
+        trace=RunTrace(sim.load(ROOT / "scenarios/raft/healthy.toml"), [shown]),
         calls=calls,
         messages=(),
         call_of={0: 998},

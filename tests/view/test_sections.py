@@ -1,6 +1,6 @@
 """The parts of a page beside its picture."""
 
-from simharness import api
+import simharness as sim
 from simharness.contracts.checks import Line, RunTrace
 from simharness.view.run_page import page
 from simharness.view.run_story import Failure, RunStory
@@ -13,7 +13,7 @@ ALL = ("orchestrator", "stage-0", "stage-1", "stage-2")
 
 def drawn(*only: str) -> str:
     """Return the page of a run in which every peer changes its mind about every other, and stage-2 fails for stage-1."""
-    scenario = api.load(ROOT / "scenarios/reproduction/gossip_flap.toml")
+    scenario = sim.load(ROOT / "scenarios/reproduction/gossip_flap.toml")
     line = Line(0, 5, "stage-2", "SwimTransition", {"kind": "SwimTransition", "peer": "stage-1", "to": "Suspect"})
     story = RunStory(RunTrace(scenario, [line]), (), (), {}, [Failure("a0", "", 5, [line])], 10, "")
     views = {

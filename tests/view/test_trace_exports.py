@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from simharness import api
+import simharness as sim
 from simharness.registry import Kinds
 from simharness.view.run_story import RunStory, record_run
 from simharness.view.trace_exports import chrome_trace, shiviz_log
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 @pytest.fixture(scope="module")
 def story() -> RunStory:
     """A run with lost messages and restarts."""
-    return record_run(api.load(ROOT / "scenarios/raft/forgotten_vote.toml"), Kinds(), "")[0]
+    return record_run(sim.load(ROOT / "scenarios/raft/forgotten_vote.toml"), Kinds(), "")[0]
 
 
 def test_shiviz_can_read_the_log(story: RunStory) -> None:
