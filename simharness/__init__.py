@@ -27,10 +27,12 @@ if TYPE_CHECKING:
     from simharness.contracts.host import App as App
     from simharness.contracts.host import Codec as Codec
     from simharness.contracts.host import Complaint as Complaint
+    from simharness.contracts.host import GroupComplaint as GroupComplaint
     from simharness.contracts.host import Halt as Halt
     from simharness.contracts.host import Host as Host
     from simharness.contracts.host import HostContext as HostContext
     from simharness.contracts.host import HostMessage as HostMessage
+    from simharness.contracts.host import Kind as Kind
     from simharness.contracts.host import PeerFacts as PeerFacts
     from simharness.contracts.host import ProcessExited as ProcessExited
     from simharness.contracts.host import RecordEvent as RecordEvent
@@ -45,6 +47,7 @@ if TYPE_CHECKING:
     from simharness.contracts.host import WorkerExited as WorkerExited
     from simharness.contracts.idle_ticks import IdleTicks as IdleTicks
     from simharness.contracts.json_kind import JsonKind as JsonKind
+    from simharness.contracts.scenario import PeerDecl as PeerDecl
     from simharness.contracts.scenario import Scenario as Scenario
     from simharness.properties.assertion_templates import AllAliveThroughout as AllAliveThroughout
     from simharness.properties.assertion_templates import ConvergenceAfter as ConvergenceAfter

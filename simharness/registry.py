@@ -7,7 +7,7 @@ group `simharness.kinds`.
 from functools import cached_property
 from typing import Final
 
-from simharness.contracts.host import HostKind
+from simharness.contracts.host import Kind, why_no_kind
 from simharness.core.code_reference import load_reference
 from simharness.core.errors import InputError
 
@@ -58,23 +58,20 @@ PLANTED_BUGS: Final = {
 """System to its planted bugs, see `simharness.properties.planted_bugs` (ruling K1)."""
 GROUP: Final = "simharness.kinds"
 
-_MEMBERS: Final = ("kind_tag", "accepts_worker_exit", "codec", "validate", "new")
-_CODEC: Final = ("encode", "decode", "frame_overhead")
-
 
 class Kinds:
     """Finds kinds by name: first those registered at run time, then built-in, then installed ones."""
 
     def __init__(self) -> None:
-        self._found: dict[str, HostKind] = {}
+        self._found: dict[str, Kind] = {}
 
-    def register(self, kind: HostKind) -> None:
+    def register(self, kind: Kind) -> None:
         """Add a kind for this process only, such as one from a test module."""
         assert kind.kind_tag, "a kind has a non-empty tag"
         assert kind.kind_tag not in BUILT_IN, f"{kind.kind_tag!r} is a built-in kind"
         self._found[kind.kind_tag] = kind
 
-    def get(self, name: str) -> HostKind | None:
+    def get(self, name: str) -> Kind | None:
         """Return the kind called `name`, or None if nothing registers it.
 
         Raises:
@@ -100,17 +97,11 @@ class Kinds:
         return tuple(sorted({*BUILT_IN, *self._found, *self._installed}))
 
 
-def _lacking(kind: HostKind) -> list[str]:
-    """Return the members that a third-party host kind is missing. Built-in kinds are not checked: the conformance suite does it."""
-    lacking = [member for member in _MEMBERS if not hasattr(kind, member)]
-    return lacking or [f"codec.{member}" for member in _CODEC if not hasattr(kind.codec, member)]
-
-
-def _loaded(name: str, target: str) -> HostKind:
+def _loaded(name: str, target: str) -> Kind:
     """Import a kind and check its members. Any exception in its code becomes a structured error."""
-    kind: HostKind = load_reference(target, field=f"host kind {name}")
-    lacking = [] if name in BUILT_IN else _lacking(kind)
-    if isinstance(kind, type) or lacking:
-        rule = "is a class; register an instance of it" if isinstance(kind, type) else f"has no {', '.join(lacking)}"
-        raise InputError(file=target, field=f"host kind {name}", rule=f"is no host kind: it {rule}")
+    kind: Kind = load_reference(target, field=f"host kind {name}")
+    # A built-in kind imports its codec on first use, which `simharness check` must not cause.
+    why = None if name in BUILT_IN else why_no_kind(kind)
+    if why is not None:
+        raise InputError(file=target, field=f"host kind {name}", rule=f"is no host kind: {why}")
     return kind

@@ -19,7 +19,7 @@ from simharness.bundle.writer import BundleWriter
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.call_trace import CallTrace, read_messages
 from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, RecordSink
-from simharness.contracts.host import HostKind, KindRegistry
+from simharness.contracts.host import Kind, KindRegistry
 from simharness.contracts.scenario import Scenario
 from simharness.contracts.termination import Termination
 from simharness.core.errors import InputError
@@ -81,13 +81,13 @@ def engine_for(
     )
 
 
-def kinds_of(scenario: Scenario, kinds: KindRegistry) -> dict[str, HostKind]:
+def kinds_of(scenario: Scenario, kinds: KindRegistry) -> dict[str, Kind]:
     """Return the host kinds that a scenario names.
 
     Raises:
         InputError: If one of them is not known to `kinds`.
     """
-    found: dict[str, HostKind] = {}
+    found: dict[str, Kind] = {}
     for index, peer in enumerate(scenario.peers):
         kind = kinds.get(peer.kind)
         if kind is None:

@@ -12,7 +12,7 @@ from types import ModuleType
 import pytest
 
 from simharness.bundle.event_encoding import encode_line
-from simharness.contracts.host import HostKind
+from simharness.contracts.host import Kind
 from simharness.core.limits import MOST_MESSAGES, Limits
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
@@ -202,11 +202,11 @@ def test_the_host_ends_at_any_duration(project: Path) -> None:
     assert [verdict.outcome for verdict in result.verdicts] == ["Fail"]
 
 
-def _rumour_kind() -> HostKind:
+def _rumour_kind() -> Kind:
     """Execute the README's host as a module."""
     module = ModuleType("my_project.rumour")
     exec(compile(block(GUIDE, "test", "host").text, GUIDE, "exec"), module.__dict__)  # noqa: S102  # our own text
-    kind: HostKind = module.__dict__["KIND"]
+    kind: Kind = module.__dict__["KIND"]
     return kind
 
 

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from simharness.contracts.assertions import Verdict
-from simharness.contracts.host import HostKind
+from simharness.contracts.host import Kind
 from simharness.contracts.records import ENGINE_EVENTS
 
 _COUNTING: Final = ("event_count", "event_rate")
@@ -16,16 +16,18 @@ def bounded_kind(verdict: Verdict) -> str | None:
     return str(verdict.parameters["event_kind"]) if upper_only and verdict.outcome == "Pass" else None
 
 
-def recordable(kinds: Iterable[HostKind | None]) -> tuple[tuple[str, ...], bool]:
+def recordable(kinds: Iterable[Kind | None]) -> tuple[tuple[str, ...], bool]:
     """Return the event kinds that these host kinds and the engine record, and whether the list is complete.
 
     The list is incomplete if a host kind does not declare its events, or could not be loaded (None).
     """
     known, complete = [*ENGINE_EVENTS], True
     for kind in kinds:
-        declared = getattr(kind, "event_kinds", None)
-        known += declared or ()
-        complete = complete and declared is not None and not getattr(kind, "records_other_events", False)
+        if kind is None or kind.event_kinds is None:
+            complete = False
+        else:
+            known += kind.event_kinds
+            complete = complete and not kind.records_other_events
     return tuple(dict.fromkeys(known)), complete
 
 

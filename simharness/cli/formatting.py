@@ -15,7 +15,7 @@ from simharness.assertions.typo_hint import bounded_kind, recordable, remark
 from simharness.bundle.reader import Bundle
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.contracts.assertions import Verdict, worst_outcome
-from simharness.contracts.host import HostKind
+from simharness.contracts.host import Kind
 from simharness.contracts.program_events import PROGRAM_FAILED, program_report
 from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core import canonical_json
@@ -148,7 +148,7 @@ def _remarks(names: Sequence[str], bundle: Bundle) -> dict[str, str]:
     return {name: remark(name, near, complete=complete) for name in doubtful if name not in occurred}
 
 
-def _kind(kinds: Kinds, name: str) -> HostKind | None:
+def _kind(kinds: Kinds, name: str) -> Kind | None:
     """Return an installed host kind. Code that only the bundle names is not loaded, because judging must not run it."""
     if ":" in name and name.partition(":")[0] not in sys.modules:
         return None

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from simharness.contracts.fields import Fields
-from simharness.contracts.host import HostKind, Wire
+from simharness.contracts.host import Kind, Wire
 from simharness.contracts.scenario import Scenario
 from simharness.core.safe_repr import describe_exception, shown
 
@@ -41,7 +41,7 @@ class Message(Fields):
     source: str
     target: str
     wire: Wire
-    kind: HostKind
+    kind: Kind
     """The kind of the receiver, whose codec reads the message."""
     sent_at_ns: int
     sent_by: int

@@ -1,5 +1,6 @@
 """The host Protocol: what the engine calls and what a host returns (§3.2, §3.3, §6.1)."""
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from inspect import iscoroutinefunction
 from typing import Any, NamedTuple, Protocol
@@ -16,9 +17,12 @@ from simharness.core.safe_repr import shown
 
 
 class App(msgspec.Struct, frozen=True, gc=False):
-    """A decoded message of the kind's own type. It names its sender only if its own format does, as on a real network."""
+    """A message from another peer. A test builds one as `App({"kind": "ping"}, sender="a")`."""
 
     message: Any
+    """The decoded message, of the kind's own type."""
+    sender: str = ""
+    """The id of the peer that sent it, also if a relay passed it on. It is no part of the payload, and costs no bandwidth."""
 
 
 class TimerFired(msgspec.Struct, frozen=True, gc=False):
@@ -238,68 +242,103 @@ class HostContext(msgspec.Struct, frozen=True, kw_only=True):
     """The only kinds of events that are read in this run, or None for all. A host need not build the others (ruling H7)."""
 
 
-class HostKind(Protocol):
-    """A kind of host: validation, construction and codec (§6.1).
+class Kind(ABC):
+    """A kind of host: it validates the configuration of a peer, builds its host, and has the codec of its messages (§6.1).
 
-    A kind may also have:
+    A subclass sets `kind_tag` and `codec` and defines `new`. All else has a default. Scenarios name an instance of it.
+    If JSON can express the messages, `JsonKind` needs less code.
 
-    - `ticks: bool`: whether its hosts are ticked, True if left out. With False a host needs no `tick` (ruling H5);
-    - `uses_wall_clock: bool`: its hosts measure timeouts with the wall clock, so `tick`, `recv` and timers use wall-clock time
-      (ruling M3);
-    - `initial_state: str`: the state of a peer whose table in the scenario names none, "ready" if left out;
-    - `always_rebuilt: bool`: an instance cannot be restarted, so every resurrection builds a fresh one and ignores `preserve_state`
-      (ruling E25);
-    - `accepts: tuple[str, ...]`: the mutation kinds that may be aimed at its peers (see `accepted`);
-    - `table: str`: a top-level TOML table of defaults for the `kind_config` of its peers. Kinds with the same table are one group;
-    - `validate_group(peers: tuple[PeerDecl, ...], *, disturbed: bool) -> Sequence[GroupComplaint]`: rules across the peers of the
-      group, in scenario order. It is called once, on the kind of the first peer, and only if each peer is valid by itself.
-      `disturbed` is True if the scenario has mutations. A kind without a table forms a separate group;
-    - `evidence_tags: tuple[str, ...]`: the type tags of the messages whose deliveries to its peers are recorded (`Delivered`);
-    - `event_kinds: tuple[str, ...]`: every kind of event that its hosts may record, so that misspelt event names can be reported
-      (ruling C10);
-    - `state_of(host: str, event: Mapping[str, Any]) -> tuple[str, str] | None`: the peer whose state an event reports, and the
-      state, such as `("b", "Suspect")`. The page of a run shows it in the lane of this peer;
-    - `records_other_events: bool`: its hosts may also record kinds that are not in `event_kinds`. False if left out;
-    - `dispatch_cost: int`: how much more a call of its hosts costs than usual, 1 if left out. Shrinking then tries fewer runs;
-    - `live_process: str | None`: a subclass of `live.peer.PeerProcess`, as `module:Class`, that runs its peers in live runs.
-      None if its peers cannot run live.
+    Example:
+        class LeaseKind(sim.Kind):
+            kind_tag = "my_project.lease:KIND"
+            codec = LeaseCodec()
+            accepts = (*sim.Kind.accepts, sim.PEER_SLOW)
+
+            def new(self, context: sim.HostContext) -> sim.Host:
+                return LeaseHost(context)
+
+        KIND = LeaseKind()
     """
 
-    @property
-    def kind_tag(self) -> str:
-        """The kind's name in scenarios and bundles; non-empty and unique."""
+    kind_tag: str
+    """The name in scenarios and bundles: `module:attribute` of the instance, or the name that an entry point gives it."""
+    codec: Codec
+    """Turns messages into bytes and back."""
+    initial_state: str = "ready"
+    """The state of a peer whose table in the scenario names none."""
+    ticks: bool = True
+    """Whether its hosts are ticked. With False a host needs no `tick` (ruling H5)."""
+    uses_wall_clock: bool = False
+    """Its hosts measure timeouts with the wall clock, so `tick`, `recv` and timers use wall-clock time (ruling M3)."""
+    always_rebuilt: bool = False
+    """An instance cannot be restarted, so every resurrection builds a fresh one and ignores `preserve_state` (ruling E25)."""
+    accepts: tuple[str, ...] = tuple([name for name in AIMED_KINDS if name not in {"peer_slow", "worker_exit"}])
+    """The mutation kinds that may be aimed at its peers.
 
-    @property
-    def codec(self) -> Codec:
-        """The kind's codec."""
+    The default has all that need no support by the host. The others reach `recv` as a message: `peer_slow`, `worker_exit`,
+    `process_exit` and `process_signal`.
+    """
+    table: str | None = None
+    """A top-level TOML table of defaults for the `kind_config` of its peers. Kinds with the same table are one group."""
+    event_kinds: tuple[str, ...] | None = None
+    """Every kind of event that its hosts may record, so that misspelt event names can be reported. None if they are not known."""
+    records_other_events: bool = False
+    """Its hosts may also record kinds that are not in `event_kinds`."""
+    evidence_tags: tuple[str, ...] = ()
+    """The type tags of the messages whose deliveries to its peers are recorded, as events `Delivered`."""
+    dispatch_cost: int = 1
+    """How many times more a call of its hosts costs than usual. Shrinking then tries fewer runs."""
+    live_process: str | None = "simharness.live.peer:PeerProcess"
+    """The class that runs a peer in a live run, as `module:Class`. None if its peers cannot run live."""
 
-    @property
-    def accepts_worker_exit(self) -> bool:
-        """Whether a `WorkerExit` may reach `recv`; for any other kind it aborts the run (§6A.3, ruling E15)."""
+    @abstractmethod
+    def new(self, context: HostContext) -> Host:
+        """Build one host."""
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check a `kind_config` and fill in its defaults. Must be pure and fast to import: `simharness check` calls it."""
+        """Check a `kind_config` and fill in its defaults. By default every table is valid.
 
-    def new(self, context: HostContext) -> Host:
-        """Build one instance."""
+        It must be pure and fast to import, because `simharness check` calls it.
+        """
+        del facts
+        return Validated(dict(config))
+
+    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupComplaint]:
+        """Check rules across the peers of a group. A kind without a `table` is a group of its own.
+
+        It is called once, on the kind of the first peer, and only if each peer is valid by itself.
+
+        Args:
+            peers: The peers of the group, in scenario order.
+            disturbed: Whether the scenario has mutations.
+        """
+        del peers, disturbed
+        return ()
+
+    def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:
+        """Return the peer whose state an event of `host` reports, and the state, such as `("b", "Suspect")`; or None.
+
+        The page of a run shows the state in the lane of that peer.
+        """
+        del host, event
+        return None
 
 
-def accepted(kind: HostKind) -> tuple[str, ...]:
-    """Return the mutation kinds that may be aimed at a peer of this kind.
+def why_no_kind(value: object) -> str | None:
+    """Return why a user's object is not a usable host kind, or None (ruling C8)."""
+    if isinstance(value, type):
+        return "it is a class; give an instance of it"
+    if not isinstance(value, Kind):
+        return "it is no instance of `simharness.Kind`; derive its class from that, or use `simharness.JsonKind`"
+    missing = [name for name in ("kind_tag", "codec") if not hasattr(value, name)] or [
+        f"codec.{name}" for name in ("encode", "decode", "frame_overhead") if not hasattr(value.codec, name)
+    ]
+    return f"it has no {', '.join(missing)}" if missing else None
 
-    They are the kind's `accepts`, if it has that attribute. Else they are all kinds except `peer_slow`, `process_exit` and
-    `process_signal`, which need support by the host. `worker_exit` also needs `accepts_worker_exit`.
-    """
-    listed = getattr(kind, "accepts", None)
-    if listed is None:
-        listed = [name for name in AIMED_KINDS if name != "peer_slow"]
-    restart = ("restart",) if "peer_kill" in listed else ()  # it consists of kills
-    return (*[name for name in listed if kind.accepts_worker_exit or name != "worker_exit"], *restart)
 
-
-def is_ticked(kind: HostKind) -> bool:
-    """Return whether the hosts of this kind get ticks."""
-    return bool(getattr(kind, "ticks", True))
+def accepted(kind: Kind) -> tuple[str, ...]:
+    """Return the mutation kinds that may be aimed at a peer of this kind: its `accepts`, and `restart`, which consists of kills."""
+    return (*kind.accepts, "restart") if "peer_kill" in kind.accepts else kind.accepts
 
 
 def why_no_host(built: object, *, ticked: bool = True) -> str | None:
@@ -324,5 +363,5 @@ class KindRegistry(Protocol):
     def names(self) -> tuple[str, ...]:
         """Return every known name, sorted."""
 
-    def get(self, name: str) -> HostKind | None:
+    def get(self, name: str) -> Kind | None:
         """Return the kind of that name, or None if there is none."""

@@ -1,13 +1,13 @@
 """A host kind for protocols whose messages are JSON: it needs a class for the hosts, and nothing else."""
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NoReturn
 
-from simharness.contracts.host import Action, Host, HostContext, PeerFacts, Validated, Wire
+from simharness.contracts.host import Action, Host, HostContext, Kind, Wire
 
 
-class JsonKind:
+class JsonKind(Kind):
     """A kind of host whose messages are values that JSON can express.
 
     `build` makes a host from a `HostContext`; a class with `__init__(context)` will do. The host needs the method
@@ -22,19 +22,12 @@ class JsonKind:
         event_kinds: The kinds of events that the hosts record. If they are given, misspelt names in assertions are reported.
     """
 
-    accepts_worker_exit = False
-
     def __init__(
         self, kind_tag: str, build: Callable[[HostContext], Any], *, event_kinds: Sequence[str] | None = None
     ) -> None:
         self.kind_tag, self._build = kind_tag, build
-        if event_kinds is not None:
-            self.event_kinds = tuple(event_kinds)
-
-    @property
-    def codec(self) -> "JsonKind":
-        """The codec."""
-        return self
+        self.codec = self
+        self.event_kinds = None if event_kinds is None else tuple(event_kinds)
 
     def encode(self, message: Any) -> Wire:
         """Encode a message.
@@ -57,13 +50,10 @@ class JsonKind:
         """
         return json.loads(wire.payload)
 
-    def frame_overhead(self, _tag: str) -> int:
+    def frame_overhead(self, tag: str) -> int:
         """Return what a transport adds to each message: nothing."""
+        del tag
         return 0
-
-    def validate(self, config: Mapping[str, Any], _facts: PeerFacts) -> Validated:
-        """Accept every `kind_config`."""
-        return Validated(dict(config))
 
     def new(self, context: HostContext) -> Host:
         """Build a host, and add the methods that it does not have."""

@@ -3,27 +3,22 @@
 from typing import Any, Final
 
 from simharness.contracts.assertions import MessageSizeBounded
-from simharness.contracts.host import HostKind, Wire
+from simharness.contracts.host import Kind, Wire
 from simharness.contracts.scenario import Scenario
 
 _HEAD_BYTES: Final = 20
 """The number of payload bytes in a `Delivered` event."""
 
 
-def records_sizes(scenario: Scenario, kind: HostKind) -> bool:
+def records_sizes(scenario: Scenario, kind: Kind) -> bool:
     """Return whether the run records the sizes of a kind's messages: an assertion needs them, and the kind does not record them."""
     judged = any(isinstance(assertion, MessageSizeBounded) for assertion in scenario.assertions)
-    return judged and "MessageSent" not in getattr(kind, "event_kinds", ())
+    return judged and "MessageSent" not in (kind.event_kinds or ())
 
 
 def sent_event(target: str, wire: Wire) -> dict[str, Any]:
     """Return the event of a message that was sent."""
     return {"kind": "MessageSent", "peer": target, "message_kind": wire.tag, "size": len(wire.payload)}
-
-
-def evidence_tags(kind: HostKind) -> tuple[str, ...]:
-    """Return the type tags of the messages whose deliveries to peers of a kind are recorded."""
-    return tuple(getattr(kind, "evidence_tags", ()))
 
 
 def delivered_event(source: str, target: str, wire: Wire, byte_len: int, sent_at_ns: int) -> dict[str, Any]:

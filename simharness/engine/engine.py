@@ -10,8 +10,8 @@ from typing import Final, Literal, assert_never, cast
 from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
 from simharness.contracts.disk import CrashableDisk, DiskFullError, PowerLostError
 from simharness.contracts.host import (
-    HostKind,
     HostMessage,
+    Kind,
     ProcessExited,
     TerminationRequested,
     TimerFired,
@@ -109,7 +109,7 @@ class Engine(HostCalls):
         scenario: Scenario,
         *,
         network: Network,
-        kinds: Mapping[str, HostKind],
+        kinds: Mapping[str, Kind],
         disks: Mapping[str, CrashableDisk],
         sink: RecordSink,
         evaluator: LiveEvaluator | None = None,

@@ -11,8 +11,8 @@ from simharness.contracts.host import (
     Action,
     App,
     Halt,
-    HostKind,
     HostMessage,
+    Kind,
     RecordEvent,
     ScheduleTimer,
     Send,
@@ -105,7 +105,7 @@ class HostCalls:
         self,
         scenario: Scenario,
         network: Network,
-        kinds: Mapping[str, HostKind],
+        kinds: Mapping[str, Kind],
         disks: Mapping[str, CrashableDisk],
         sink: RecordSink,
         evaluator: LiveEvaluator | None,
@@ -219,7 +219,7 @@ class HostCalls:
                 self._observer.duplicated(source, slot.id, arrive.at_ns)
         if slot.evidence and wire.tag in slot.evidence:
             self._record_delivery(source, slot.id, wire, sent_at_ns)
-        self._receive(slot, App(message))
+        self._receive(slot, App(message, source))
 
     def _receive(self, slot: PeerState, envelope: HostMessage) -> None:
         """Call `recv` of a host, which ends its idle time (ruling H6)."""

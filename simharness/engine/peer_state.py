@@ -5,9 +5,9 @@ from typing import Any, Final
 
 from simharness.contracts.component_protocols import DeliveryObserver
 from simharness.contracts.disk import CrashableDisk
-from simharness.contracts.host import Clock, Host, HostContext, HostKind, accepted, is_ticked, why_no_host
+from simharness.contracts.host import Clock, Host, HostContext, Kind, accepted, why_no_host
 from simharness.contracts.idle_ticks import IdleTicks
-from simharness.contracts.message_events import evidence_tags, records_sizes
+from simharness.contracts.message_events import records_sizes
 from simharness.contracts.scenario import PeerDecl, Scenario
 from simharness.core.errors import EngineAbort
 from simharness.core.rng import Root
@@ -36,7 +36,7 @@ class PeerState:
         self,
         decl: PeerDecl,
         scenario: Scenario,
-        kind: HostKind,
+        kind: Kind,
         root: Root,
         disk: CrashableDisk,
         read_now: Callable[[], int],
@@ -49,7 +49,7 @@ class PeerState:
         self.tag = kind.kind_tag
         self.codec = codec = kind.codec
         _ = codec.encode, codec.decode, codec.frame_overhead  # a codec that lacks one is refused now (ruling C8)
-        self.ticked = is_ticked(kind)
+        self.ticked = kind.ticks
         self.period_ns = scenario.tick_period_ns(decl)
         if self.ticked and not self.period_ns:
             detail = f"kind {self.tag} needs ticks, and the scenario has no tick period"
@@ -68,7 +68,7 @@ class PeerState:
         self._slowings: list[tuple[int, int]] = []  # (end, factor), in the order of application
         self.clock = TRUE
         self.accepts = accepted(kind)
-        self.evidence = evidence_tags(kind)
+        self.evidence = kind.evidence_tags
         self.sizes_wanted = records_sizes(scenario, kind)
         self._observer, self._read_now, self._wanted_events = observer, read_now, wanted_events
         self._peers = scenario.peers
@@ -158,7 +158,7 @@ class PeerState:
         self.life += 1
         self.dead = self.halted = self.deaf = False
         self._update_call_times()
-        rebuilt = not preserve_state or self.closed or self.ended or getattr(self.kind, "always_rebuilt", False)
+        rebuilt = not preserve_state or self.closed or self.ended or self.kind.always_rebuilt
         self.ended = self.restarts_at_halt = False
         if rebuilt:
             self.close()
@@ -185,7 +185,7 @@ class PeerState:
     def set_clock(self, clock: WallClock) -> None:
         """Set the machine's wall clock. It outlives the process (ruling M3)."""
         self.clock = clock
-        skewed = getattr(self.kind, "uses_wall_clock", False) and not clock.is_true
+        skewed = self.kind.uses_wall_clock and not clock.is_true
         self.host = WallClockHost(self._bare, clock, self._observer) if skewed else self._bare
         self.idle_ticks, self.may_skip = _idle_ticks_of(self.host), False
 

@@ -48,9 +48,9 @@ def _complaints(scenario: Scenario, kinds: KindRegistry) -> Iterator[tuple[str, 
     for index, peer in enumerate(scenario.peers):
         kind = kinds.get(peer.kind)
         assert kind is not None, "the scenario was loaded with these kinds"
-        if getattr(kind, "live_process", "") is None:
+        if kind.live_process is None:
             yield f"peers[{index}].kind", f"{peer.kind!r} runs in the simulator only"
-        if getattr(kind, "always_rebuilt", False):
+        if kind.always_rebuilt:
             rebuilt.add(peer.id)
     if scenario.triggered:
         yield "mutations", "a live run has no faults `after` an event"

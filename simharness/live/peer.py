@@ -10,8 +10,8 @@ from simharness.contracts.host import (
     Clock,
     Halt,
     HostContext,
-    HostKind,
     HostMessage,
+    Kind,
     RecordEvent,
     ScheduleTimer,
     Send,
@@ -19,10 +19,9 @@ from simharness.contracts.host import (
     Slow,
     TimerFired,
     Wire,
-    is_ticked,
     why_no_host,
 )
-from simharness.contracts.message_events import delivered_event, evidence_tags, records_sizes, sent_event
+from simharness.contracts.message_events import delivered_event, records_sizes, sent_event
 from simharness.contracts.mutations import Mutation, PeerPause, PeerSlow
 from simharness.contracts.network import Arrive, DropReason
 from simharness.contracts.scenario import PeerDecl
@@ -51,14 +50,14 @@ def lateness_ns(due_ns: int, now_ns: int, pauses: Sequence[tuple[int, int]]) -> 
 class PeerProcess(Vertex):
     """Ticks its host in real time, passes it received messages, and executes its actions in the returned order (§4.6)."""
 
-    def __init__(self, setup: Setup, go: Go, out_fd: int, kind: HostKind) -> None:
+    def __init__(self, setup: Setup, go: Go, out_fd: int, kind: Kind) -> None:
         super().__init__(setup, go, out_fd)
         decl = declared(setup)
         root = Root(setup.scenario.seed)
-        ticked = is_ticked(kind)
+        ticked = kind.ticks
         self._period_ns = setup.scenario.tick_period_ns(decl) if ticked else 0
         self._first_tick_ns = root.host(self.id, "tick_offset").u64() % self._period_ns if ticked else 0
-        self._tag, self._codec, self._evidence = kind.kind_tag, kind.codec, evidence_tags(kind)
+        self._tag, self._codec, self._evidence = kind.kind_tag, kind.codec, kind.evidence_tags
         self._records_sizes = records_sizes(setup.scenario, kind)
         self._host = kind.new(
             HostContext(
@@ -153,7 +152,7 @@ class PeerProcess(Vertex):
             if wire.tag in self._evidence:
                 byte_len = len(wire.payload) + self._codec.frame_overhead(wire.tag)
                 self.record(now_ns, self.id, "engine", delivered_event(source, self.id, wire, byte_len, sent_ns))
-            self.hear(App(message), now_ns)
+            self.hear(App(message, source), now_ns)
 
     def _cut_ns(self, source: str, sent_ns: int, due_ns: int) -> int | None:
         """Return when a partition cut off a message on its way (§5.5), or None."""

@@ -58,8 +58,8 @@ def _build(setup: Setup, go: Go, out_fd: int) -> Vertex:
         return RelayProcess(setup, go, out_fd)
     kind = Kinds().get(declared(setup).kind)
     assert kind is not None, "the coordinator has checked the kinds"
-    process = getattr(kind, "live_process", None)
-    peer: type[PeerProcess] = PeerProcess if process is None else load_reference(process)
+    assert kind.live_process is not None, "the coordinator has checked that it runs live"
+    peer: type[PeerProcess] = load_reference(kind.live_process)
     return peer(setup, go, out_fd, kind)
 
 

@@ -4,7 +4,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping
 
 from simharness.contracts.call_trace import Message
-from simharness.contracts.host import HostKind, Wire
+from simharness.contracts.host import Kind, Wire
 from simharness.core.limits import MOST_MESSAGES
 from simharness.live.channel import Event, Seen
 from simharness.live.datagrams import unframe
@@ -32,7 +32,7 @@ class Traffic:
         """Whether there are more messages than a bundle takes."""
         return len(self._sent) > MOST_MESSAGES
 
-    def messages(self, events: Iterable[Event], kinds: Mapping[str, HostKind], end_ns: int) -> Iterator[Message]:
+    def messages(self, events: Iterable[Event], kinds: Mapping[str, Kind], end_ns: int) -> Iterator[Message]:
         """Yield the messages in the order of sending. `events` tell which were lost; `kinds` are the kinds of the peers."""
         lost: defaultdict[Sending, deque[tuple[str, int]]] = defaultdict(deque)
         for report in events:

@@ -9,7 +9,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from simharness.contracts.disk import Disk  # noqa: TC001  # the types of a run are loaded anyway
-from simharness.contracts.host import Complaint, Host, HostContext, PeerFacts, Validated
+from simharness.contracts.host import Complaint, Host, HostContext, Kind, PeerFacts, Validated
 from simharness.contracts.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, PROGRAM_KIND, PROGRAM_WAITING
 from simharness.core.errors import InputError
 from simharness.programs.host import Breakpoint, ProgramHost
@@ -40,7 +40,7 @@ _ORDERS: Final = ("first", "drawn")
 _PLATFORMS: Final = ("linux", "darwin")
 
 
-class ProgramKind:
+class ProgramKind(Kind):
     """Runs Python programs. `kind_config` has these fields, with defaults in brackets.
 
     - `entry`: `module:function`, or `module` to run it like `python -m`;
@@ -61,11 +61,9 @@ class ProgramKind:
     table = PROGRAM_KIND
     codec = PacketCodec()
     ticks = False
-    initial_state = "ready"
     always_rebuilt = True
     live_process = None
     dispatch_cost = 20
-    accepts_worker_exit = False
     event_kinds = (
         "ProgramPrinted",
         "ProgramLogged",

@@ -17,8 +17,8 @@ from simharness.contracts.host import (
     Halt,
     Host,
     HostContext,
-    HostKind,
     HostMessage,
+    Kind,
     PeerFacts,
     RecordEvent,
     ScheduleTimer,
@@ -27,8 +27,8 @@ from simharness.contracts.host import (
     Slow,
     TimerFired,
     accepted,
-    is_ticked,
     why_no_host,
+    why_no_kind,
 )
 from simharness.contracts.scenario import PeerDecl
 from simharness.core import canonical_json
@@ -42,7 +42,7 @@ Step = tuple[int, HostMessage | None]
 class HostKindConformance:
     """Tests that every host kind must pass. `peer_ids[0]` is the host under test. A subclass must define `kind` and `messages`."""
 
-    kind: ClassVar[HostKind]
+    kind: ClassVar[Kind]
     """The kind, an instance."""
     kind_config: ClassVar[dict[str, Any]] = {}
     initial_state: ClassVar[str] = "ready"
@@ -106,15 +106,15 @@ class HostKindConformance:
                 disk=CrashDisk(),
             )
         )
-        wrong = why_no_host(host, ticked=is_ticked(self.kind))
+        wrong = why_no_host(host, ticked=self.kind.ticks)
         assert wrong is None, wrong
         return host
 
     def steps(self) -> st.SearchStrategy[list[Step]]:
         """Return a strategy for call sequences: ticks, messages, timers, failures and slowness, at rising times."""
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
-            *([st.none()] if is_ticked(self.kind) else []),
-            self.messages().map(App),
+            *([st.none()] if self.kind.ticks else []),
+            st.builds(App, self.messages(), st.sampled_from(self.peer_ids[1:])),
             st.builds(TimerFired, st.integers(0, 7)),
             st.builds(SendFailed, st.sampled_from(self.peer_ids[1:]), st.just("lossy")),
         )
@@ -134,11 +134,11 @@ class HostKindConformance:
 
     def test_trait_conformance(self) -> None:
         """§6.4 Trait conformance: the members of §6.1 exist, and the tag is not empty."""
+        assert (why := why_no_kind(self.kind)) is None, f"`kind` is no host kind: {why}"
         host = self.build()
         assert self.kind.kind_tag
         assert host.kind_tag == self.kind.kind_tag
         assert host.id == self.peer_ids[0]
-        assert isinstance(self.kind.accepts_worker_exit, bool)
 
     def test_validation_is_idempotent(self) -> None:
         """Validating a resolved configuration changes nothing, so an emitted scenario loads to the same value (§8.4)."""
@@ -171,7 +171,7 @@ class HostKindConformance:
             if isinstance(action, RecordEvent):
                 assert next(iter(action.event)) == "kind"
                 assert canonical_json.unwritable(action.event) is None
-                assert action.event["kind"] in getattr(self.kind, "event_kinds", (action.event["kind"],))
+                assert self.kind.event_kinds is None or action.event["kind"] in self.kind.event_kinds
             elif isinstance(action, Send):
                 assert action.to in self.peer_ids[1:]
                 assert action.wire in (None, self.kind.codec.encode(action.message))

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from functools import cached_property
 
 from simharness.contracts.fault_ends import active_after, end_of, over_ns
-from simharness.contracts.host import HostKind, accepted
+from simharness.contracts.host import Kind, accepted
 from simharness.contracts.mutations import (
     Mutation,
     OneWayCut,
@@ -34,7 +34,7 @@ class FaultState:
         InputError: If the scenario has no such peer.
     """
 
-    def __init__(self, scenario: Scenario, kinds: Mapping[str, HostKind], only: Collection[str] = ()) -> None:
+    def __init__(self, scenario: Scenario, kinds: Mapping[str, Kind], only: Collection[str] = ()) -> None:
         self.scenario = scenario
         self.peers = tuple(peer.id for peer in scenario.peers)
         self.exposed = tuple(peer.id for peer in scenario.peers if not only or peer.id in only or peer.kind in only)

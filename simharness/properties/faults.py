@@ -8,12 +8,12 @@ fault without changing the others.
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import combinations, compress
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypedDict, Unpack
 
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.contracts.host import HostKind
+from simharness.contracts.host import Kind
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import (
     BandwidthDrop,
@@ -139,7 +139,27 @@ def aimed_at(*events: str) -> AimedAt:
     return AimedAt(events)
 
 
-def swarm(*kinds: str | AimedAt, peers: Iterable[str | HostKind] = (), **numbers: Any) -> Swarm:
+class _SwarmOptions(TypedDict, total=False):
+    """The fields of `Swarm` that `swarm` takes by name."""
+
+    duration_ms: Ints
+    factor_x100: Ints
+    loss_ppm: Ints
+    duplicate_ppm: Ints
+    floor_ms: Ints
+    capacity_bps: Ints
+    queue_bytes: Ints
+    offset_ms: Ints
+    drift_ppm: Ints
+    preserve_state: st.SearchStrategy[bool]
+    last_sender_first: st.SearchStrategy[bool | None]
+    down_ms: Ints
+    change: Ints
+    kept_ppm: Ints
+    events: tuple[str, ...] | None
+
+
+def swarm(*kinds: str | AimedAt, peers: Iterable[str | Kind] = (), **numbers: Unpack[_SwarmOptions]) -> Swarm:
     """Return the faults that a machine may use. Each example uses a random subset of them.
 
     Args:
@@ -156,7 +176,9 @@ def swarm(*kinds: str | AimedAt, peers: Iterable[str | HostKind] = (), **numbers
         if kind not in FAULTS:
             rule = f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}"
             raise InputError(file="(swarm)", field="kinds", rule=rule)
-    return Swarm(kinds=names, peers=tuple([getattr(peer, "kind_tag", peer) for peer in peers]), **numbers)
+    return Swarm(
+        kinds=names, peers=tuple([peer.kind_tag if isinstance(peer, Kind) else peer for peer in peers]), **numbers
+    )
 
 
 # --- strategies ------------------------------------------------------------------------------------------------------

@@ -4,11 +4,11 @@ They shrink towards fewer peers, small and round numbers, and seed 0.
 """
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, TypedDict, Unpack
 
 from hypothesis import strategies as st
 
-from simharness.contracts.host import HostKind, PeerFacts
+from simharness.contracts.host import Kind, PeerFacts, why_no_kind
 from simharness.contracts.links import LinkPolicy, Occupancy, RelayDecl
 from simharness.contracts.scenario import LinkDecl, MeshDecl, MeshShape, PeerDecl, Scenario, SnapshotDecl
 from simharness.core.errors import InputError, Problem, ScenarioError
@@ -19,6 +19,8 @@ from simharness.properties.session_options import KINDS, with_session_options
 
 Config = Mapping[str, Any] | st.SearchStrategy[Mapping[str, Any]]
 """A raw `kind_config` for every peer, or a strategy of one."""
+PeerKinds = Kind | str | Mapping[Any, Number]  # `Any`, because a `dict[JsonKind, int]` is no `Mapping[Kind | str, int]`
+"""A host kind or its name; or several, each with its number of peers."""
 
 LETTERS = "abcdefghijklmnopqrstuvwxyz"
 PLACEHOLDER_NS = NS_PER_MS * 1_000 * 3_600
@@ -33,7 +35,7 @@ def peer_ids(count: int) -> tuple[str, ...]:
     return tuple(f"p{place:0{digits}d}" for place in range(count))
 
 
-def use_kind(kind: HostKind | str) -> HostKind:
+def use_kind(kind: Kind | str) -> Kind:
     """Return a kind given as an object or by name; an object is registered, so that scenarios may name it.
 
     Raises:
@@ -45,9 +47,8 @@ def use_kind(kind: HostKind | str) -> HostKind:
             rule = f"unknown host kind {kind!r}; choose from {', '.join(KINDS.names())}"
             raise InputError(file="(strategy)", field="kind", rule=rule)
         return found
-    if isinstance(kind, type) or not hasattr(kind, "kind_tag"):
-        rule = f"{shown(kind)} is no host kind; give an instance of one or its name, and all else by name: meshes(KIND, peers=3)"
-        raise InputError(file="(strategy)", field="kind", rule=rule)
+    if (why := why_no_kind(kind)) is not None:
+        raise InputError(file="(strategy)", field="kind", rule=f"{shown(kind)} is no host kind: {why}")
     known = KINDS.get(kind.kind_tag)
     if known is None or type(known) is not type(kind):
         KINDS.register(kind)
@@ -118,7 +119,7 @@ def relays(
 @st.composite
 def meshes(
     draw: st.DrawFn,
-    kind: HostKind | str | Mapping[HostKind | str, Number] = "echo",
+    kind: PeerKinds = "echo",
     *,
     peers: Number = 3,
     config: Config | None = None,
@@ -173,26 +174,39 @@ def meshes(
     )
 
 
-def rings(kind: HostKind | str = "echo", **options: Any) -> st.SearchStrategy[Scenario]:
+class _MeshOptions(TypedDict, total=False):
+    """The arguments of `meshes` that every shape has."""
+
+    peers: Number
+    config: Config | None
+    initial_state: str
+    tick_ms: Number
+    link: st.SearchStrategy[LinkPolicy] | None
+    via: st.SearchStrategy[RelayDecl] | None
+    snapshot_every_ms: int | None
+    snapshots_until_ms: int
+
+
+def rings(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
     """Like `meshes`, but every peer has links to its two neighbours."""
     return meshes(kind, shape="ring", **options)
 
 
-def stars(kind: HostKind | str = "echo", **options: Any) -> st.SearchStrategy[Scenario]:
+def stars(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
     """Like `meshes`, but every peer has a link to the first one only."""
     return meshes(kind, shape="star", **options)
 
 
-def chains(kind: HostKind | str = "echo", **options: Any) -> st.SearchStrategy[Scenario]:
+def chains(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
     """Like `meshes`, but every peer has links to the previous and the next one."""
     return meshes(kind, shape="chain", **options)
 
 
-def relayed(
-    kind: HostKind | str = "echo", *, via: st.SearchStrategy[RelayDecl] | None = None, **options: Any
-) -> st.SearchStrategy[Scenario]:
+def relayed(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
     """Like `meshes`, but every pair is routed through one relay."""
-    return meshes(kind, via=relays() if via is None else via, **options)
+    if options.get("via") is None:
+        options["via"] = relays()
+    return meshes(kind, **options)
 
 
 def _through(relay: str, ids: tuple[str, ...]) -> tuple[LinkDecl, ...]:
@@ -202,7 +216,7 @@ def _through(relay: str, ids: tuple[str, ...]) -> tuple[LinkDecl, ...]:
 
 
 def _declared(
-    counts: Mapping[HostKind, int], ids: tuple[str, ...], raw: Mapping[str, Any], *, initial_state: str, tick_ns: int
+    counts: Mapping[Kind, int], ids: tuple[str, ...], raw: Mapping[str, Any], *, initial_state: str, tick_ns: int
 ) -> tuple[PeerDecl, ...]:
     """Return the peers of all kinds, one kind after the other."""
     peers: list[PeerDecl] = []
@@ -213,7 +227,7 @@ def _declared(
 
 
 def resolved_peers(
-    kind: HostKind, ids: tuple[str, ...], raw: Mapping[str, Any], *, initial_state: str, tick_ns: int
+    kind: Kind, ids: tuple[str, ...], raw: Mapping[str, Any], *, initial_state: str, tick_ns: int
 ) -> tuple[PeerDecl, ...]:
     """Return the peers with their configuration checked and resolved by the kind (ruling B5).
 
@@ -224,7 +238,7 @@ def resolved_peers(
     return tuple([resolved_peer(kind, raw, of) for of in facts])
 
 
-def resolved_peer(kind: HostKind, raw: Mapping[str, Any], facts: PeerFacts) -> PeerDecl:
+def resolved_peer(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> PeerDecl:
     """Return a peer with its configuration checked and resolved by the kind, under the session's SWIM options.
 
     Raises:

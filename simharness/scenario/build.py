@@ -16,7 +16,7 @@ from simharness.contracts.assertions import (
     ConvergenceAfter,
     EventCount,
 )
-from simharness.contracts.host import HostKind, KindRegistry, PeerFacts, accepted, is_ticked
+from simharness.contracts.host import Kind, KindRegistry, PeerFacts, accepted
 from simharness.contracts.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.contracts.mutations import (
     MUTATION_TYPES,
@@ -193,11 +193,11 @@ def _rows(document: Document, key: str) -> Iterator[tuple[int, dict[str, Any], C
 
 def _peers(
     document: Document, kinds: KindRegistry, names: Names, tick_ns: int | None, reconfigure: Reconfigure | None
-) -> tuple[tuple[PeerDecl, ...], dict[str, HostKind]]:
+) -> tuple[tuple[PeerDecl, ...], dict[str, Kind]]:
     """Return the valid peers, and the kind of every peer whose kind is known."""
     spec, peer_ids = spec_of(PeerDecl), PeerIds(names.peers)
     peers: list[PeerDecl] = []
-    kind_of: dict[str, HostKind] = {}
+    kind_of: dict[str, Kind] = {}
     found = cache(partial(find, kinds))
     broken: dict[str, None] = {}
     groups, before = Groups(document), len(document.problems)
@@ -215,7 +215,7 @@ def _peers(
         if kind is None or "id" not in values:
             continue
         kind_of.setdefault(values["id"], kind)
-        period_ns = values.get("tick_period_ns_override", _TICK_NS if tick_ns == 0 and is_ticked(kind) else tick_ns)
+        period_ns = values.get("tick_period_ns_override", _TICK_NS if tick_ns == 0 and kind.ticks else tick_ns)
         if not sound or period_ns is None or not groups.readable(kind):
             continue
         own = values.get("kind_config", {})
@@ -235,17 +235,17 @@ def _peers(
     return tuple(peers), kind_of
 
 
-def _with_initial_state(entry: dict[str, Any], found: Callable[[str], HostKind | InputError | None]) -> dict[str, Any]:
+def _with_initial_state(entry: dict[str, Any], found: Callable[[str], Kind | InputError | None]) -> dict[str, Any]:
     """Return a peer's table with the `initial_state` of its kind, if the table has none."""
     if "initial_state" in entry:
         return entry
     kind = found(entry["kind"]) if type(entry.get("kind")) is str else None
-    return entry | {"initial_state": getattr(kind, "initial_state", "ready")}
+    return entry | {"initial_state": (kind if isinstance(kind, Kind) else Kind).initial_state}
 
 
-def _missing_tick_ns(peers: tuple[PeerDecl, ...], kind_of: Mapping[str, HostKind]) -> int:
+def _missing_tick_ns(peers: tuple[PeerDecl, ...], kind_of: Mapping[str, Kind]) -> int:
     """Return the default tick period of a scenario that gives none: 0 if no peer needs it."""
-    needed = any(peer.tick_period_ns_override is None and is_ticked(kind_of[peer.id]) for peer in peers)
+    needed = any(peer.tick_period_ns_override is None and kind_of[peer.id].ticks for peer in peers)
     return _TICK_NS if needed else 0
 
 
@@ -313,7 +313,7 @@ def _not_text(value: Any) -> str:
 
 
 def _mutations(
-    document: Document, names: Names, routes: Routes, kind_of: dict[str, HostKind], duration_ns: int | None
+    document: Document, names: Names, routes: Routes, kind_of: dict[str, Kind], duration_ns: int | None
 ) -> Iterator[Mutation | Triggered]:
     alike = _by_tag(kind_of)
     for _, entry, complain in _rows(document, "mutations"):
@@ -348,7 +348,7 @@ def _mutations(
             yield of(**values) if after is None else Triggered(after=after, mutation=of(**written))
 
 
-def _by_tag(kind_of: dict[str, HostKind]) -> dict[str, list[str]]:
+def _by_tag(kind_of: dict[str, Kind]) -> dict[str, list[str]]:
     """Return the peers of each kind."""
     alike: dict[str, list[str]] = {}
     for peer, kind in kind_of.items():
@@ -356,7 +356,7 @@ def _by_tag(kind_of: dict[str, HostKind]) -> dict[str, list[str]]:
     return alike
 
 
-def _sample(values: dict[str, Any], kind_of: dict[str, HostKind], alike: dict[str, list[str]]) -> dict[str, str]:
+def _sample(values: dict[str, Any], kind_of: dict[str, Kind], alike: dict[str, list[str]]) -> dict[str, str]:
     """Return a few peers with their kinds: enough to tell whether a triggered mutation can hit any peer or link.
 
     These are the peers that it names, and three others of each kind: the recorder, and both ends of a link between other peers.
@@ -393,7 +393,7 @@ def _with_peers(
     return {}
 
 
-def _check_aim(mutation: str, values: dict[str, Any], kind_of: dict[str, HostKind], complain: Complain) -> None:
+def _check_aim(mutation: str, values: dict[str, Any], kind_of: dict[str, Kind], complain: Complain) -> None:
     """Report a mutation that the kind of its peer does not accept (§6A.3, ruling M1)."""
     fields = {"peer": values["peer"]} if "peer" in values else {}
     fields |= {f"peers[{place}]": peer for place, peer in enumerate(values.get("peers", ()))}

@@ -1,10 +1,10 @@
-"""Peers of one system: the table that they share, and the rules across them (`HostKind.table`, `HostKind.validate_group`)."""
+"""Peers of one system: the table that they share, and the rules across them (`Kind.table`, `Kind.validate_group`)."""
 
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from simharness.contracts.host import Complaint, GroupComplaint, HostKind, KindRegistry, PeerFacts, Validated
+from simharness.contracts.host import Complaint, GroupComplaint, Kind, KindRegistry, PeerFacts, Validated
 from simharness.contracts.scenario import PeerDecl
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import describe_exception, shown
@@ -18,16 +18,16 @@ _OWN: Final = "kind_config."
 _JOINT: Final = r"[.\[]"
 
 
-def table_of(kind: HostKind) -> str | None:
+def table_of(kind: Kind) -> str | None:
     """Return the name of the top-level table that a kind reads, or None."""
-    name: str | None = getattr(kind, "table", None)
+    name = kind.table
     if name in (*ARRAYS, *SCALARS, *TABLES):
         rule = f"{name} is a key of the scenario format itself; a kind's table has another name"
         raise InputError(file=f"host kind {kind.kind_tag}", field="table", rule=rule)
     return name
 
 
-def find(kinds: KindRegistry, name: str) -> HostKind | InputError | None:
+def find(kinds: KindRegistry, name: str) -> Kind | InputError | None:
     """Return the kind of that name, None if there is none, or the error if its code cannot be loaded."""
     try:
         return kinds.get(name)
@@ -35,7 +35,7 @@ def find(kinds: KindRegistry, name: str) -> HostKind | InputError | None:
         return error
 
 
-def ask(kind: HostKind, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
+def ask(kind: Kind, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
     """Return the kind's validation of a peer's configuration. An exception in its code becomes a reported mistake."""
     try:
         answer: object = kind.validate(config, facts)
@@ -97,18 +97,18 @@ class Groups:
 
     def __init__(self, document: Document) -> None:
         self._document = document
-        self._members: dict[str, list[tuple[HostKind, PeerDecl]]] = {}
-        self._places: dict[str, tuple[HostKind, Mapping[str, Any], Complain]] = {}
+        self._members: dict[str, list[tuple[Kind, PeerDecl]]] = {}
+        self._places: dict[str, tuple[Kind, Mapping[str, Any], Complain]] = {}
 
-    def readable(self, kind: HostKind) -> bool:
+    def readable(self, kind: Kind) -> bool:
         """Tell whether the value under the kind's table name is a table, if the kind has one."""
         return table_of(kind) not in self._document.doubtful
 
-    def config(self, kind: HostKind, own: Mapping[str, Any]) -> Mapping[str, Any]:
+    def config(self, kind: Kind, own: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the configuration of a peer: its own `kind_config`, merged over its kind's table."""
         return under(self._document.values.get(table_of(kind) or "", {}), own)
 
-    def add(self, peer: PeerDecl, kind: HostKind, own: Mapping[str, Any], complain: Complain) -> None:
+    def add(self, peer: PeerDecl, kind: Kind, own: Mapping[str, Any], complain: Complain) -> None:
         """Add a peer that its kind has validated, with its own raw `kind_config`."""
         table = table_of(kind)
         self._members.setdefault(f"kind {peer.kind}" if table is None else f"table {table}", []).append((kind, peer))
@@ -127,18 +127,14 @@ class Groups:
         """Let the kinds check their rules across peers."""
         disturbed = bool(self._document.entries("mutations"))
         for members in self._members.values():
-            validate = getattr(members[0][0], "validate_group", None)
-            if validate is not None:
-                for complaint in _ask_group(validate, members, disturbed=disturbed):
-                    self.complain(complaint.peer, complaint.field, complaint.rule)
+            for complaint in _ask_group(members, disturbed=disturbed):
+                self.complain(complaint.peer, complaint.field, complaint.rule)
 
 
-def _ask_group(
-    validate: Any, members: Sequence[tuple[HostKind, PeerDecl]], *, disturbed: bool
-) -> Sequence[GroupComplaint]:
+def _ask_group(members: Sequence[tuple[Kind, PeerDecl]], *, disturbed: bool) -> Sequence[GroupComplaint]:
     kind, first = members[0]
     try:
-        complaints = validate(tuple(peer for _, peer in members), disturbed=disturbed)
+        complaints = kind.validate_group(tuple(peer for _, peer in members), disturbed=disturbed)
         return tuple(GroupComplaint(*complaint) for complaint in complaints)
     except KeyboardInterrupt:
         raise

@@ -22,6 +22,7 @@ from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.rng import Stream
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.engine.engine import Engine
+from simharness.runner import kinds_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.shrink import passes
@@ -129,7 +130,7 @@ class Shrinker:
         self._kinds, self._limits, self._differs, self._progress = kinds, limits, differs, progress
         self._most_runs, self._most_dispatches = most_runs, most_dispatches
         self._runs = self._dispatches = 0
-        self._cost = max(getattr(kinds.get(peer.kind), "dispatch_cost", 1) for peer in scenario.peers)
+        self._cost = max(kind.dispatch_cost for kind in kinds_of(scenario, kinds).values())
         self._known: dict[str, Reproduction | None] = {}
         self._written, origin = scenario, origin or Origin()
         self.best = Candidate(origin.start(scenario), origin)

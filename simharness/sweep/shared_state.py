@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from simharness.assertions.claims import milliseconds
 from simharness.bundle.digest import event_lines
-from simharness.contracts.host import Action, App, HostContext, HostKind, HostMessage, Send, accepted
+from simharness.contracts.host import Action, App, HostContext, HostMessage, Kind, Send, accepted
 from simharness.contracts.mutations import Restart
 from simharness.contracts.scenario import Scenario
 from simharness.core.limits import Limits
@@ -119,7 +119,7 @@ class _Host:
     def recv(self, message: HostMessage, now_ns: int) -> Iterator[Action]:
         """Decode a message, and pass it on."""
         if isinstance(message, App):
-            message = App(self._modules.call(self._codec.decode, message.message))
+            message = App(self._modules.call(self._codec.decode, message.message), message.sender)
         return self._actions(self._host.recv, message, now_ns)
 
     def _actions(self, method: Callable[..., Any], *arguments: Any) -> Iterator[Action]:
@@ -131,19 +131,18 @@ class _Host:
             yield action
 
 
-class _Kind:
+class _Kind(Kind):
     """A host kind whose hosts each run in the copy of the modules that `modules_of_host` returns."""
 
-    def __init__(self, kind: HostKind, modules_of_host: Callable[[], _Modules]) -> None:
-        self._kind, self._modules_of_host = kind, modules_of_host
+    def __init__(self, kind: Kind, modules_of_host: Callable[[], _Modules]) -> None:
+        for name in Kind.__annotations__:
+            setattr(self, name, getattr(kind, name))
+        self._modules_of_host = modules_of_host
         self.codec = SimpleNamespace(encode=None, decode=lambda wire: wire, frame_overhead=kind.codec.frame_overhead)
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._kind, name)
-
-    def new(self, context: HostContext) -> _Host:
+    def new(self, context: HostContext) -> Any:
         """Build a host."""
-        return _Host(self._modules_of_host(), self._kind.kind_tag, context)
+        return _Host(self._modules_of_host(), self.kind_tag, context)
 
 
 def shared_state(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> tuple[str, ...]:
@@ -165,7 +164,7 @@ def shared_state(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> 
     def events(modules_of_host: Callable[[], _Modules]) -> list[bytes]:
         wrapped = Kinds()
         for kind in kinds.values():
-            wrapped.register(_Kind(kind, modules_of_host))  # type: ignore[arg-type]  # it has the members of `kind`
+            wrapped.register(_Kind(kind, modules_of_host))
         return [*event_lines(simulate(scenario, wrapped, limits=limits, catch_abort=True).records)]
 
     before = shared.variables()
@@ -183,7 +182,7 @@ def shared_state(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> 
     )
 
 
-def _with_restart(scenario: Scenario, kinds: dict[str, HostKind]) -> tuple[Scenario, str]:
+def _with_restart(scenario: Scenario, kinds: dict[str, Kind]) -> tuple[Scenario, str]:
     """Return the scenario with a late restart of each peer, which it may lack, and words that say so. It has no assertions."""
     at_ns = scenario.duration_ns * 3 // 4
     peers = tuple(peer.id for peer in scenario.peers if peer.kind in kinds and "restart" in accepted(kinds[peer.kind]))

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
 from simharness.contracts.checks import Line
 from simharness.contracts.host import KindRegistry
@@ -19,10 +19,8 @@ def states_of(story: RunStory, kinds: KindRegistry, samples: SampledStates) -> M
     kind_of = {peer.id: kinds.get(peer.kind) for peer in story.trace.scenario.peers}
 
     def declared(line: Line) -> tuple[str, str] | None:
-        state_of: Callable[[Any, Any], tuple[str, str] | None] | None = getattr(
-            kind_of[str(line.host)], "state_of", None
-        )
-        return state_of(line.host, line.event) if state_of else None
+        kind = kind_of[str(line.host)]
+        return None if kind is None else kind.state_of(str(line.host), line.event)
 
     found = {**samples.states(), **_spans(story, declared)}
     if found:

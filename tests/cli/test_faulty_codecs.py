@@ -8,7 +8,8 @@ import pytest
 
 from simharness.contracts.call_trace import Message, decoded_content
 from simharness.contracts.host import Wire
-from simharness.systems.echo.kind import KIND, EchoCodec
+from simharness.systems.echo.host import EchoCodec
+from simharness.systems.echo.kind import KIND
 from tests.benchmarks.meshes import echo_text
 from tests.cli.support import Terminal
 

@@ -12,7 +12,7 @@ from simharness.sweep import run_seeds
 from tests.cli.support import HOLDS, Terminal
 
 _KIND = """
-from simharness.contracts.host import RecordEvent, Send, Validated, Wire
+from simharness.contracts.host import Kind, RecordEvent, Send, Validated, Wire
 {head}
 class Host:
     kind_tag = "foreign"
@@ -25,8 +25,8 @@ class Host:
     def snapshot(self):
         return b"{{}}"
 
-class Kind:
-    kind_tag, accepts_worker_exit = "foreign", False
+class Foreign(Kind):
+    kind_tag = "foreign"
     {codec}
     def encode(self, message):
         return Wire("x", message)
@@ -39,7 +39,7 @@ class Kind:
     def new(self, context):
         {new}
 
-KIND = Kind()
+KIND = Foreign()
 """
 _SOUND = {
     "head": "",
@@ -56,6 +56,7 @@ _REFUSED = {
     "exit": ({"head": "raise SystemExit(0)"}, "SystemExit: 0"),
     "nothing": ({"head": "import no_such_module"}, "ModuleNotFoundError: No module named 'no_such_module'"),
     "no-codec": ({"codec": "codec = None"}, "it has no codec.encode, codec.decode, codec.frame_overhead"),
+    "no-kind": ({"head": "Kind = object"}, "is no host kind: it is no instance of `simharness.Kind`; derive"),
     "validate-raises": ({"validate": "return config['x']"}, "foreign's validate raised KeyError: 'x' "),
     "validate-none": ({"validate": "return None"}, "foreign's validate returned None, not Validated"),
     "validate-odd": ({"validate": "return Validated({'x': None})"}, "foreign's validate put in None"),

@@ -10,16 +10,17 @@ from tests.cli.support import HOLDS, Terminal
 from tests.documents import ROOT
 
 _BOOM = """
+from simharness import Kind
 from simharness.systems.echo.kind import KIND as ECHO
 
-class Kind:
-    kind_tag, accepts_worker_exit, codec = "boom", False, ECHO.codec
+class Boom(Kind):
+    kind_tag, codec = "boom", ECHO.codec
     def validate(self, config, facts):
         return ECHO.validate({"targets": []}, facts)
     def new(self, context):
         raise ValueError("the third wheel")
 
-KIND = Kind()
+KIND = Boom()
 """
 
 

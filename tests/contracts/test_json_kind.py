@@ -4,10 +4,14 @@ import json
 from typing import Any
 
 import pytest
+from hypothesis import find
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 import simharness as sim
 from simharness.contracts.json_kind import JsonKind
+from simharness.properties.session_options import KINDS
+from simharness.simulation import simulate
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**53), 2**53) | st.text(max_size=9),
@@ -56,7 +60,7 @@ def test_the_field_kind_is_the_type_of_a_message(message: Any, tag: str) -> None
 
 def test_event_kinds_are_known_only_if_they_are_given() -> None:
     """Without them no name of an event is called misspelt."""
-    assert not hasattr(KIND, "event_kinds")
+    assert KIND.event_kinds is None
     assert JsonKind("x", Echo, event_kinds=["Seen"]).event_kinds == ("Seen",)
 
 
@@ -79,3 +83,25 @@ def test_a_message_that_cannot_be_sent_is_refused(message: Any) -> None:
     """At the sender, so that the run names the host."""
     with pytest.raises((TypeError, ValueError)):
         KIND.encode(message)
+
+
+class Greeter:
+    """Sends its name to the other peers, and records what it gets."""
+
+    def __init__(self, context: Any) -> None:
+        self.name, self.peers = context.host_id, [peer.id for peer in context.peers]
+
+    def start(self, now_ns: int) -> list[Any]:
+        return [sim.Send(peer, self.name) for peer in self.peers if peer != self.name]
+
+    def recv(self, message: Any, now_ns: int) -> list[Any]:
+        return [sim.RecordEvent({"kind": "Got", "names": [message.message, message.sender]})]
+
+
+@pytest.mark.parametrize("topology", [sim.meshes, sim.relayed])
+def test_a_message_names_its_sender(topology: Any) -> None:
+    """The sender is the peer that sent it, not the relay that passed it on."""
+    scenario = find(topology(JsonKind("greeter", Greeter), peers=3), lambda _: True)
+    run = simulate(replace(scenario, duration_ns=10**9), KINDS)
+    names = [line.event["names"] for line in run.trace.lines if line.kind == "Got"]
+    assert sorted(names) == [[peer, peer] for peer in "aabbcc"]

@@ -9,16 +9,15 @@ from simharness.contracts.host import (
     Action,
     App,
     HostContext,
-    PeerFacts,
+    Kind,
     RecordEvent,
     SendFailed,
     Slow,
     TimerFired,
-    Validated,
     Wire,
 )
 from simharness.contracts.links import LinkPolicy
-from simharness.contracts.mutations import AIMED_KINDS, Mutation, Partition, PeerKill
+from simharness.contracts.mutations import Mutation, Partition, PeerKill
 from simharness.contracts.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
 from simharness.contracts.records import EventRecord, MutationRecord, Record
 from simharness.contracts.scenario import PeerDecl, Scenario
@@ -81,17 +80,16 @@ class ScriptedHost:
         return f'{{"ticks":{self.ticks}}}'.encode()
 
 
-class ScriptedKind:
+class ScriptedKind(Kind):
     """Messages are bytes."""
 
     kind_tag = "scripted"
-    accepts: tuple[str, ...] = AIMED_KINDS
-    ticks = True
-    uses_wall_clock = False
+    accepts = (*Kind.accepts, "peer_slow")
 
     def __init__(self, tick: Behaviour, recv: Receive = heard, *, accepts_worker_exit: bool = False) -> None:
         self._tick, self._recv = tick, recv
-        self.accepts_worker_exit = accepts_worker_exit
+        if accepts_worker_exit:
+            self.accepts = (*self.accepts, "worker_exit")
         self.codec = self
 
     def encode(self, message: bytes) -> Wire:
@@ -104,9 +102,6 @@ class ScriptedKind:
 
     def frame_overhead(self, tag: str) -> int:
         return len(tag)
-
-    def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        return Validated(dict(config))
 
     def new(self, context: HostContext) -> ScriptedHost:
         return ScriptedHost(context, self._tick, self._recv)

@@ -30,6 +30,7 @@ class Counter:
 
     def recv(self, message, now_ns):
         if isinstance(message, sim.App):
+            assert message.sender == self._other
             return [sim.RecordEvent({"kind": "Greeted", "starts": message.message["starts"]})]
         return []
 

@@ -1,7 +1,15 @@
 """Somebody else's host kind: a numbered stream from each peer to the next. Its planted bug: what is lost is never sent again."""
 
-from simharness.contracts.host import App, ProcessExited, RecordEvent, Send, Slow, TerminationRequested, Validated, Wire
-from simharness.contracts.mutations import AIMED_KINDS
+from simharness.contracts.host import (
+    App,
+    Kind,
+    ProcessExited,
+    RecordEvent,
+    Send,
+    Slow,
+    TerminationRequested,
+    Wire,
+)
 
 
 class StreamCodec:
@@ -43,15 +51,11 @@ class StreamHost:
         return b'{"received":%d}' % self._received
 
 
-class StreamKind:
+class StreamKind(Kind):
     kind_tag = "stream"
     codec = StreamCodec()
-    accepts_worker_exit = False
-    accepts = (*AIMED_KINDS, "process_exit", "process_signal")
+    accepts = (*Kind.accepts, "peer_slow", "process_exit", "process_signal")
     uses_wall_clock = True
-
-    def validate(self, config, facts):
-        return Validated(dict(config))
 
     def new(self, context):
         return StreamHost(context)

@@ -3,13 +3,13 @@
 from collections.abc import Mapping
 from typing import Any
 
-from simharness.contracts.host import Codec, Complaint, Host, HostContext, HostKind, PeerFacts, Validated
+from simharness.contracts.host import Codec, Complaint, Host, HostContext, Kind, PeerFacts, Validated
 from simharness.contracts.mutations import AIMED_KINDS
 from simharness.core.errors import Problem, ScenarioError
 from simharness.scenario.loader import loads
 
 
-class FakeKind:
+class FakeKind(Kind):
     """Knows `rate` (an integer, default 7) and anything under `free`; accepts initial_state `up` only.
 
     A kind that accepts worker exits names all that it accepts, `peer_slow` too; another names nothing.
@@ -17,7 +17,6 @@ class FakeKind:
 
     def __init__(self, kind_tag: str, *, accepts_worker_exit: bool) -> None:
         self.kind_tag = kind_tag
-        self.accepts_worker_exit = accepts_worker_exit
         if accepts_worker_exit:
             self.accepts = (*AIMED_KINDS, "process_exit", "process_signal")
 
@@ -48,7 +47,7 @@ class Kinds:
     """`swim`-like and `stage`-like stand-ins."""
 
     def __init__(self) -> None:
-        self._kinds: dict[str, HostKind] = {
+        self._kinds: dict[str, Kind] = {
             "plain": FakeKind("plain", accepts_worker_exit=False),
             "worker": FakeKind("worker", accepts_worker_exit=True),
         }
@@ -56,7 +55,7 @@ class Kinds:
     def names(self) -> tuple[str, ...]:
         return tuple(sorted(self._kinds))
 
-    def get(self, name: str) -> HostKind | None:
+    def get(self, name: str) -> Kind | None:
         return self._kinds.get(name)
 
 

@@ -1,4 +1,4 @@
-"""The table that the peers of one system share, and the rules across them (`HostKind.table`, `HostKind.validate_group`)."""
+"""The table that the peers of one system share, and the rules across them (`Kind.table`, `Kind.validate_group`)."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -9,7 +9,7 @@ import tomli_w
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.contracts.host import Complaint, GroupComplaint, HostKind, PeerFacts, Validated
+from simharness.contracts.host import Complaint, GroupComplaint, Kind, PeerFacts, Validated
 from simharness.contracts.scenario import PeerDecl, Scenario
 from simharness.core.errors import ScenarioError
 from simharness.scenario.emit import emit
@@ -59,7 +59,7 @@ class JobKinds:
 
     def __init__(self) -> None:
         self.asked: list[str] = []
-        self._kinds: dict[str, HostKind] = {
+        self._kinds: dict[str, Kind] = {
             "hub": Job("hub", accepts_worker_exit=False),
             "hand": Job("hand", accepts_worker_exit=False),
             "lonely": FakeKind("lonely", accepts_worker_exit=False),
@@ -68,7 +68,7 @@ class JobKinds:
     def names(self) -> tuple[str, ...]:
         return tuple(sorted(self._kinds))
 
-    def get(self, name: str) -> HostKind | None:
+    def get(self, name: str) -> Kind | None:
         self.asked.append(name)
         return self._kinds.get(name)
 

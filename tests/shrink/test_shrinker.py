@@ -12,6 +12,7 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.contracts.assertions import EventCount, PeerDetectedDeadWithin
 from simharness.contracts.checks import Finding, RunTrace, check, with_parameters
+from simharness.contracts.host import Kind
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import (
     ClockDrift,
@@ -281,11 +282,10 @@ def fragile(message: Any, now_ns: int) -> Any:
 FRAGILE_LINE = fragile.__code__.co_firstlineno + 2
 
 
-class Fragile:
+class Fragile(Kind):
     """A kind like echo, which breaks at the first message that it gets."""
 
     kind_tag = "fragile"
-    accepts_worker_exit = False
 
     def __init__(self) -> None:
         found = Kinds().get("echo")

@@ -10,6 +10,7 @@ from simharness.contracts.host import (
     Host,
     HostContext,
     HostMessage,
+    Kind,
     PeerFacts,
     RecordEvent,
     Send,
@@ -86,12 +87,11 @@ class ParityHost:
         return canonical_json.compact({"members": {}, "self_incarnation": 0} | counters)
 
 
-class ParityKind:
+class ParityKind(Kind):
     """`kind_config`: `peers`, the list of peers that the host sends to. The host itself is skipped."""
 
     kind_tag = "parity_stub"
     codec = ParityCodec()
-    accepts_worker_exit = False
     event_kinds = ("app_recv", "send_failed_recv", "tick_record", "timer_recv")
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.host import Complaint, GroupComplaint, HostContext, PeerFacts, Validated, Wire
+from simharness.contracts.host import Complaint, GroupComplaint, HostContext, Kind, PeerFacts, Validated, Wire
 from simharness.contracts.scenario import PeerDecl
 from simharness.core.units import NS_PER_MS
 from simharness.scenario.kind_config import ConfigReader
@@ -58,7 +58,7 @@ class RaftCodec:
         return 0
 
 
-class RaftKind:
+class RaftKind(Kind):
     """One of the two kinds. The table `[raft]` of a scenario configures all servers and clients.
 
     | field | meaning |
@@ -72,7 +72,6 @@ class RaftKind:
     | `pause_ns` | the longest pause of a client between two operations |
     """
 
-    accepts_worker_exit = False
     table = "raft"
     codec = RaftCodec()
 

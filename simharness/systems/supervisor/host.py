@@ -14,6 +14,7 @@ from simharness.contracts.host import (
     Host,
     HostContext,
     HostMessage,
+    Kind,
     PeerFacts,
     RecordEvent,
     ScheduleTimer,
@@ -125,7 +126,7 @@ class SupervisorHost:
         return [*map(RecordEvent, checks.take()), Halt()]
 
 
-class SupervisorKind:
+class SupervisorKind(Kind):
     """`kind_config`: any field of a profile (the others are drawn from the seed), `defects`, `schedule`. Starts "fresh".
 
     No mutation may be aimed at it: the schedule of the world contains the faults of processes and machines.
@@ -134,7 +135,6 @@ class SupervisorKind:
     kind_tag = "supervisor"
     initial_state = "fresh"
     codec = NoMessages()
-    accepts_worker_exit = False
     accepts: tuple[str, ...] = ()
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:

@@ -4,8 +4,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.contracts.host import Complaint, HostContext, PeerFacts, Validated
-from simharness.contracts.mutations import AIMED_KINDS
+from simharness.contracts.host import Complaint, HostContext, Kind, PeerFacts, Validated
 from simharness.systems.swim.config import resolve
 
 if TYPE_CHECKING:
@@ -18,24 +17,17 @@ EVENT_KINDS: Final = (
 )
 
 
-def state_of(_host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:
-    """Return which peer an event declares Alive, Suspect or Dead."""
-    return (event["peer"], event["to"]) if event["kind"] == "SwimTransition" else None
-
-
-class SwimKind:
+class SwimKind(Kind):
     """`kind_config`: see `systems.swim.config`. `initial_state`: `alive` knows every member, `joining` knows only its seeds."""
 
     kind_tag = "swim"
     initial_state = "alive"
     uses_wall_clock = True
-    accepts_worker_exit = False
-    accepts = AIMED_KINDS
+    accepts = (*Kind.accepts, "peer_slow")
     event_kinds = EVENT_KINDS
-    state_of = staticmethod(state_of)
 
     @cached_property
-    def codec(self) -> "Codec":
+    def codec(self) -> "Codec":  # type: ignore[override]  # a cached property can be set
         """The SWIM codec."""
         from simharness.systems.swim.host_codec import SwimCodec  # noqa: PLC0415  # `check` must not import the node
 
@@ -55,6 +47,11 @@ class SwimKind:
         )
         complaints += [Complaint(f"kind_config.{field}", rule) for field, rule in found]
         return Validated(resolved or {}, tuple(complaints))
+
+    def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:
+        """Return which peer an event declares Alive, Suspect or Dead."""
+        del host
+        return (event["peer"], event["to"]) if event["kind"] == "SwimTransition" else None
 
     def new(self, context: HostContext) -> "Host":
         """Build one instance."""

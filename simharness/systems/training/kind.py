@@ -4,8 +4,7 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.contracts.host import Complaint, GroupComplaint, HostContext, PeerFacts, Validated
-from simharness.contracts.mutations import AIMED_KINDS
+from simharness.contracts.host import Complaint, GroupComplaint, HostContext, Kind, PeerFacts, Validated
 from simharness.contracts.scenario import PeerDecl
 from simharness.systems.training.config import HUB_KIND, MAX_WORKERS, WORKER_KIND
 from simharness.systems.training.kind_config import group_rules, resolve
@@ -20,12 +19,11 @@ NO_NUMPY: Final = (
 )
 
 
-class TrainKind:
+class TrainKind(Kind):
     """One of the two kinds. `kind_config`: see `systems.training.kind_config`; it is the same for every peer of the job."""
 
     initial_state = STATE
     uses_wall_clock = True
-    accepts_worker_exit = False
     table = "training"
     evidence_tags = ("READY", "PUSH", "CHUNK", "VIEW")
 
@@ -33,7 +31,7 @@ class TrainKind:
         self.kind_tag, self.accepts = kind_tag, accepts
 
     @cached_property
-    def codec(self) -> "Codec":
+    def codec(self) -> "Codec":  # type: ignore[override]  # a cached property can be set
         """The codec of the job's messages."""
         from simharness.systems.training.host import TrainCodec  # noqa: PLC0415  # `check` must not import the system
 
@@ -94,7 +92,5 @@ def has_numpy() -> bool:
     return True
 
 
-KIND_WORKER: Final = TrainKind(WORKER_KIND, (*AIMED_KINDS, "process_signal"))
-KIND_HUB: Final = TrainKind(
-    HUB_KIND, tuple([kind for kind in AIMED_KINDS if kind != "peer_slow"])
-)  # it computes nothing
+KIND_WORKER: Final = TrainKind(WORKER_KIND, (*Kind.accepts, "peer_slow", "process_signal"))
+KIND_HUB: Final = TrainKind(HUB_KIND, Kind.accepts)  # it computes nothing

@@ -1,14 +1,15 @@
 """The host kind `stage`, with the validation of its `kind_config` (§6A, §8.2). It imports no host, so that `check` stays fast."""
 
 from collections.abc import Mapping
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.contracts.host import Complaint, HostContext, PeerFacts, Validated
+from simharness.contracts.host import Complaint, HostContext, Kind, PeerFacts, Validated
 from simharness.contracts.mutations import AIMED_KINDS
 from simharness.core.units import U63_MAX
 from simharness.scenario.kind_config import ConfigReader
 from simharness.systems.swim.config import MAX_TEXT_BYTES, json_text_bytes, resolve
-from simharness.systems.swim.kind import EVENT_KINDS, state_of
+from simharness.systems.swim.kind import EVENT_KINDS
 from simharness.systems.swim.kind import KIND as SWIM
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ _WORKER_FIELDS: Final = (
 )
 
 
-class StageKind:
+class StageKind(Kind):
     """`kind_config`: `name`, `address`, and two optional tables.
 
     `node` is a SWIM table (ruling S2). `subprocess` is the script of the worker process. Its fields are:
@@ -38,13 +39,11 @@ class StageKind:
     kind_tag = "stage"
     initial_state = "cold"
     uses_wall_clock = True
-    accepts_worker_exit = True
     accepts = AIMED_KINDS
     event_kinds = (
         *("SubprocessExited", "SubprocessSpawned", "register_name", "stage_lifecycle", "worker_exited", "worker_ready"),
         *EVENT_KINDS,
     )
-    state_of = staticmethod(state_of)
     live_process = "simharness.systems.swim.stage.live.process:StageProcess"
     always_rebuilt = True
     """A stage runs only once.
@@ -52,8 +51,8 @@ class StageKind:
     A resurrection always creates a new, cold stage, whatever `preserve_state` says (§6A.2, ruling E25).
     """
 
-    @property
-    def codec(self) -> "Codec":
+    @cached_property
+    def codec(self) -> "Codec":  # type: ignore[override]  # a cached property can be set
         """The codec of the embedded node. A stage without a node sends no messages and refuses received ones (§6A.5)."""
         return SWIM.codec
 
@@ -72,6 +71,10 @@ class StageKind:
         if "subprocess" in config:
             resolved["subprocess"] = _subprocess(reader, config["subprocess"], shared=shared)
         return Validated(resolved, tuple(reader.complaints))
+
+    def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:
+        """Return what the embedded node reports."""
+        return SWIM.state_of(host, event)
 
     def new(self, context: HostContext) -> "Host":
         """Build one instance."""

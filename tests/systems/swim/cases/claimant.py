@@ -2,10 +2,10 @@
 
 import hashlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.contracts.host import Action, HostContext, PeerFacts, Send, Validated
+from simharness.contracts.host import Action, HostContext, Kind, Send
 from simharness.registry import Kinds
 from simharness.systems.swim.host_codec import Malformed, SwimCodec
 from tests.systems.swim.cases.base import Document
@@ -51,15 +51,11 @@ class _Claimant:
         return b"{}"
 
 
-class ClaimantKind:
+class ClaimantKind(Kind):
     """`kind_config`: script, a list of claims as arrays; tag, the type of the messages that carry them."""
 
     kind_tag = NAME
     codec = SwimCodec()
-    accepts_worker_exit = False
-
-    def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        return Validated(dict(config))
 
     def new(self, context: HostContext) -> _Claimant:
         return _Claimant(context.host_id, [Claim(*row) for row in context.config["script"]], context.config["tag"])

@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.contracts.host import HostKind, ScheduleTimer, WorkerExited
+from simharness.contracts.host import Kind, ScheduleTimer, WorkerExited
 from simharness.contracts.mutations import WorkerExit
 from simharness.live.channel import Go, Setup
 from simharness.live.peer import PeerProcess, declared
@@ -23,7 +23,7 @@ class StageProcess(PeerProcess):
     process.
     """
 
-    def __init__(self, setup: Setup, go: Go, out_fd: int, kind: HostKind) -> None:
+    def __init__(self, setup: Setup, go: Go, out_fd: int, kind: Kind) -> None:
         super().__init__(setup, go, out_fd, kind)
         self._script: dict[str, Any] | None = declared(setup).kind_config.get("subprocess")
         self._worker: subprocess.Popen[bytes] | None = None

@@ -1,0 +1,88 @@
+"""The public names: they exist, they load lazily, and a type checker finds mistakes in their use."""
+
+import inspect
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import simharness as sim
+from simharness.properties.faults import Swarm, _SwarmOptions
+from simharness.properties.topologies import _MeshOptions
+
+ROOT = Path(__file__).parent.parent
+
+_PROJECT = """
+import simharness as sim
+
+class Host:
+    def __init__(self, context: sim.HostContext) -> None:
+        self.id, self.kind_tag = context.host_id, "mine"
+    def tick(self, now_ns: int) -> list[sim.Action]:
+        return []
+    def recv(self, message: sim.HostMessage, now_ns: int) -> list[sim.Action]:
+        return [sim.Send(message.sender, message.message)] if isinstance(message, sim.App) else []
+    def snapshot(self) -> bytes:
+        return b"{}"
+
+JSON = sim.JsonKind("json", Host)
+
+class Mine(sim.Kind):
+    kind_tag = "mine"
+    codec = JSON.codec
+    accepts = (*sim.Kind.accepts, sim.PEER_SLOW)
+    def new(self, context: sim.HostContext) -> sim.Host:
+        return Host(context)
+
+class Wrong(sim.Kind):
+    ticks = "no"  # assignment
+
+sim.swarm(sim.RESTART, peers=[JSON], duration_ms=sim.ints(1, 2))
+sim.rings({JSON: 2, Mine(): sim.ints(1, 2)}, link=sim.links(latency_ms=3))
+Wrong()  # abstract
+sim.RESTRAT  # attr-defined
+sim.swarm(sim.RESTART, duration=sim.ints(1, 2))  # call-arg
+sim.meshes(JSON, peer=3)  # call-arg
+sim.rings(JSON, peer=3)  # call-arg
+sim.relayed(JSON, tick_ms="3")  # arg-type
+sim.links(latency=3)  # call-arg
+sim.scenarios(sim.meshes(), fault=sim.swarm())  # call-arg
+"""
+
+
+def test_every_public_name_exists() -> None:
+    """The list is read from the source, so a name that moved would fail only at its first use."""
+    assert {"Action", "HostMessage", "Kind", "RESTART"} < set(sim.__all__) == set(dir(sim))
+    for name in sim.__all__:
+        getattr(sim, name)
+    with pytest.raises(AttributeError, match="has no attribute 'RESTRAT'"):
+        _ = sim.RESTRAT
+
+
+def test_the_names_of_a_host_load_neither_hypothesis_nor_the_engine() -> None:
+    """`simharness check` imports the module of a user's kind."""
+    code = "import sys, simharness as sim; sim.Send, sim.Kind, sim.JsonKind, sim.check; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    assert not {"hypothesis", "simharness.engine"} & set(loaded.split())
+
+
+def test_typed_options_name_the_arguments_that_they_pass_on() -> None:
+    """A new argument that is missing here would be a false alarm of the type checker."""
+    assert ("kinds", "peers", *_SwarmOptions.__annotations__) == Swarm.__struct_fields__
+    assert {"kind", "shape", *_MeshOptions.__annotations__} == set(inspect.signature(sim.meshes).parameters)
+
+
+@pytest.mark.slow
+def test_mypy_reports_the_mistakes_of_a_project_and_nothing_else(tmp_path: Path) -> None:
+    """Each line with a comment has the error that the comment names."""
+    pytest.importorskip("mypy")
+    file = tmp_path / "project.py"
+    file.write_text(_PROJECT, "utf-8")
+    options = ["--strict", "--follow-imports=silent", "--cache-dir", str(tmp_path / "cache")]
+    command = [sys.executable, "-m", "mypy", *options, str(file)]
+    output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout
+    lines = enumerate(_PROJECT.splitlines(), 1)
+    expected = [(str(number), line.partition("  # ")[2]) for number, line in lines if "  # " in line]
+    assert re.findall(r"project\.py:(\d+): error: .* \[([\w-]+)\]", output) == expected, output
