@@ -8,24 +8,24 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.contracts.assertions import (
-    AllAliveAt,
-    Assertion,
-    ConvergenceAfter,
-    NameResolvesWithin,
-    NoDeadWhenProbesOk,
-    NoFlapWhileProbesOk,
-)
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import Heal, LossBurst, Mutation, Partition, RelayPeerConnDown
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.properties import session_options
-from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.number_strategies import seeds
 from simharness.properties.session_options import KINDS, Options
 from simharness.properties.spaces import Numbers
 from simharness.scenario.emit import emit
 from simharness.simulation import simulate
+from simharness.systems.swim.assertions import (
+    AllAliveAt,
+    ConvergenceAfter,
+    NameResolvesWithin,
+    NoDeadWhenProbesOk,
+    NoFlapWhileProbesOk,
+)
 from simharness.systems.swim.strategies import OWN_RELAY, RELAY, behind, swim_cluster
 
 # --- battery A ----------------------------------------------------------------------------------------------------------

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 
 import simharness as sim
-from simharness.contracts.assertions import Assertion, ConvergenceAfter
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
 from simharness.core.units import NS_PER_MS
-from simharness.properties import assertion_templates
-from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.spaces import Numbers
+from simharness.systems.swim.assertions import ConvergenceAfter, NoDeadWhenProbesOk, NoFlapWhileProbesOk
 from simharness.systems.swim.strategies import swim_cluster, swim_meshes
 
 _JOINED_MS, _END_MS = 10_000, 25_000
@@ -108,8 +108,8 @@ class MeshUnderFaults(sim.SimulationMachine):
         sim.PARTITION, sim.HEAL, sim.LOSS_BURST, sim.LATENCY_SPIKE, sim.PEER_KILL, sim.PEER_RESURRECT, events=None
     )
     assertions = (
-        assertion_templates.NoFlapWhileProbesOk.each_peer(),
-        assertion_templates.ConvergenceAfter.in_quiet_phase(within_ms=20_000),
+        NoFlapWhileProbesOk.each_peer(),
+        ConvergenceAfter.in_quiet_phase(within_ms=20_000),
     )
     quiet_ms = 20_000
     max_duration_ms = 10_000
@@ -130,8 +130,8 @@ class MeshUnderShortFaults(sim.SimulationMachine):
         sim.LOSS_BURST, sim.LATENCY_SPIKE, duration_ms=sim.ints(100, 1_500), factor_x100=sim.ints(150, 600), events=None
     )
     assertions = (
-        assertion_templates.NoFlapWhileProbesOk.each_peer(),
-        assertion_templates.NoDeadWhenProbesOk.each_peer(),
+        NoFlapWhileProbesOk.each_peer(),
+        NoDeadWhenProbesOk.each_peer(),
     )
     quiet_ms = 6_000
     max_duration_ms = 8_000

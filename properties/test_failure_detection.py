@@ -5,15 +5,15 @@ from collections.abc import Iterator
 import pytest
 
 import simharness as sim
+from simharness.assertions.templates import Facts, Template
 from simharness.contracts.assertions import Assertion
-from simharness.contracts.assertions import PeerDetectedDeadWithin as Detected
 from simharness.contracts.mutations import PeerKill
 from simharness.core.units import NS_PER_MS
-from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.session_options import KINDS
 from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import peer_ids
 from simharness.simulation import simulate
+from simharness.systems.swim.assertions import PeerDetectedDeadWithin as Detected
 from simharness.systems.swim.checks import asked_before_dead
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 

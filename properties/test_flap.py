@@ -3,6 +3,7 @@
 from functools import partial
 
 import simharness as sim
+from simharness.systems.swim.assertions import NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.strategies import swim_cluster
 
 
@@ -28,7 +29,7 @@ class GossipFlap(sim.SpaceMachine):
             "loss_ppm": range(5_000, 30_001, 500),
         },
         build=partial(swim_cluster, duration_ms=20_000, cold_dial_ms=200, timeout_ms=200),
-        assertions=(sim.NoFlapWhileProbesOk.each_peer(), sim.SelfIncarnationBounded.each_peer(max_value=35)),
+        assertions=(NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=35)),
     )
     budget = 45
 
@@ -48,7 +49,7 @@ class GossipFlapHealthy(sim.SpaceMachine):
             "loss_ppm": range(5_000, 30_001, 500),
         },
         build=partial(swim_cluster, duration_ms=20_000, cold_dial_ms=200, timeout_ms=600),
-        assertions=(sim.NoFlapWhileProbesOk.each_peer(), sim.SelfIncarnationBounded.each_peer(max_value=2)),
+        assertions=(NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=2)),
     )
     budget = 30
 

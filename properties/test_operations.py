@@ -4,19 +4,19 @@ from collections.abc import Iterator
 from typing import Final
 
 import simharness as sim
-from simharness.contracts.assertions import (
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect, Restart
+from simharness.core.units import NS_PER_MS
+from simharness.properties.spaces import Numbers
+from simharness.properties.topologies import peer_ids
+from simharness.systems.swim.assertions import (
     AllAliveAt,
-    Assertion,
     NameResolvesWithin,
     NoDeadWhenProbesOk,
     PeerDetectedDeadWithin,
     SelfIncarnationBounded,
 )
-from simharness.contracts.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect, Restart
-from simharness.core.units import NS_PER_MS
-from simharness.properties.assertion_templates import Facts, Template
-from simharness.properties.spaces import Numbers
-from simharness.properties.topologies import peer_ids
 from simharness.systems.swim.checks import (
     gossip_outlives_failed_sends,
     only_dead_peers_declared_dead,

@@ -3,14 +3,15 @@
 from collections.abc import Iterator
 
 import simharness as sim
-from simharness.contracts.assertions import Assertion, ConvergenceAfter
-from simharness.contracts.assertions import DeadPeerResurrectsWithin as Resurrects
-from simharness.contracts.assertions import NameResolvesWithin as Resolves
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.core.units import NS_PER_MS
-from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import peer_ids
+from simharness.systems.swim.assertions import ConvergenceAfter
+from simharness.systems.swim.assertions import DeadPeerResurrectsWithin as Resurrects
+from simharness.systems.swim.assertions import NameResolvesWithin as Resolves
 from simharness.systems.swim.checks import answered_is_not_accused, back_in_two_refutes, pause_is_excused
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 import simharness as sim
-from simharness.contracts.assertions import RelayQueueDepthBounded
+from simharness.assertions.bounds import RelayQueueDepthBounded
 from simharness.contracts.links import RelayDecl
 from simharness.properties import session_options
 from simharness.properties.session_options import KINDS, Options

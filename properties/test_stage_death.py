@@ -7,23 +7,23 @@ import msgspec
 import pytest
 
 import simharness as sim
-from simharness.contracts.assertions import (
-    Assertion,
-    ConvergenceAfter,
-    NameResolvesWithin,
-    PeerDetectedDeadWithin,
-    WorkerAliveThroughout,
-)
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.host import PeerFacts
 from simharness.contracts.links import LinkPolicy
 from simharness.contracts.mutations import WorkerExit
 from simharness.contracts.scenario import MeshDecl, PeerDecl, SnapshotDecl
 from simharness.core.units import NS_PER_MS
-from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.session_options import KINDS
 from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import resolved_peer, use_kind
 from simharness.simulation import Run, simulate
+from simharness.systems.swim.assertions import (
+    ConvergenceAfter,
+    NameResolvesWithin,
+    PeerDetectedDeadWithin,
+    WorkerAliveThroughout,
+)
 from simharness.systems.swim.strategies import OWN_RELAY, behind
 
 _TICK_MS, _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 100, 1_000, 1_200, 4_000

@@ -8,18 +8,25 @@ TYPE_CHECKING = False  # as in `typing`, which is slow to import
 if TYPE_CHECKING:
     from simharness.api import load as load
     from simharness.api import run as run
+    from simharness.assertions.bounds import MessageSizeBounded as MessageSizeBounded
+    from simharness.assertions.bounds import RelayQueueDepthBounded as RelayQueueDepthBounded
+    from simharness.assertions.checker import Checker as Checker
+    from simharness.assertions.checker import Subscription as Subscription
+    from simharness.assertions.counts import EventCount as EventCount
+    from simharness.assertions.counts import EventRate as EventRate
+    from simharness.assertions.evidence_ref import EvidenceRef as EvidenceRef
     from simharness.assertions.histories.models import Model as Model
-    from simharness.contracts.assertions import AllAliveAt as AllAliveAt
-    from simharness.contracts.assertions import EventCount as EventCount
-    from simharness.contracts.assertions import EventRate as EventRate
-    from simharness.contracts.assertions import MessageSizeBounded as MessageSizeBounded
+    from simharness.assertions.named_check import with_parameters as with_parameters
+    from simharness.assertions.snapshot_view import SnapshotView as SnapshotView
+    from simharness.assertions.templates import Facts as Facts
+    from simharness.assertions.templates import Template as Template
+    from simharness.contracts.assertions import Assertion as Assertion
     from simharness.contracts.assertions import Verdict as Verdict
     from simharness.contracts.checks import Finding as Finding
     from simharness.contracts.checks import Line as Line
     from simharness.contracts.checks import RunTrace as RunTrace
     from simharness.contracts.checks import agree as agree
     from simharness.contracts.checks import check as check
-    from simharness.contracts.checks import with_parameters as with_parameters
     from simharness.contracts.disk import DiskFullError as DiskFullError
     from simharness.contracts.disk import append as append
     from simharness.contracts.disk import put as put
@@ -49,16 +56,6 @@ if TYPE_CHECKING:
     from simharness.contracts.json_kind import JsonKind as JsonKind
     from simharness.contracts.scenario import PeerDecl as PeerDecl
     from simharness.contracts.scenario import Scenario as Scenario
-    from simharness.properties.assertion_templates import AllAliveThroughout as AllAliveThroughout
-    from simharness.properties.assertion_templates import ConvergenceAfter as ConvergenceAfter
-    from simharness.properties.assertion_templates import DeadPeerResurrectsWithin as DeadPeerResurrectsWithin
-    from simharness.properties.assertion_templates import NameResolvesWithin as NameResolvesWithin
-    from simharness.properties.assertion_templates import NoDeadWhenProbesOk as NoDeadWhenProbesOk
-    from simharness.properties.assertion_templates import NoFlapWhileProbesOk as NoFlapWhileProbesOk
-    from simharness.properties.assertion_templates import PeerDetectedDeadWithin as PeerDetectedDeadWithin
-    from simharness.properties.assertion_templates import RelayQueueDepthBounded as RelayQueueDepthBounded
-    from simharness.properties.assertion_templates import SelfIncarnationBounded as SelfIncarnationBounded
-    from simharness.properties.assertion_templates import WorkerAliveThroughout as WorkerAliveThroughout
     from simharness.properties.conformance import HostKindConformance as HostKindConformance
     from simharness.properties.consistency import linearizable as linearizable
     from simharness.properties.consistency import sequentially_consistent as sequentially_consistent

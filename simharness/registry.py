@@ -5,8 +5,10 @@ group `simharness.kinds`.
 """
 
 from functools import cached_property
+from importlib import import_module
 from typing import Final
 
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.host import Kind, why_no_kind
 from simharness.core.code_reference import load_reference
 from simharness.core.errors import InputError
@@ -23,32 +25,37 @@ BUILT_IN: Final = {
     "train_hub": "simharness.systems.training.kind:KIND_HUB",
     "train_worker": "simharness.systems.training.kind:KIND_WORKER",
 }
-ASSERTIONS: Final = {
-    "all_alive_at": "simharness.assertions.catalog.alive:AllAliveAtChecker",
-    "all_alive_throughout": "simharness.assertions.catalog.alive:AllAliveThroughoutChecker",
-    "convergence_after": "simharness.assertions.catalog.convergence:ConvergenceAfterChecker",
-    "dead_peer_resurrects_within": "simharness.assertions.catalog.resurrection:DeadPeerResurrectsWithinChecker",
-    "event_count": "simharness.assertions.catalog.counts:EventCountChecker",
-    "event_rate": "simharness.assertions.catalog.counts:EventRateChecker",
-    "message_size_bounded": "simharness.assertions.catalog.bounds:MessageSizeBoundedChecker",
-    "name_resolves_within": "simharness.assertions.catalog.stages:NameResolvesWithinChecker",
-    "no_dead_when_probes_ok": "simharness.assertions.catalog.probes:NoDeadWhenProbesOkChecker",
-    "no_flap_while_probes_ok": "simharness.assertions.catalog.probes:NoFlapWhileProbesOkChecker",
-    "peer_detected_dead_within": "simharness.assertions.catalog.convergence:PeerDetectedDeadWithinChecker",
-    "relay_queue_depth_bounded": "simharness.assertions.catalog.bounds:RelayQueueDepthBoundedChecker",
-    "self_incarnation_bounded": "simharness.assertions.catalog.bounds:SelfIncarnationBoundedChecker",
-    "worker_alive_throughout": "simharness.assertions.catalog.stages:WorkerAliveThroughoutChecker",
-    "supervisor_invariants_hold": "simharness.systems.supervisor.checks:SupervisorInvariantsHoldChecker",
-    "supervisor_settles_within": "simharness.systems.supervisor.checks:SupervisorSettlesWithinChecker",
-    "train_progress": "simharness.systems.training.checks.step_order:TrainProgressChecker",
-    "train_provenance": "simharness.systems.training.checks.provenance:TrainProvenanceChecker",
-    "train_replicas_identical": "simharness.systems.training.checks.replicas:TrainReplicasIdenticalChecker",
-    "train_sample_accounting": "simharness.systems.training.checks.samples:TrainSampleAccountingChecker",
-    "train_step_order": "simharness.systems.training.checks.step_order:TrainStepOrderChecker",
-    "train_update_matches_reference": "simharness.systems.training.checks.update:TrainUpdateMatchesReferenceChecker",
-    "train_weights": "simharness.systems.training.checks.samples:TrainWeightsChecker",
+GENERIC_ASSERTIONS: Final = {
+    "message_size_bounded": "simharness.assertions.bounds:MessageSizeBounded",
+    "event_count": "simharness.assertions.counts:EventCount",
+    "event_rate": "simharness.assertions.counts:EventRate",
+    "relay_queue_depth_bounded": "simharness.assertions.bounds:RelayQueueDepthBounded",
 }
-"""The checker of each kind of assertion."""
+SWIM_ASSERTIONS: Final = {
+    "all_alive_at": "simharness.systems.swim.assertions:AllAliveAt",
+    "all_alive_throughout": "simharness.systems.swim.assertions:AllAliveThroughout",
+    "convergence_after": "simharness.systems.swim.assertions:ConvergenceAfter",
+    "dead_peer_resurrects_within": "simharness.systems.swim.assertions:DeadPeerResurrectsWithin",
+    "name_resolves_within": "simharness.systems.swim.assertions:NameResolvesWithin",
+    "no_dead_when_probes_ok": "simharness.systems.swim.assertions:NoDeadWhenProbesOk",
+    "no_flap_while_probes_ok": "simharness.systems.swim.assertions:NoFlapWhileProbesOk",
+    "peer_detected_dead_within": "simharness.systems.swim.assertions:PeerDetectedDeadWithin",
+    "self_incarnation_bounded": "simharness.systems.swim.assertions:SelfIncarnationBounded",
+    "worker_alive_throughout": "simharness.systems.swim.assertions:WorkerAliveThroughout",
+}
+TRAINING_ASSERTIONS: Final = {
+    "train_update_matches_reference": "simharness.systems.training.assertions:TrainUpdateMatchesReference",
+    "train_replicas_identical": "simharness.systems.training.assertions:TrainReplicasIdentical",
+    "train_sample_accounting": "simharness.systems.training.assertions:TrainSampleAccounting",
+    "train_step_order": "simharness.systems.training.assertions:TrainStepOrder",
+    "train_weights": "simharness.systems.training.assertions:TrainWeights",
+    "train_provenance": "simharness.systems.training.assertions:TrainProvenance",
+    "train_progress": "simharness.systems.training.assertions:TrainProgress",
+}
+SUPERVISOR_ASSERTIONS: Final = {
+    "supervisor_invariants_hold": "simharness.systems.supervisor.checks:SupervisorInvariantsHold",
+    "supervisor_settles_within": "simharness.systems.supervisor.checks:SupervisorSettlesWithin",
+}
 PLANTED_BUGS: Final = {
     "raft": "simharness.systems.raft.planted_bugs:BUGS",
     "supervisor": "simharness.systems.supervisor.planted_bugs:BUGS",
@@ -57,6 +64,38 @@ PLANTED_BUGS: Final = {
 }
 """System to its planted bugs, see `simharness.properties.planted_bugs` (ruling K1)."""
 GROUP: Final = "simharness.kinds"
+
+_NAMED_CHECK: Final = "simharness.assertions.named_check:NamedCheck"
+
+
+def assertion_table() -> dict[str, str]:
+    """Return the `module:Class` of every registered assertion, by its name in scenario files."""
+    return GENERIC_ASSERTIONS | SWIM_ASSERTIONS | TRAINING_ASSERTIONS | SUPERVISOR_ASSERTIONS
+
+
+def assertion_class(name: str) -> type[Assertion] | None:
+    """Return the class of the assertion called `name`, or None if nothing registers it. Its module is imported on first use.
+
+    A reference to a user's code, `module:name`, gives `NamedCheck`. That code is not imported here.
+
+    Raises:
+        InputError: If the registered class cannot be imported, or is not an assertion of that name.
+    """
+    target = _NAMED_CHECK if ":" in name else GENERIC_ASSERTIONS.get(name) or assertion_table().get(name)
+    if target is None:
+        return None
+    module, _, attribute = target.partition(":")
+    try:
+        # Not `load_reference`: it searches the working directory first, and that may be a stranger's bundle.
+        loaded = getattr(import_module(module), attribute)
+    except (ImportError, AttributeError) as error:
+        raise InputError(file=target, field=f"assertion {name}", rule=f"{target} cannot be loaded: {error}") from error
+    if not (
+        isinstance(loaded, type) and issubclass(loaded, Assertion) and loaded.__struct_config__.tag in (name, None)
+    ):
+        rule = f'{target} must be a subclass of simharness.Assertion with tag="{name}"'
+        raise InputError(file=target, field=f"assertion {name}", rule=rule)
+    return loaded
 
 
 class Kinds:

@@ -4,7 +4,6 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
-from simharness.assertions.context import from_scenario
 from simharness.assertions.evaluation import EVENTS, Evaluation
 from simharness.bundle.digest import event_lines, events_digest, in_time
 from simharness.bundle.event_encoding import snapshot_object
@@ -16,11 +15,12 @@ from simharness.contracts.component_protocols import DeliveryObserver
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.program_events import as_logged
 from simharness.contracts.records import Record, SnapshotRecord
-from simharness.contracts.scenario import Scenario, with_default_assertions
+from simharness.contracts.scenario import Scenario
 from simharness.contracts.termination import Termination
 from simharness.core.errors import EngineAbort
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.runner import engine_for
+from simharness.scenario.default_assertions import with_default_assertions
 
 
 class Run:
@@ -127,7 +127,7 @@ def in_bundle_order(records: Iterable[Record]) -> Ordered:
 
 def evaluate(scenario: Scenario, ordered: Ordered, termination: Termination) -> Evaluation:
     """Pass a finished run to the checkers of its assertions. The snapshots of an instant come after its events."""
-    evaluation = Evaluation(from_scenario(scenario))
+    evaluation = Evaluation(scenario)
     router = evaluation.router
     events, snapshots = ordered
     waiting = iter(snapshots)

@@ -129,7 +129,7 @@ def test_no_module_imports_itself_through_others() -> None:
         ("systems/swim/kind.py", "from simharness.systems.swim.config import resolve", True),
         ("systems/swim/kind.py", "from simharness.engine.engine import Engine", True),
         ("systems/swim/kind.py", "from simharness.systems.raft import raft", False),
-        ("scenario/loader.py", "from simharness.registry import Kinds", False),
+        ("scenario/loader.py", "from simharness.assertions import checker", False),
         ("runner.py", "from simharness.engine.engine import Engine", True),
         ("runner.py", "from simharness.cli import main", False),
         ("__main__.py", "from simharness.cli import main", True),

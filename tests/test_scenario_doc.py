@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from simharness.contracts.assertions import ASSERTION_TYPES
 from simharness.contracts.host import accepted
 from simharness.contracts.links import LinkPolicy, RelayDecl
 from simharness.contracts.mutations import MUTATION_TYPES, kind_of
@@ -19,6 +18,7 @@ from simharness.scenario.schema import spec_of
 from simharness.systems.swim.config import ALIASES, FIELDS, Defect
 from simharness.systems.training import kind_config as training
 from simharness.systems.training.config import TrainingDefect
+from tests.assertions.registered import ASSERTION_TYPES
 from tests.documents import ROOT, Block, blocks
 
 DOCUMENT = "docs/scenario.md"

@@ -6,10 +6,11 @@ from typing import Final
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.contracts.assertions import Assertion, TrainProgress
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
 from simharness.core.units import NS_PER_MS
-from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.faults import Swarm
+from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_jobs
 
 STEP_MS: Final = st.sampled_from((1, 5, 20, 60, 150, 400))

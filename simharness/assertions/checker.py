@@ -8,8 +8,8 @@ snapshot and an event of one instant. A checker therefore judges an instant only
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from simharness.assertions.mark import Mark
-from simharness.assertions.snapshot_view import Shown
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.assertions.snapshot_view import SnapshotView
 from simharness.contracts.assertions import Outcome
 from simharness.contracts.checks import Line  # noqa: TC001  # the router loads it anyway
 
@@ -49,22 +49,42 @@ class Board:
 
 
 class Checker:
-    """The checker of one assertion.
+    """The state of one assertion in one run. `Assertion.checker` creates it.
 
-    Args:
-        board: Where to report.
-        place: The index of the assertion in declared order.
+    A subclass subscribes to events, and calls `conclude` as soon as no later record can change the outcome.
+
+    Example:
+        >>> class OverdraftChecker(sim.Checker):
+        ...     def subscriptions(self):
+        ...         return (sim.Subscription("Overdrawn", "", "", self.on_overdrawn),)
+        ...
+        ...     def on_overdrawn(self, at_ns, host, event, key):
+        ...         self.violated(sim.EvidenceRef(at_ns, "", key))
+        ...
+        ...     def on_end(self, end_ns, *, cut):
+        ...         self.conclude("Inconclusive" if cut else "Pass")
     """
 
     keeps_listening = False
     """Whether the checker still needs records after its outcome is final, to improve the evidence."""
 
-    def __init__(self, board: Board, place: int) -> None:
-        self._board, self._place = board, place
+    def __init__(self) -> None:
+        self._board, self._index = Board(), 0
         self.outcome: Outcome | None = None
-        self.evidence: tuple[Mark, ...] = ()
+        self.evidence: tuple[EvidenceRef, ...] = ()
         self.note = ""
         """An explanation of the outcome, where the cited records do not explain it."""
+        self.failing_index = -1
+        """Which record of the evidence is the failing one: -1 for the last, 0 for the first."""
+
+    def attach(self, board: Board, index: int) -> None:
+        """Join an evaluation as its assertion number `index`. What the constructor has requested moves to the shared board."""
+        board.wakes += [(at_ns, index) for at_ns, _ in self._board.wakes]
+        if self.outcome is not None:
+            board.finals.append(index)
+        if board.lines is None:
+            board.lines = self._board.lines
+        self._board, self._index = board, index
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Return the events that this checker reads. A later call may not add a kind: a run may have stopped building it."""
@@ -78,11 +98,11 @@ class Checker:
         """Return the host whose first record this checker waits for."""
         return None
 
-    def on_snapshot(self, at_ns: int, host: str, shown: Shown, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
         """Handle a snapshot of one of the `snapshot_hosts`."""
         raise NotImplementedError  # a subclass that asks for this call defines it
 
-    def on_presence(self, mark: Mark) -> None:
+    def on_presence(self, mark: EvidenceRef) -> None:
         """Handle a record of the awaited host: its first one, and the others of that instant."""
         raise NotImplementedError  # a subclass that asks for this call defines it
 
@@ -101,21 +121,21 @@ class Checker:
 
     def wake(self, at_ns: int) -> None:
         """Request a call of `on_passed(at_ns)`."""
-        self._board.wakes.append((at_ns, self._place))
+        self._board.wakes.append((at_ns, self._index))
 
-    def listen_anew(self) -> None:
+    def resubscribe(self) -> None:
         """Make the router read the subscriptions again, from the next instant on."""
         self._board.stale = True
 
-    def conclude(self, outcome: Outcome, *evidence: Mark) -> None:
+    def conclude(self, outcome: Outcome, *evidence: EvidenceRef) -> None:
         """Make the outcome final."""
         assert self.outcome is None
         assert evidence or outcome != "Fail", "a Fail names what is responsible"
         self.outcome, self.evidence = outcome, evidence
-        self._board.finals.append(self._place)
-        self.listen_anew()
+        self._board.finals.append(self._index)
+        self.resubscribe()
 
-    def violated(self, mark: Mark) -> None:
+    def violated(self, mark: EvidenceRef) -> None:
         """Fail because of the record `mark`. Of several violations in one instant, cite the one that sorts first."""
         if self.outcome is None:
             self.conclude("Fail", mark)
@@ -123,9 +143,9 @@ class Checker:
             self.evidence = (mark,)
 
 
-def whole_stream(at_ns: int) -> Mark:
+def whole_stream(at_ns: int) -> EvidenceRef:
     """Return the evidence for an event that is missing from the event stream at `at_ns`."""
-    return Mark(at_ns, "", WHOLE_STREAM)
+    return EvidenceRef(at_ns, "", WHOLE_STREAM)
 
 
 def mutation_of(event: Payload) -> Payload:

@@ -4,9 +4,11 @@ import inspect
 import re
 from typing import Any, Final
 
-from simharness.contracts.assertions import ASSERTION_TYPES, Verdict
+from simharness.assertions.named_check import NamedCheck
+from simharness.contracts.assertions import Verdict
 from simharness.core.code_reference import load_reference
 from simharness.core.units import NS_PER_MS
+from simharness.registry import assertion_class
 
 _REFERENCE: Final = re.compile(r" \((ruling|§)[^)]*\)")
 
@@ -16,8 +18,10 @@ def claim_of(verdict: Verdict) -> str:
 
     References are left out, and so is text about parameters without a value.
     """
-    assertion = {str(of.__struct_config__.tag): of for of in ASSERTION_TYPES}.get(verdict.kind)
-    paragraph = (inspect.getdoc(assertion or load_reference(verdict.kind)) or "").partition("\n\n")[0]
+    assertion = assertion_class(verdict.kind)
+    if assertion is NamedCheck:
+        assertion = load_reference(verdict.kind)
+    paragraph = (inspect.getdoc(assertion) or "").partition("\n\n")[0]
     claim = _REFERENCE.sub("", " ".join(paragraph.split()))
     for name, value in verdict.parameters.items():
         claim = claim.replace(f"`{name}`", _plain(name, value))

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from heapq import heappop, heappush
 
 from simharness.assertions.checker import Board, Checker, Handler, Payload
-from simharness.assertions.mark import Mark
-from simharness.assertions.snapshot_view import Shown
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.assertions.snapshot_view import SnapshotView
 from simharness.contracts.checks import Line
 from simharness.contracts.program_events import as_logged
 
@@ -35,7 +35,7 @@ class EventRouter:
         if at_ns > self._now_ns:
             self.advance(at_ns)
         if host in self._awaited and kind_tag == self._kinds.get(host):
-            self._present(host, Mark(at_ns, "", key))
+            self._present(host, EvidenceRef(at_ns, "", key))
         kind = event.get("kind")
         if self._board.lines is not None:
             self._board.lines.append(Line(key, at_ns, host, str(kind), as_logged(kind_tag, event)))
@@ -60,8 +60,8 @@ class EventRouter:
         if at_ns > self._now_ns:
             self.advance(at_ns)
         if host in self._awaited:
-            self._present(host, Mark(at_ns, host, key))
-        shown = Shown(snapshot)
+            self._present(host, EvidenceRef(at_ns, host, key))
+        shown = SnapshotView(snapshot)
         for checker in self._snapshots.get(host, ()):
             checker.on_snapshot(at_ns, host, shown, key)
 
@@ -91,7 +91,7 @@ class EventRouter:
             if checker.outcome is None:
                 checker.on_end(end_ns, cut=cut)
 
-    def _present(self, host: str | None, mark: Mark) -> None:
+    def _present(self, host: str | None, mark: EvidenceRef) -> None:
         for checker in self._awaited[host]:
             checker.on_presence(mark)
 

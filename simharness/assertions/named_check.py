@@ -1,13 +1,16 @@
-"""Judges a run with a function that a scenario file names, such as a check that a user wrote."""
+"""Judges a run with code that a scenario file names as `module:name`, such as a check that a user wrote."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
-from simharness.assertions.checker import Board, Checker, whole_stream
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.contracts.assertions import NamedCheck
+import msgspec
+
+from simharness.assertions.checker import Checker, whole_stream
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.checks import Finding, Line, RunTrace
+from simharness.contracts.scenario import Scenario
+from simharness.core.code_reference import reference_of
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import describe_exception, shown
 from simharness.core.side_effects import side_effects_limited
@@ -16,15 +19,51 @@ from simharness.scenario.named_check import load_check
 _MOST_EVIDENCE = 32
 
 
-class NamedCheckChecker(Checker):
+class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None):
+    """A reference to a user's code, with parameters. The code is not imported before a run is judged."""
+
+    kind: str
+    parameters: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return the checker of a function, or that of the subclass of `Assertion` that the reference names.
+
+        Raises:
+            InputError: If the code cannot be imported, or is neither of the two.
+        """
+        code = load_check(self.kind)
+        if not isinstance(code, type):
+            return _FunctionChecker(self, scenario)
+        assertion: Any = msgspec.convert(self.parameters, code)
+        checker: Checker = assertion.checker(scenario)
+        return checker
+
+
+def with_parameters(function: Callable[..., Finding], **parameters: Any) -> NamedCheck:
+    """Return a check with parameters, as `assertions` of a property take it: `with_parameters(linearizable, model="queue")`.
+
+    Raises:
+        TypeError: If a parameter is called `kind`. In a scenario file, that field names the check.
+    """
+    if "kind" in parameters:
+        raise TypeError(
+            f"the check {function.__name__} has a parameter `kind`, which names the check itself; rename it"
+        )
+    return NamedCheck(kind=reference_of(function), parameters=parameters)
+
+
+class _FunctionChecker(Checker):
     """Calls the function with every event when the run is over. All such checkers share the events."""
 
-    def __init__(self, assertion: NamedCheck, context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
-        self._named, self._scenario = assertion, context.scenario
-        if board.lines is None:
-            board.lines = []
-        self._lines = board.lines
+    def __init__(self, assertion: NamedCheck, scenario: Scenario) -> None:
+        super().__init__()
+        self._named, self._scenario = assertion, scenario
+        self.failing_index = 0
+        self._board.lines = []
+
+    @property
+    def _lines(self) -> list[Line]:
+        return self._board.lines or []
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Judge the run.
@@ -35,7 +74,7 @@ class NamedCheckChecker(Checker):
         del cut
         judged, broken = self._found()
         if broken:
-            marks = [Mark(line.at_ns, "", line.number) for line in broken[:_MOST_EVIDENCE]]
+            marks = [EvidenceRef(line.at_ns, "", line.number) for line in broken[:_MOST_EVIDENCE]]
             self.conclude("Fail", *(marks or [whole_stream(end_ns)]))
         else:
             self.conclude("Pass" if judged else "Inconclusive")

@@ -2,11 +2,12 @@
 
 from typing import Final
 
-from simharness.assertions.context import RunContext, from_scenario
-from simharness.assertions.evaluation import Evaluation, plain
+from simharness.assertions.evaluation import Evaluation
+from simharness.assertions.named_check import NamedCheck
 from simharness.bundle.output_paths import EVENTS, SCENARIO
 from simharness.bundle.reader import Bundle
-from simharness.contracts.assertions import NamedCheck, Verdict
+from simharness.contracts.assertions import Verdict
+from simharness.contracts.scenario import Scenario
 from simharness.core.canonical_json import pretty
 from simharness.core.code_reference import may_run_code_in
 from simharness.core.safe_repr import describe_exception
@@ -24,11 +25,11 @@ def evaluate(bundle: Bundle) -> tuple[Verdict, ...]:
     Raises:
         InputError: If the bundle is malformed.
     """
-    context, line = _context(bundle), 0
+    scenario, line = _scenario(bundle), 0
     snapshots = bundle.snapshots()
     snapshot = next(snapshots, None)
     try:
-        evaluation = Evaluation(context)
+        evaluation = Evaluation(scenario)
         feed = evaluation.router
         for line, at_ns, host, kind_tag, event in bundle.events():
             while snapshot is not None and snapshot.virtual_time_ns < at_ns:
@@ -53,20 +54,20 @@ def write_verdicts(bundle: Bundle) -> tuple[Verdict, ...]:
         InputError: If the bundle is malformed or cannot be written.
     """
     verdicts = evaluate(bundle)
-    bundle.put_verdicts(pretty([plain(verdict) for verdict in verdicts]))
+    bundle.put_verdicts(pretty([verdict.as_json() for verdict in verdicts]))
     return verdicts
 
 
-def _context(bundle: Bundle) -> RunContext:
+def _scenario(bundle: Bundle) -> Scenario:
     try:
         scenario = read_resolved(bundle.scenario_text)
         for place, assertion in enumerate(scenario.assertions):
             if isinstance(assertion, NamedCheck) and may_run_code_in(str(bundle.root), assertion.kind):
                 rule = "names code in this bundle, or the working directory lies in it; a bundle brings no code"
                 raise bundle.malformed(SCENARIO, f"assertions[{place}].kind", rule)
-        return from_scenario(scenario)
     except ValueError as error:
         raise bundle.malformed(SCENARIO, "(root)", str(error).splitlines()[0]) from None
+    return scenario
 
 
 def _end(bundle: Bundle) -> tuple[int, bool]:

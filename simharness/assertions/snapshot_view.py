@@ -3,15 +3,12 @@
 from functools import cached_property
 from typing import Any, Final
 
-ALIVE: Final = "Alive"
-SUSPECT: Final = "Suspect"
-DEAD: Final = "Dead"
 MISSING: Final = "Unknown"
-"""The state of a peer for which the observer has no entry. SWIM uses the same word."""
+"""The state of a peer for which the observer has no entry."""
 
 
-class Shown:
-    """The snapshot of a host. Host kinds without a membership or a name registry show none."""
+class SnapshotView:
+    """The snapshot of a host. `body` is the whole JSON object. A host that has a view of other peers lists them under `peers`."""
 
     def __init__(self, body: dict[str, Any]) -> None:
         self.body = body
@@ -30,8 +27,3 @@ class Shown:
     def state(self, peer: str) -> str:
         """Return the state of one peer."""
         return self.states.get(peer, MISSING)
-
-    def names(self, name: str) -> bool:
-        """Tell whether the host's name registry holds `name`."""
-        registry = self.body.get("name_registry")
-        return isinstance(registry, dict) and name in registry

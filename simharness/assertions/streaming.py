@@ -1,8 +1,7 @@
 """Judges a run while it is running, with the same checkers as a finished bundle (§10.4)."""
 
-from simharness.assertions.context import from_scenario
 from simharness.assertions.evaluation import Evaluation
-from simharness.assertions.mark import Mark
+from simharness.assertions.evidence_ref import EvidenceRef
 from simharness.bundle.event_encoding import snapshot_object
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.records import Record, SnapshotRecord
@@ -13,7 +12,7 @@ class StreamingEvaluator:
     """A `LiveEvaluator`. Evidence cites records as `record:<sequence>`, because line numbers exist only after the run."""
 
     def __init__(self, scenario: Scenario) -> None:
-        self._evaluation = Evaluation(from_scenario(scenario), _cite)
+        self._evaluation = Evaluation(scenario, _cite)
         self._feed = self._evaluation.router
         self._reported = 0
 
@@ -73,5 +72,5 @@ class StreamingEvaluator:
         return tuple(verdict for verdict in self.verdicts() if verdict is not None)
 
 
-def _cite(mark: Mark) -> str:
+def _cite(mark: EvidenceRef) -> str:
     return f"record:{mark.key}"

@@ -23,7 +23,11 @@ def run(args: argparse.Namespace) -> int:
     changed = not readable or (before is not None and before != bundle.verdicts)
     if args.json:
         formatting.print_json(
-            {"bundle": printable(args.bundle), "changed": changed, "verdicts": formatting.plain(verdicts)}
+            {
+                "bundle": printable(args.bundle),
+                "changed": changed,
+                "verdicts": [verdict.as_json() for verdict in verdicts],
+            }
         )
     else:
         formatting.print_verdicts(verdicts, formatting.quotes(verdicts, bundle))

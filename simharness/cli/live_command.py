@@ -108,5 +108,5 @@ def _result(result: LiveResult) -> dict[str, Any]:
         "tick_period_ns": result.tick_period_ns,
         "believable": result.believable,
         "foreign_datagrams": result.foreign_datagrams,
-        "verdicts": formatting.plain(result.verdicts),
+        "verdicts": [verdict.as_json() for verdict in result.verdicts],
     }

@@ -266,7 +266,7 @@ def _run_one(
         "bundle": printable(str(result.bundle)),
         "digest": result.digest,
         "termination": formatting.plain(result.termination),
-        "verdicts": formatting.plain(result.verdicts),
+        "verdicts": [verdict.as_json() for verdict in result.verdicts],
     }
 
 

@@ -6,11 +6,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from simharness.contracts.assertions import NamedCheck
 from simharness.contracts.fault_ends import active_after, over_ns
 from simharness.contracts.mutations import Mutation
 from simharness.contracts.scenario import Scenario
-from simharness.core.code_reference import reference_of
 
 MARK: Final = "simharness_check"
 
@@ -66,19 +64,6 @@ def agree(lines: Sequence[Line], *, key: Callable[[Line], Any], value: Callable[
         if value(before) != value(line):
             broken += [line, before]
     return Finding(len(lines), broken)
-
-
-def with_parameters(function: Callable[..., Finding], **parameters: Any) -> NamedCheck:
-    """Return a check with parameters, as `assertions` of a property take it: `with_parameters(linearizable, model="queue")`.
-
-    Raises:
-        TypeError: If a parameter is called `kind`. In a scenario file, that field names the check.
-    """
-    if "kind" in parameters:
-        raise TypeError(
-            f"the check {function.__name__} has a parameter `kind`, which names the check itself; rename it"
-        )
-    return NamedCheck(kind=reference_of(function), parameters=parameters)
 
 
 Function = TypeVar("Function", bound=Callable[..., Finding])

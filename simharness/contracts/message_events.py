@@ -2,7 +2,6 @@
 
 from typing import Any, Final
 
-from simharness.contracts.assertions import MessageSizeBounded
 from simharness.contracts.host import Kind, Wire
 from simharness.contracts.scenario import Scenario
 
@@ -12,7 +11,7 @@ _HEAD_BYTES: Final = 20
 
 def records_sizes(scenario: Scenario, kind: Kind) -> bool:
     """Return whether the run records the sizes of a kind's messages: an assertion needs them, and the kind does not record them."""
-    judged = any(isinstance(assertion, MessageSizeBounded) for assertion in scenario.assertions)
+    judged = any(assertion.reads_message_sizes for assertion in scenario.assertions)
     return judged and "MessageSent" not in (kind.event_kinds or ())
 
 

@@ -1,14 +1,12 @@
 """The validated scenario (§8.1): the only input of a run."""
 
-from collections.abc import Iterable
 from typing import Any, Literal
 
 import msgspec
 
-from simharness.contracts.assertions import Assertion, EventCount
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.contracts.mutations import Mutation
-from simharness.contracts.program_events import PROGRAM_FAILED, PROGRAM_KIND
 from simharness.contracts.triggers import Triggered
 
 MeshShape = Literal["full", "ring", "star", "chain"]
@@ -92,22 +90,3 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 def faults_of(scenario: Scenario) -> tuple[Mutation | Triggered, ...]:
     """Return all mutations, then all that follow an event."""
     return (*scenario.mutations, *scenario.triggered)
-
-
-def default_assertions(peers: Iterable[PeerDecl], declared: Iterable[Assertion]) -> tuple[Assertion, ...]:
-    """Return what a scenario claims without saying so: no program fails (ruling V20).
-
-    A scenario that counts the failures of all its programs has replaced this claim.
-    """
-    has_own = any(
-        isinstance(assertion, EventCount) and assertion.event_kind == PROGRAM_FAILED and assertion.peer is None
-        for assertion in declared
-    )
-    has_program = any(peer.kind == PROGRAM_KIND for peer in peers)
-    return (EventCount(event_kind=PROGRAM_FAILED, max=0),) if has_program and not has_own else ()
-
-
-def with_default_assertions(scenario: Scenario) -> Scenario:
-    """Return a scenario with `default_assertions` after its own."""
-    added = default_assertions(scenario.peers, scenario.assertions)
-    return msgspec.structs.replace(scenario, assertions=(*scenario.assertions, *added)) if added else scenario

@@ -15,13 +15,14 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from simharness.contracts.assertions import ASSERTION_TYPES, Verdict
+from simharness.contracts.assertions import Verdict
 from simharness.contracts.mutations import Restart, kind_of
 from simharness.contracts.records import EventRecord, MutationRecord, Record
 from simharness.contracts.scenario import Scenario
 from simharness.core.errors import InputError
 from simharness.properties.effects import Effects
 from simharness.properties.faults import FAULTS
+from simharness.registry import assertion_table
 
 _OPEN: Final = ("drop:", "event:", "transition:")
 """Prefixes that any name may follow, because host kinds define their own events."""
@@ -30,8 +31,10 @@ DECIDED: Final = "precondition:"
 INCONCLUSIVE: Final = "inconclusive:"
 """Prefixes of the counters of verdicts, which an assertion kind follows."""
 
-COUNTERS: Final = (*FAULTS, *(f"{DECIDED}{of.__struct_config__.tag}" for of in ASSERTION_TYPES))
-"""Every counter that has a fixed name."""
+
+def fixed_counters() -> tuple[str, ...]:
+    """Return every counter that has a fixed name."""
+    return (*FAULTS, *(f"{DECIDED}{name}" for name in assertion_table()))
 
 
 def check_counter(name: str, *, file: str, field: str) -> None:
@@ -40,8 +43,8 @@ def check_counter(name: str, *, file: str, field: str) -> None:
     Raises:
         InputError: If it cannot exist. The error lists the choices.
     """
-    if name not in COUNTERS and not any(name.startswith(prefix) and name != prefix for prefix in _OPEN):
-        choices = ", ".join((*COUNTERS, *(f"{prefix}<name>" for prefix in _OPEN)))
+    if name not in fixed_counters() and not any(name.startswith(prefix) and name != prefix for prefix in _OPEN):
+        choices = ", ".join((*fixed_counters(), *(f"{prefix}<name>" for prefix in _OPEN)))
         raise InputError(file=file, field=field, rule=f"unknown counter {name!r}; choose from {choices}")
 
 

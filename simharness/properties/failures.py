@@ -203,7 +203,7 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
         return None
     about = ", ".join(f"{key}={value}" for key, value in failed.parameters.items() if key != "kind")
     headline = f"{failed.kind}({about}) is Fail at {milliseconds(failed.failed_at_ns)} in {fields['property_name']}"
-    shown = failed.evidence[:_MOST_LINES] if ":" in failed.kind else failed.evidence[-_MOST_LINES:]
+    shown = failed.evidence_near_failure(_MOST_LINES)
     report = program_report((record.host_id, record.event) for record in records if isinstance(record, EventRecord))
     return Failure(
         kind=failed.kind,

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from simharness.assertions.evaluation import plain
 from simharness.contracts.assertions import Verdict, worst_outcome
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.scenario import Scenario, faults_of
@@ -127,7 +126,7 @@ def add_to_ledger(ledger: Ledger, seed: int, result: ExampleResult) -> None:
     """Add one run to the ledger of its property: a row for each verdict, the outcomes, the counters."""
     for verdict in result.verdicts:
         ledger.outcomes[verdict.outcome] += 1
-        ledger.rows.append(compact({"example": ledger.examples, "seed": seed, **plain(verdict)}))
+        ledger.rows.append(compact({"example": ledger.examples, "seed": seed, **verdict.as_json()}))
     ledger.counters.update(result.counters)
     add_goals(ledger.goals, result.goals)
     if result.failure is not None:

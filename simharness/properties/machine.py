@@ -25,8 +25,8 @@ from simharness.core.errors import EngineAbort
 from simharness.core.limits import Limits
 from simharness.core.units import NS_PER_MS
 from simharness.properties import session_options
-from simharness.properties.assertion_templates import Declared
 from simharness.properties.coverage import needs_observer
+from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, raised
 from simharness.properties.faults import FAULTS, Swarm, swarm

@@ -3,10 +3,11 @@
 import msgspec
 from hypothesis import strategies as st
 
+from simharness.assertions.templates import Facts
 from simharness.contracts.mutations import Mutation
 from simharness.contracts.scenario import Scenario, SnapshotDecl
 from simharness.core.units import NS_PER_MS
-from simharness.properties.assertion_templates import Declared, Facts, bound, deadline_ns
+from simharness.properties.declared_assertions import Declared, bound, deadline_ns
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Swarm, swarm
 from simharness.properties.number_strategies import Number, ints, pick, value_of

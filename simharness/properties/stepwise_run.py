@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 import msgspec
 
 from simharness.assertions.streaming import StreamingEvaluator
+from simharness.assertions.templates import Facts
 from simharness.bundle.memory_sink import MemorySink
 from simharness.contracts.assertions import Verdict
 from simharness.contracts.fault_ends import end_of, ends, is_end, over_ns
@@ -17,7 +18,7 @@ from simharness.contracts.triggers import Triggered, aimed
 from simharness.core.errors import EngineAbort, InputError
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.units import NS_PER_S
-from simharness.properties.assertion_templates import Declared, Facts, bound, deadline_ns
+from simharness.properties.declared_assertions import Declared, bound, deadline_ns
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
 from simharness.properties.vacuity import Goals, goals_of_templates

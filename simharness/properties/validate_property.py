@@ -8,10 +8,12 @@ from typing import Any, ClassVar, Final
 
 from hypothesis import strategies as st
 
-from simharness.contracts.assertions import ASSERTION_TYPES, NamedCheck
+from simharness.assertions.templates import Template
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.mutations import kind_of
 from simharness.core.safe_repr import shown
-from simharness.properties.assertion_templates import Template
 from simharness.properties.faults import Swarm
+from simharness.registry import assertion_class
 
 _NEAR_PERCENT: Final = 80
 """Attributes that are at least this similar to a known name count as misspelt: the share of letters in the same order."""
@@ -84,6 +86,9 @@ def _misformed(machine: type) -> Iterator[str]:
         for place, member in enumerate(members):
             if not isinstance(member, kinds):
                 yield f"`{name}[{place}]` is {shown(member)}; it has to be {wanted}"
+            elif isinstance(member, Assertion) and assertion_class(kind_of(member)) is None:
+                reference = f"{type(member).__module__}:{type(member).__qualname__}"
+                yield f'no scenario file can name `{name}[{place}]`; give its class `tag="{reference}"`, or register it'
 
 
 def _is_computed(value: Any) -> bool:
@@ -119,7 +124,7 @@ _FORMS: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
 
 _MEMBERS: Final[Mapping[str, tuple[tuple[type, ...], str]]] = {
     "assertions": (
-        (Template, NamedCheck, FunctionType, *ASSERTION_TYPES),
+        (Template, Assertion, FunctionType),
         'an assertion, a template of one, or a check, such as `EventCount(event_kind="Spread", max=4)`',
     ),
 }

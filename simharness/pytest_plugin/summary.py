@@ -78,7 +78,7 @@ def _verdicts(counters: Mapping[str, int]) -> dict[str, tuple[int, int]]:
 
 
 def _inconclusive(kind: str, undecided: int, total: int) -> str:
-    why = "the check found no case to judge" if ":" in kind else "the run ended before the assertion was decided"
+    why = "the run had no case to judge, or ended before it was decided"
     return (
         f"{undecided} of {total} verdicts of {kind} are Inconclusive: {why}. More time may decide it (`quiet_ms`, "
         "`max_duration_ms`), or shorter and fewer faults (`swarm(..., duration_ms=...)`)"

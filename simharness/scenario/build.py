@@ -1,21 +1,13 @@
 """Builds a validated `Scenario` from a merged document. Checks every rule of §8.2 and reports all mistakes together."""
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import cache, partial
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from simharness.contracts.assertions import (
-    ASSERTION_TYPES,
-    AllAliveAt,
-    AllAliveThroughout,
-    Assertion,
-    CatalogueAssertion,
-    ConvergenceAfter,
-    EventCount,
-)
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.host import Kind, KindRegistry, PeerFacts, accepted
 from simharness.contracts.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.contracts.mutations import (
@@ -34,10 +26,11 @@ from simharness.contracts.scenario import (
     Scenario,
     ShrinkLimits,
     SnapshotDecl,
-    default_assertions,
 )
 from simharness.contracts.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, aimed
 from simharness.core.errors import InputError
+from simharness.registry import assertion_class, assertion_table
+from simharness.scenario.default_assertions import default_assertions
 from simharness.scenario.error_text import shown, type_word, unknown
 from simharness.scenario.host_ids import Names, PeerIds
 from simharness.scenario.merged_tables import SCALARS, Document
@@ -46,13 +39,11 @@ from simharness.scenario.routes import Routes, mesh_size
 from simharness.scenario.rules import (
     check_change,
     check_clock,
-    check_company,
-    check_count,
     check_instant,
     check_partition,
     check_window,
 )
-from simharness.scenario.schema import HEAD, SHRINK, TICK, Complain, Spec, read, spec_of, split_overrides
+from simharness.scenario.schema import HEAD, SHRINK, TICK, Complain, Spec, by_reference, read, spec_of, split_overrides
 
 Reconfigure = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
 """A function that takes a peer's kind and raw `kind_config`, with the kind's table merged, and returns a replacement."""
@@ -66,13 +57,7 @@ _TICK_NS: Final = 100_000_000
 _Entry = TypeVar("_Entry", bound=msgspec.Struct)
 
 
-def _by_kind(types: tuple[type[_Entry], ...]) -> Mapping[str, type[_Entry]]:
-    return {str(of.__struct_config__.tag): of for of in types}
-
-
-_MUTATIONS: Final[Mapping[str, type[Mutation]]] = _by_kind(MUTATION_TYPES)
-_AMONG_PEERS: Final = (AllAliveAt, AllAliveThroughout, ConvergenceAfter)
-_ASSERTIONS: Final[Mapping[str, type[CatalogueAssertion]]] = _by_kind(ASSERTION_TYPES)
+_MUTATIONS: Final[Mapping[str, type[Mutation]]] = {str(of.__struct_config__.tag): of for of in MUTATION_TYPES}
 
 
 class _Head(NamedTuple):
@@ -273,21 +258,26 @@ def _routes(document: Document, names: Names, default_link: LinkPolicy | None) -
     return routes
 
 
-def _tagged(
-    entry: dict[str, Any], complain: Complain, what: str, types: Mapping[str, type[_Entry]]
-) -> tuple[type[_Entry], dict[str, Any], bool] | None:
-    """Return the type of an entry, its valid values, and whether all are valid; None if its `kind` is unknown."""
+def _type_of(
+    entry: dict[str, Any],
+    complain: Complain,
+    what: str,
+    find_type: Callable[[str], type[_Entry] | None],
+    known: Callable[[], Iterable[str]],
+) -> type[_Entry] | None:
+    """Return the type that the `kind` of an entry names; None after reporting that there is none."""
     kind = entry.get("kind")
     if type(kind) is not str:
         complain("kind", "missing; this field is required" if kind is None else _not_text(kind))
-    elif kind not in types:
-        complain("kind", unknown(f"{what} kind {shown(kind)}", kind, tuple(types)))
-    else:
-        of = types[kind]
-        values, sound = read(spec_of(of), entry, complain)
-        del values["kind"]
-        return of, values, sound
-    return None
+        return None
+    try:
+        of = find_type(kind)
+    except InputError as error:
+        complain("kind", error.problem.rule)
+        return None
+    if of is None:
+        complain("kind", unknown(f"{what} kind {shown(kind)}", kind, tuple(known())))
+    return of
 
 
 def _after(entry: dict[str, Any], names: Names, complain: Complain) -> tuple[After, bool]:
@@ -323,10 +313,11 @@ def _mutations(
             if "after" in entry
             else entry
         )
-        found = _tagged(timed, complain, "mutation", _MUTATIONS)
-        if found is None:
+        of: type[Mutation] | None = _type_of(timed, complain, "mutation", _MUTATIONS.get, _MUTATIONS.keys)
+        if of is None:
             continue
-        of, values, sound = found
+        values, sound = read(spec_of(of), timed, complain)
+        del values["kind"]
         sound, written = sound and sound_after, dict(values)
         if of in (Partition, OneWayCut):
             check_partition(values, complain)
@@ -414,24 +405,27 @@ def _snapshots(document: Document, duration_ns: int | None) -> Iterator[Snapshot
 
 def _assertions(document: Document, names: Names, duration_ns: int | None) -> Iterator[Assertion]:
     for _, entry, complain in _rows(document, "assertions"):
-        kind = entry.get("kind")
-        if isinstance(kind, str) and ":" in kind:
-            from simharness.scenario.named_check import named_check  # noqa: PLC0415  # slow to import, and few files name checks
+        of = _type_of(entry, complain, "assertion", assertion_class, assertion_table)
+        if of is not None and of.__struct_config__.tag is None:  # a reference to a user's code
+            from simharness.scenario.named_check import loaded_check  # noqa: PLC0415  # slow to import, and few files name checks
 
-            named = named_check(entry, complain)
-            if named is not None:
-                yield named
+            code = loaded_check(entry, complain)
+            if code is not None and not isinstance(code, type):
+                yield by_reference(of, entry)
+            of = code if isinstance(code, type) else None
+        if of is None:
             continue
-        found = _tagged(entry, complain, "assertion", _ASSERTIONS)
-        if found is None:
+        try:
+            spec = spec_of(of)
+        except TypeError as error:
+            complain("kind", f"{error}; a parameter is an int, a str, a bool or a tuple[str, ...]")
             continue
-        of, values, sound = found
+        values, sound = read(spec, entry, complain)
+        del values["kind"]
         check_instant(values, duration_ns, complain)
         check_window(values, duration_ns, complain)
         names.check_references(values, complain)
-        if of is EventCount and sound:
-            check_count(values, complain)
-        elif of in _AMONG_PEERS:
-            check_company(values, complain)
+        for field, rule in of.mistakes(values, complete=sound):
+            complain(field, rule)
         if sound:
             yield of(**values)

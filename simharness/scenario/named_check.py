@@ -1,9 +1,9 @@
-"""Reads an assertion that names a user's check as `module:function`."""
+"""Reads an assertion that names a user's code as `module:name`: a function with `@check`, or a subclass of `Assertion`."""
 
 import inspect
 from typing import Any
 
-from simharness.contracts.assertions import NamedCheck
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.checks import MARK
 from simharness.core.code_reference import load_reference
 from simharness.core.errors import InputError
@@ -12,29 +12,34 @@ from simharness.scenario.schema import Complain
 
 
 def load_check(reference: str) -> Any:
-    """Import a check.
+    """Import a check function or an assertion class.
 
     Raises:
-        InputError: If it cannot be imported, or is not marked as a check. Other functions are never called.
+        InputError: If it cannot be imported, or is neither of the two. Other code is never called.
     """
-    function = load_reference(reference)
-    if not hasattr(function, MARK):
+    code = load_reference(reference)
+    if isinstance(code, type) and issubclass(code, Assertion):
+        if code.__struct_config__.tag == reference:
+            return code
+        rule = f"the tag of this assertion is {shown(str(code.__struct_config__.tag))}; name it by its tag"
+    elif hasattr(code, MARK) and not isinstance(code, type):
+        return code
+    else:
         rule = f"{shown(reference)} is no check; decorate the function with simharness.check"
-        raise InputError(file=reference, field="(check)", rule=rule)
-    return function
+    raise InputError(file=reference, field="(check)", rule=rule)
 
 
-def named_check(entry: dict[str, Any], complain: Complain) -> NamedCheck | None:
-    """Return the check that a table names as `module:function`, or report what is wrong."""
+def loaded_check(entry: dict[str, Any], complain: Complain) -> Any:
+    """Return the function or the class that a table names; None after reporting what is wrong."""
     kind, parameters = entry["kind"], {key: value for key, value in entry.items() if key != "kind"}
     try:
-        function = load_check(kind)
+        code = load_check(kind)
+        if not isinstance(code, type):  # the loader checks the fields of a class
+            inspect.signature(code).bind(None, **parameters)
     except InputError as error:
         complain("kind", error.problems[0].rule)
-        return None
-    try:
-        inspect.signature(function).bind(None, **parameters)
     except TypeError as error:
         complain("", f"{error} of the check {kind}")
-        return None
-    return NamedCheck(kind=kind, parameters=parameters)
+    else:
+        return code
+    return None

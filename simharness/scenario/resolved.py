@@ -5,12 +5,16 @@ from typing import Any
 
 import msgspec
 
-from simharness.contracts.assertions import Assertion, CatalogueAssertion, NamedCheck
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.contracts.mutations import Mutation
 from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.contracts.triggers import After, Triggered
 from simharness.core.canonical_json import unwritable
+from simharness.core.errors import InputError
+from simharness.core.safe_repr import shown
+from simharness.registry import assertion_class
+from simharness.scenario.schema import by_reference
 
 
 class _Tick(msgspec.Struct, frozen=True):
@@ -64,17 +68,19 @@ def read_resolved(text: str) -> Scenario:
 
 
 def read_assertion(table: dict[str, Any]) -> Assertion:
-    """Return the assertion of one table; `module:function` names a check that is not in the catalogue.
+    """Return the assertion of one table. Code that it names as `module:name` is not imported.
 
     Raises:
         ValueError: If it is none, or has a value that a verdict cannot hold, such as a larger integer than 64 bits.
     """
     kind = table.get("kind")
-    assertion: Assertion
-    if isinstance(kind, str) and ":" in kind:
-        assertion = NamedCheck(kind=kind, parameters={key: value for key, value in table.items() if key != "kind"})
-    else:
-        assertion = msgspec.convert(table, CatalogueAssertion)
+    try:
+        of = assertion_class(kind) if isinstance(kind, str) else None
+    except InputError as error:
+        raise ValueError(f"assertions: {error.problem.rule}") from None
+    if of is None:
+        raise ValueError(f"assertions: unknown kind {shown(kind)}; install the package that defines it")
+    assertion = msgspec.convert(table, of) if of.__struct_config__.tag else by_reference(of, table)
     if (reason := unwritable(table)) is not None:
         raise ValueError(f"assertions: {reason}")
     return assertion

@@ -34,21 +34,6 @@ def check_window(values: dict[str, Any], duration_ns: int | None, complain: Comp
             complain("within_ns", _late(f"{field} + within_ns", since_ns + within_ns, duration_ns))
 
 
-def check_count(values: dict[str, Any], complain: Complain) -> None:
-    """Report an `event_count` without a bound, or with `min` above `max` (ruling L13). The values must be valid."""
-    low, high = values.get("min"), values.get("max")
-    if low is None and high is None:
-        complain("max", "missing; event_count needs min, max or both")
-    elif low is not None and high is not None and low > high:
-        complain("min", f"min {low} exceeds max {high}")
-
-
-def check_company(values: dict[str, Any], complain: Complain) -> None:
-    """Report an assertion about several peers that names only one, because it would always hold (ruling L23)."""
-    if len(values.get("peers", ())) == 1:
-        complain("peers", "names one peer; what peers hold of each other needs at least two")
-
-
 def check_partition(values: dict[str, Any], complain: Complain) -> None:
     """Report a peer on both sides of a partition (ruling N13)."""
     side = dict.fromkeys(values.get("peers_a", ()))

@@ -11,6 +11,7 @@ from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.links import LinkOverrides, LinkRef
 from simharness.contracts.mutations import MUTATION_TYPES
 from simharness.contracts.scenario import LinkDecl, MeshDecl
@@ -143,7 +144,8 @@ def _link_refs(value: Iterable[Any]) -> tuple[LinkRef, ...]:
 
 def _field(name: str, annotation: Any) -> Field:
     if get_origin(annotation) in (Union, UnionType):
-        (annotation,) = (part for part in get_args(annotation) if part is not type(None))
+        first, *others = (part for part in get_args(annotation) if part is not type(None))
+        annotation = annotation if others else first
     if annotation is int:
         return Field(name, integer(*_bounds(name)))
     if annotation is str:
@@ -160,7 +162,7 @@ def _field(name: str, annotation: Any) -> Field:
             return Field(name, array(_string), tuple)
         case origin, (item, _) if origin is tuple and item is LinkRef:
             return Field(name, array(_link_ref), _link_refs)
-    raise AssertionError(f"no TOML form for {name}: {annotation}")
+    raise TypeError(f"no TOML form for {name}: {annotation}")
 
 
 @cache
@@ -239,6 +241,11 @@ def _complain_keys(strange: list[str], missing: list[str], known: tuple[str, ...
     for key in missing:
         if f"unknown field; write {key}" not in rules.values():
             complain(key, "missing; this field is required")
+
+
+def by_reference(of: Callable[..., Assertion], table: Mapping[str, Any]) -> Assertion:
+    """Build the assertion of a table whose `kind` is a reference to a user's code. All other keys are its parameters."""
+    return of(kind=table["kind"], parameters={key: value for key, value in table.items() if key != "kind"})
 
 
 def split_overrides(kind: type[LinkDecl | MeshDecl], values: dict[str, Any]) -> Any:

@@ -7,7 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts.assertions import Assertion, PeerDetectedDeadWithin
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.fault_ends import end_of, is_end, target_of
 from simharness.contracts.mutations import Mutation, ProcessSignal, kind_of
 from simharness.contracts.scenario import PeerDecl, Scenario, faults_of
@@ -65,8 +65,8 @@ def _timing(entry: Mutation | Triggered) -> tuple[object, int]:
 
 
 def is_presumed(entry: Mutation | Triggered, scenario: Scenario) -> bool:
-    """Tell whether an assertion takes a mutation for granted: only a peer that was killed can be detected as dead."""
-    peers = [claim.peer for claim in scenario.assertions if isinstance(claim, PeerDetectedDeadWithin)]
+    """Tell whether an assertion takes a mutation for granted, so that correct code would fail without it."""
+    peers = [peer for claim in scenario.assertions if (peer := claim.presumed_peer()) is not None]
     return bool(peers) and (getattr(mutation_of(entry), "peer", None) or "@") in (*peers, "@recorder", "@others")
 
 

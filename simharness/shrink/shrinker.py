@@ -12,7 +12,9 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from simharness.contracts.assertions import Assertion, EventCount, NamedCheck
+from simharness.assertions.counts import EventCount
+from simharness.assertions.named_check import NamedCheck
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.scenario import Scenario, faults_of
 from simharness.contracts.termination import Termination

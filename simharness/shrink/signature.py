@@ -4,9 +4,10 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from simharness.assertions.counts import EventCount
 from simharness.assertions.streaming import StreamingEvaluator
 from simharness.bundle.event_encoding import snapshot_object
-from simharness.contracts.assertions import Assertion, EventCount
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.mutations import kind_of
 from simharness.contracts.program_events import PROGRAM_FAILED

@@ -155,11 +155,9 @@ def _names(names: Sequence[str]) -> str:
 
 
 def failure_of(verdict: Verdict, lines: Sequence[Line]) -> Failure:
-    """Return the failure of a verdict. A check cites each violating line; an assertion cites the decisive line last."""
-    named = ":" in verdict.kind
-    evidence = verdict.evidence[:_MOST_EVIDENCE] if named else verdict.evidence[-_MOST_EVIDENCE:]
-    at_ns = verdict.failed_at_ns if verdict.evidence else None
-    return Failure(verdict.name, claim_of(verdict), at_ns, [_cited(item, lines) for item in evidence])
+    """Return the failure of a verdict."""
+    evidence = verdict.evidence_near_failure(_MOST_EVIDENCE)
+    return Failure(verdict.name, claim_of(verdict), verdict.failed_at_ns, [_cited(item, lines) for item in evidence])
 
 
 def _cited(item: Evidence, lines: Sequence[Line]) -> Line:

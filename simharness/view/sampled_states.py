@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.assertions.snapshot_view import Shown
+from simharness.assertions.snapshot_view import SnapshotView
 from simharness.bundle.event_encoding import snapshot_object
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.scenario import SnapshotDecl
@@ -168,7 +168,7 @@ def _fields(body: Mapping[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
 
 def _views(body: dict[str, Any], peers: Sequence[str]) -> Mapping[str, Any]:
     """Return the states that a snapshot gives for other peers: those of `peers`, or of any object from peer ids to texts."""
-    if states := Shown(body).states:
+    if states := SnapshotView(body).states:
         return states
     tables = [value for value in body.values() if isinstance(value, dict) and value]
     return next(

@@ -8,10 +8,25 @@ from collections.abc import Sequence
 from itertools import combinations, pairwise, permutations
 from typing import Any, NamedTuple
 
-from simharness.contracts import assertions as kinds
+from simharness.assertions.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.assertions.counts import EventCount, EventRate
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.contracts.scenario import PeerDecl, Scenario
 from simharness.core.canonical_json import parse
+from simharness.systems.swim.assertions import (
+    AllAliveAt,
+    AllAliveThroughout,
+    ConvergenceAfter,
+    DeadPeerResurrectsWithin,
+    NameResolvesWithin,
+    NoDeadWhenProbesOk,
+    NoFlapWhileProbesOk,
+    PeerDetectedDeadWithin,
+    SelfIncarnationBounded,
+    WorkerAliveThroughout,
+)
+from simharness.systems.training.assertions import TrainProgress
 
 Event = EventRecord | MutationRecord
 Verdict = tuple[str, int | None]
@@ -137,12 +152,12 @@ class Reading:
 
     # --- one method a kind -----------------------------------------------------------------------------------------
 
-    def judge(self, assertion: kinds.Assertion) -> Verdict:
+    def judge(self, assertion: Assertion) -> Verdict:
         method = getattr(self, type(assertion).__struct_config__.tag)
         verdict: Verdict = method(assertion)
         return verdict
 
-    def all_alive_at(self, a: kinds.AllAliveAt) -> Verdict:
+    def all_alive_at(self, a: AllAliveAt) -> Verdict:
         if a.at_ns > self.end_ns:
             return "Inconclusive", None
         bad = self.mutual(a.peers, a.at_ns)
@@ -151,7 +166,7 @@ class Reading:
         known = all(self.up(peer, a.at_ns) and self.own_snaps(peer, a.at_ns) for peer in a.peers)
         return ("Pass" if known else "Inconclusive"), None
 
-    def all_alive_throughout(self, a: kinds.AllAliveThroughout) -> Verdict:
+    def all_alive_throughout(self, a: AllAliveThroughout) -> Verdict:
         bad: list[tuple[int, int, Seen]] = []  # when it is known; what the window begins with is known last
         gaps = False
         for record in self.events:
@@ -190,7 +205,7 @@ class Reading:
                 found.append([snaps[-1] for snaps in latest])
         return found
 
-    def convergence_after(self, a: kinds.ConvergenceAfter) -> Verdict:
+    def convergence_after(self, a: ConvergenceAfter) -> Verdict:
         subjects = self.like(*a.peers)
         verdict: Verdict = "Inconclusive", None
         for snaps in self.instants(a.peers, a.after_ns, a.after_ns + a.within_ns):
@@ -200,7 +215,7 @@ class Reading:
             verdict = "Fail", snaps[0].sequence
         return verdict if a.after_ns + a.within_ns <= self.end_ns else ("Inconclusive", None)
 
-    def peer_detected_dead_within(self, a: kinds.PeerDetectedDeadWithin) -> Verdict:
+    def peer_detected_dead_within(self, a: PeerDetectedDeadWithin) -> Verdict:
         observers = [peer for peer in self.like(a.peer) if peer != a.peer]
         verdict: Verdict = "Inconclusive", None
         for snaps in self.instants(observers, a.after_ns, a.after_ns + a.within_ns):
@@ -253,17 +268,17 @@ class Reading:
         shorter.peers, shorter.events, shorter.known = self.peers, self.events[: place + 1], {}
         return shorter.lives(observer, self.events[place].virtual_time_ns)[1] == place
 
-    def suspects(self, a: kinds.NoFlapWhileProbesOk | kinds.NoDeadWhenProbesOk) -> list[str]:
+    def suspects(self, a: NoFlapWhileProbesOk | NoDeadWhenProbesOk) -> list[str]:
         return [peer for peer in self.peers if peer != a.peer and self.detector(peer) is not None]
 
-    def turns(self, a: kinds.NoFlapWhileProbesOk | kinds.NoDeadWhenProbesOk, observer: str) -> list[tuple[int, Event]]:
+    def turns(self, a: NoFlapWhileProbesOk | NoDeadWhenProbesOk, observer: str) -> list[tuple[int, Event]]:
         return [
             (place, r) for place, r in enumerate(self.events)
             if r.event["kind"] == "SwimTransition" and r.host_id == observer and r.event["peer"] == a.peer
             and a.window_start_ns <= r.virtual_time_ns <= a.window_end_ns
         ]  # fmt: skip
 
-    def clean(self, a: kinds.NoFlapWhileProbesOk | kinds.NoDeadWhenProbesOk) -> Verdict:
+    def clean(self, a: NoFlapWhileProbesOk | NoDeadWhenProbesOk) -> Verdict:
         """The verdict if nothing is violated (V7)."""
         probed = any(
             a.window_start_ns <= record.virtual_time_ns <= a.window_end_ns
@@ -272,7 +287,7 @@ class Reading:
         )
         return ("Pass" if probed and a.window_end_ns <= self.end_ns else "Inconclusive"), None
 
-    def no_flap_while_probes_ok(self, a: kinds.NoFlapWhileProbesOk) -> Verdict:
+    def no_flap_while_probes_ok(self, a: NoFlapWhileProbesOk) -> Verdict:
         flaps: list[tuple[int, int]] = []
         for observer in self.suspects(a):
             timeout, tick = self.detector(observer) or (0, 0)
@@ -295,7 +310,7 @@ class Reading:
                     flaps.append((k, first.sequence))
         return ("Fail", min(flaps)[1]) if flaps else self.clean(a)
 
-    def no_dead_when_probes_ok(self, a: kinds.NoDeadWhenProbesOk) -> Verdict:
+    def no_dead_when_probes_ok(self, a: NoDeadWhenProbesOk) -> Verdict:
         deaths: list[tuple[int, int]] = []
         for observer in self.suspects(a):
             timeout, tick = self.detector(observer) or (0, 0)
@@ -308,7 +323,7 @@ class Reading:
                     deaths.append((place, dead.sequence))
         return ("Fail", min(deaths)[1]) if deaths else self.clean(a)
 
-    def self_incarnation_bounded(self, a: kinds.SelfIncarnationBounded) -> Verdict:
+    def self_incarnation_bounded(self, a: SelfIncarnationBounded) -> Verdict:
         kind = self.peers[a.peer].kind
         signs = [
             Seen(r.virtual_time_ns, "", r.sequence, "")
@@ -330,7 +345,7 @@ class Reading:
             return "Fail", min(bad).sequence
         return self.whole(("Pass" if signs else "Inconclusive", None))
 
-    def message_size_bounded(self, a: kinds.MessageSizeBounded) -> Verdict:
+    def message_size_bounded(self, a: MessageSizeBounded) -> Verdict:
         sent = [
             r for r in self.of_kind("MessageSent")
             if a.message_kind in (r.event["message_kind"], r.event["message_kind"].split("::")[-1])
@@ -340,7 +355,7 @@ class Reading:
             return "Fail", large[0].sequence
         return self.whole(("Pass" if sent else "Inconclusive", None))
 
-    def dead_peer_resurrects_within(self, a: kinds.DeadPeerResurrectsWithin) -> Verdict:
+    def dead_peer_resurrects_within(self, a: DeadPeerResurrectsWithin) -> Verdict:
         deadline = a.after_ns + a.within_ns
         if deadline > self.end_ns or not self.up(a.peer, deadline):
             return "Inconclusive", None
@@ -364,14 +379,14 @@ class Reading:
             return "Fail", bad[0].sequence
         return ("Pass" if final else "Inconclusive"), None
 
-    def train_progress(self, a: kinds.TrainProgress) -> Verdict:
+    def train_progress(self, a: TrainProgress) -> Verdict:
         deadline_ns = a.after_ns + a.within_ns
         times = [r.virtual_time_ns for r in self.events if r.event["kind"] == "TrainCommit"]
         if sum(a.after_ns < at_ns <= deadline_ns for at_ns in times) >= a.min_steps:
             return "Pass", None
         return ("Fail", -1) if deadline_ns <= self.end_ns else ("Inconclusive", None)
 
-    def event_count(self, a: kinds.EventCount) -> Verdict:
+    def event_count(self, a: EventCount) -> Verdict:
         found = [r for r in self.of_kind(a.event_kind) if a.peer is None or r.host_id == a.peer]
         if a.max is not None and len(found) > a.max:
             return "Fail", found[a.max].sequence
@@ -379,7 +394,7 @@ class Reading:
             return "Pass", None
         return self.whole(("Fail", -1) if len(found) < (a.min or 0) else ("Pass", None))
 
-    def event_rate(self, a: kinds.EventRate) -> Verdict:
+    def event_rate(self, a: EventRate) -> Verdict:
         found = self.of_kind(a.event_kind)
         crowded = []
         for place, first in enumerate(found):
@@ -390,7 +405,7 @@ class Reading:
             return "Fail", min(crowded)[1]
         return self.whole(("Pass", None))
 
-    def relay_queue_depth_bounded(self, a: kinds.RelayQueueDepthBounded) -> Verdict:
+    def relay_queue_depth_bounded(self, a: RelayQueueDepthBounded) -> Verdict:
         start = a.window_start_ns or 0
         depth, reached, lifted = 0, False, None
         carried: int | None = None
@@ -423,7 +438,7 @@ class Reading:
             return self.whole(verdict) if start <= self.end_ns else ("Inconclusive", None)
         return verdict if a.window_end_ns <= self.end_ns else ("Inconclusive", None)
 
-    def worker_alive_throughout(self, a: kinds.WorkerAliveThroughout) -> Verdict:
+    def worker_alive_throughout(self, a: WorkerAliveThroughout) -> Verdict:
         ran, dead = False, False
         down: int | None = None
         for record in self.events:
@@ -449,7 +464,7 @@ class Reading:
             return "Fail", down
         return ("Pass" if ran and a.window_end_ns <= self.end_ns else "Inconclusive"), None
 
-    def name_resolves_within(self, a: kinds.NameResolvesWithin) -> Verdict:
+    def name_resolves_within(self, a: NameResolvesWithin) -> Verdict:
         deadline = a.from_ns + a.within_ns
         asked = [s for s in self.snaps if s.host_id in a.observers and a.from_ns <= s.virtual_time_ns <= deadline]
         resolved = [s for s in asked if a.name in self.bodies[s.sequence]["name_registry"]]

@@ -5,10 +5,24 @@ from typing import Final
 
 from hypothesis import strategies as st
 
-from simharness.contracts import assertions as kinds
+from simharness.assertions.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.assertions.counts import EventCount, EventRate
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.mutations import Heal, Partition
 from simharness.contracts.scenario import PeerDecl
+from simharness.systems.swim.assertions import (
+    AllAliveAt,
+    AllAliveThroughout,
+    ConvergenceAfter,
+    DeadPeerResurrectsWithin,
+    NameResolvesWithin,
+    NoDeadWhenProbesOk,
+    NoFlapWhileProbesOk,
+    PeerDetectedDeadWithin,
+    SelfIncarnationBounded,
+    WorkerAliveThroughout,
+)
+from simharness.systems.training.assertions import TrainProgress
 from tests.assertions.support import Run, stage, swim
 
 HOSTS: Final = ("a", "b", "c", "s")
@@ -159,53 +173,47 @@ _COUNTED: Final = st.sampled_from(
 )
 
 OF_KIND: Final[dict[type[Assertion], st.SearchStrategy[Assertion]]] = {
-    kinds.AllAliveAt: st.builds(kinds.AllAliveAt, at_ns=_TIMES, peers=_PEERS),
-    kinds.AllAliveThroughout: _windowed(kinds.AllAliveThroughout, peers=True),
-    kinds.ConvergenceAfter: st.builds(
-        kinds.ConvergenceAfter, after_ns=st.integers(0, 12), within_ns=_WIDTH, peers=_PEERS
+    AllAliveAt: st.builds(AllAliveAt, at_ns=_TIMES, peers=_PEERS),
+    AllAliveThroughout: _windowed(AllAliveThroughout, peers=True),
+    ConvergenceAfter: st.builds(ConvergenceAfter, after_ns=st.integers(0, 12), within_ns=_WIDTH, peers=_PEERS),
+    NoFlapWhileProbesOk: _windowed(NoFlapWhileProbesOk),
+    NoDeadWhenProbesOk: _windowed(NoDeadWhenProbesOk),
+    SelfIncarnationBounded: st.builds(SelfIncarnationBounded, peer=_PEER, max_value=_SMALL),
+    MessageSizeBounded: st.builds(
+        MessageSizeBounded, message_kind=st.sampled_from(("swim::Ping", "Ping", "Ack")), max_bytes=_SMALL
     ),
-    kinds.NoFlapWhileProbesOk: _windowed(kinds.NoFlapWhileProbesOk),
-    kinds.NoDeadWhenProbesOk: _windowed(kinds.NoDeadWhenProbesOk),
-    kinds.SelfIncarnationBounded: st.builds(kinds.SelfIncarnationBounded, peer=_PEER, max_value=_SMALL),
-    kinds.MessageSizeBounded: st.builds(
-        kinds.MessageSizeBounded, message_kind=st.sampled_from(("swim::Ping", "Ping", "Ack")), max_bytes=_SMALL
+    DeadPeerResurrectsWithin: st.builds(
+        DeadPeerResurrectsWithin, peer=_PEER, after_ns=st.integers(0, 12), within_ns=_WIDTH
     ),
-    kinds.DeadPeerResurrectsWithin: st.builds(
-        kinds.DeadPeerResurrectsWithin, peer=_PEER, after_ns=st.integers(0, 12), within_ns=_WIDTH
+    EventCount: st.one_of(
+        st.builds(EventCount, event_kind=_COUNTED, max=_SMALL, peer=st.none() | _PEER),
+        st.builds(EventCount, event_kind=_COUNTED, min=_SMALL, peer=st.none() | _PEER),
+        st.builds(EventCount, event_kind=_COUNTED, min=st.integers(0, 2), max=st.integers(2, 5)),
     ),
-    kinds.EventCount: st.one_of(
-        st.builds(kinds.EventCount, event_kind=_COUNTED, max=_SMALL, peer=st.none() | _PEER),
-        st.builds(kinds.EventCount, event_kind=_COUNTED, min=_SMALL, peer=st.none() | _PEER),
-        st.builds(kinds.EventCount, event_kind=_COUNTED, min=st.integers(0, 2), max=st.integers(2, 5)),
-    ),
-    kinds.EventRate: st.builds(
-        kinds.EventRate, event_kind=_COUNTED, window_ns=st.integers(1, 6), max_per_window=_SMALL
-    ),
-    kinds.RelayQueueDepthBounded: st.one_of(
-        st.builds(kinds.RelayQueueDepthBounded, relay=st.just("R"), max_bytes=st.integers(0, 9)),
+    EventRate: st.builds(EventRate, event_kind=_COUNTED, window_ns=st.integers(1, 6), max_per_window=_SMALL),
+    RelayQueueDepthBounded: st.one_of(
+        st.builds(RelayQueueDepthBounded, relay=st.just("R"), max_bytes=st.integers(0, 9)),
         st.builds(
-            lambda window, max_bytes: kinds.RelayQueueDepthBounded(relay="R", max_bytes=max_bytes, **window),
+            lambda window, max_bytes: RelayQueueDepthBounded(relay="R", max_bytes=max_bytes, **window),
             windows(),
             st.integers(0, 9),
         ),
     ),
-    kinds.WorkerAliveThroughout: st.builds(lambda window: kinds.WorkerAliveThroughout(peer="s", **window), windows()),
-    kinds.NameResolvesWithin: st.builds(
-        kinds.NameResolvesWithin,
+    WorkerAliveThroughout: st.builds(lambda window: WorkerAliveThroughout(peer="s", **window), windows()),
+    NameResolvesWithin: st.builds(
+        NameResolvesWithin,
         name=st.sampled_from(("x", "y")),
         observers=st.sampled_from((("a",), ("a", "b"), ("c", "b", "a"))),
         within_ns=_WIDTH,
         from_ns=st.integers(0, 12),
     ),
-    kinds.PeerDetectedDeadWithin: st.builds(
-        kinds.PeerDetectedDeadWithin,
+    PeerDetectedDeadWithin: st.builds(
+        PeerDetectedDeadWithin,
         peer=st.sampled_from(("b", "b", "s")),
         after_ns=st.integers(0, 12),
         within_ns=_WIDTH,
     ),
-    kinds.TrainProgress: st.builds(
-        kinds.TrainProgress, after_ns=st.integers(0, 12), within_ns=_WIDTH, min_steps=st.integers(1, 2)
-    ),
+    TrainProgress: st.builds(TrainProgress, after_ns=st.integers(0, 12), within_ns=_WIDTH, min_steps=st.integers(1, 2)),
 }
 ASSERTIONS: Final = st.one_of(*OF_KIND.values())
 CAST: Final = st.sampled_from(CASTS)

@@ -4,7 +4,8 @@ import msgspec
 import pytest
 
 from simharness.assertions.claims import claim_of
-from simharness.contracts.assertions import ASSERTION_TYPES, Verdict
+from simharness.contracts.assertions import Verdict
+from tests.assertions.registered import ASSERTION_TYPES
 
 
 @pytest.mark.parametrize("assertion", ASSERTION_TYPES, ids=lambda each: each.__struct_config__.tag)

@@ -5,12 +5,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.assertions.context import from_scenario
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.links import LinkOverrides, RelayDecl
 from simharness.contracts.scenario import LinkDecl, MeshDecl
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_assertion, read_resolved
+from simharness.systems.swim.assertions.members import Cluster
 from simharness.systems.training.checks.job_facts import job_of
 from tests.assertions.strategies import ASSERTIONS, CAST
 from tests.assertions.support import scenario, stage, swim, toml
@@ -22,7 +22,7 @@ from tests.systems.training.checks.training_history import scenario as training_
 def test_a_bundle_tells_what_the_scenario_told(assertions: list[Assertion], peers) -> None:
     """Both sides start from the same facts: that is the first half of their agreement."""
     made = scenario(assertions, peers)
-    assert from_scenario(read_resolved(toml(made))) == from_scenario(made)
+    assert read_resolved(toml(made)) == made
 
 
 def test_a_training_job() -> None:
@@ -51,13 +51,13 @@ def test_a_training_job() -> None:
 
 def test_members() -> None:
     """Timeouts and ticks of a plain node, of an embedded one (ruling S2) and of a stage without one."""
-    context = from_scenario(scenario((), (swim("a", initial_incarnation=7), stage("b", node=True), stage("c"))))
-    a, b, c = context.members
+    cluster = Cluster(scenario((), (swim("a", initial_incarnation=7), stage("b", node=True), stage("c"))))
+    a, b, c = cluster.members
     assert (a.membership, a.suspicion_timeout_ns, a.initial_incarnation, a.tick_period_ns) == ("swim", 6, 7, 1)
     assert (b.kind, b.membership, b.suspicion_timeout_ns) == ("stage", "swim", 6)
     assert (c.membership, c.suspicion_timeout_ns, c.initial_incarnation) == ("stage", None, 0)
-    assert context.member("b") is b
-    assert context.member("x") is None
+    assert cluster.member("b") is b
+    assert cluster.member("x") is None
 
 
 def test_an_integer_that_no_verdict_can_hold() -> None:

@@ -2,15 +2,15 @@
 
 import pytest
 
-from simharness.contracts.assertions import (
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.mutations import Heal, Partition
+from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,
-    Assertion,
     ConvergenceAfter,
     DeadPeerResurrectsWithin,
     PeerDetectedDeadWithin,
 )
-from simharness.contracts.mutations import Heal, Partition
 from tests.assertions.support import Run, failed_at, outcome, stage, swim
 
 ABC = ("a", "b", "c")

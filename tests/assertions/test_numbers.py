@@ -4,13 +4,9 @@ from typing import Any
 
 import pytest
 
-from simharness.contracts.assertions import (
-    EventCount,
-    EventRate,
-    MessageSizeBounded,
-    RelayQueueDepthBounded,
-    SelfIncarnationBounded,
-)
+from simharness.assertions.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.assertions.counts import EventCount, EventRate
+from simharness.systems.swim.assertions import SelfIncarnationBounded
 from tests.assertions.support import Run, failed_at, judge, outcome, swim
 
 

@@ -8,24 +8,33 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from simharness.assertions.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.assertions.counts import EventCount
 from simharness.assertions.post_run import evaluate, write_verdicts
 from simharness.bundle.digest import bundle_digest
 from simharness.bundle.reader import Bundle
-from simharness.contracts import assertions as kinds
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.mutations import kind_of
 from simharness.contracts.scenario import PeerDecl
 from simharness.contracts.termination import Termination
 from simharness.core.errors import InputError
+from simharness.systems.swim.assertions import (
+    AllAliveAt,
+    AllAliveThroughout,
+    DeadPeerResurrectsWithin,
+    NoFlapWhileProbesOk,
+    SelfIncarnationBounded,
+    WorkerAliveThroughout,
+)
 from tests.assertions.strategies import ASSERTIONS, CAST, runs
 from tests.assertions.support import PEERS, Run, afterwards, bundle, cited, scenario, toml
 
 END = Termination(reason="duration", at_ns=60)
 SOME = (
-    kinds.AllAliveAt(at_ns=10, peers=("a", "b")),
-    kinds.EventCount(event_kind="tick", min=1),
-    kinds.EventCount(event_kind="tick", max=1),
-    kinds.SelfIncarnationBounded(peer="c", max_value=3),
+    AllAliveAt(at_ns=10, peers=("a", "b")),
+    EventCount(event_kind="tick", min=1),
+    EventCount(event_kind="tick", max=1),
+    SelfIncarnationBounded(peer="c", max_value=3),
 )
 RUN = Run().event(1, "a", "tick").snaps(2, "a", "b", b="Suspect").event(3, "a", "tick")
 
@@ -98,7 +107,7 @@ def test_no_host_kind_is_asked(tmp_path: Path) -> None:
     strange = (PeerDecl(id="a", kind="never-heard-of", initial_state="odd", kind_config={"x": [1]}),)
     run = Run().event(1, "a", "tick", "never-heard-of")
     made = bundle(
-        tmp_path / "out", scenario((kinds.SelfIncarnationBounded(peer="a", max_value=0),), strange), run.records, END
+        tmp_path / "out", scenario((SelfIncarnationBounded(peer="a", max_value=0),), strange), run.records, END
     )
     assert [verdict.outcome for verdict in evaluate(made)] == ["Pass"]
 
@@ -109,7 +118,7 @@ def test_no_host_kind_is_asked(tmp_path: Path) -> None:
         ("x = ", "Invalid value"),
         ("", "missing required field `default_link`"),
         ("x = " + "[" * 3000, "nested too deeply"),
-        (toml(scenario(())) + '[[assertions]]\nkind = "no_such"\n', "Invalid value 'no_such'"),
+        (toml(scenario(())) + '[[assertions]]\nkind = "no_such"\n', "unknown kind 'no_such'"),
         (
             toml(scenario(())) + '[[assertions]]\nkind = "all_alive_at"\nat_ns = 1.5\npeers = []\n',
             "Expected `int`, got `float`",
@@ -150,11 +159,11 @@ def test_foreign_payloads_do_not_crash(tmp_path: Path) -> None:
     run.event(5, "a", "SwimProbeAcked").event(6, "s", "stage_lifecycle").event(7, "a", "x", kind_tag="y")
     window = {"window_start_ns": 0, "window_end_ns": 9}
     assertions = (
-        kinds.AllAliveThroughout(peers=("a", "b"), **window),
-        kinds.NoFlapWhileProbesOk(peer="b", **window),
-        kinds.MessageSizeBounded(message_kind="None", max_bytes=0),
-        kinds.RelayQueueDepthBounded(relay="R", max_bytes=0),
-        kinds.WorkerAliveThroughout(peer="s", **window),
-        kinds.DeadPeerResurrectsWithin(peer="b", after_ns=0, within_ns=9),
+        AllAliveThroughout(peers=("a", "b"), **window),
+        NoFlapWhileProbesOk(peer="b", **window),
+        MessageSizeBounded(message_kind="None", max_bytes=0),
+        RelayQueueDepthBounded(relay="R", max_bytes=0),
+        WorkerAliveThroughout(peer="s", **window),
+        DeadPeerResurrectsWithin(peer="b", after_ns=0, within_ns=9),
     )
     assert len(evaluate(bundle(tmp_path / "out", scenario(assertions, PEERS), run.records, END))) == 6

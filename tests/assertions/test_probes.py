@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.contracts.assertions import NoDeadWhenProbesOk, NoFlapWhileProbesOk
+from simharness.systems.swim.assertions import NoDeadWhenProbesOk, NoFlapWhileProbesOk
 from tests.assertions.support import TIMEOUT, Run, failed_at, outcome, stage, swim
 
 FLAP = NoFlapWhileProbesOk(peer="b", window_start_ns=10, window_end_ns=40)

@@ -4,16 +4,13 @@ import pytest
 from hypothesis import event, given
 from hypothesis import strategies as st
 
-from simharness.contracts.assertions import (
-    ASSERTION_TYPES,
-    TRAINING_INVARIANTS,
-    Assertion,
-    SupervisorInvariantsHold,
-    SupervisorSettlesWithin,
-)
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.scenario import PeerDecl
 from simharness.contracts.termination import Termination
+from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
+from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from tests.assertions.literal import Reading
+from tests.assertions.registered import ASSERTION_TYPES
 from tests.assertions.strategies import CAST, LAST_NS, OF_KIND, runs
 from tests.assertions.support import Run, afterwards, live, scenario
 

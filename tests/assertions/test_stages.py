@@ -2,8 +2,8 @@
 
 import pytest
 
-from simharness.contracts.assertions import NameResolvesWithin, WorkerAliveThroughout
 from simharness.contracts.records import SnapshotRecord
+from simharness.systems.swim.assertions import NameResolvesWithin, WorkerAliveThroughout
 from tests.assertions.support import Run, failed_at, outcome
 
 ALIVE = WorkerAliveThroughout(peer="s", window_start_ns=10, window_end_ns=20)

@@ -8,14 +8,28 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
+from simharness.assertions.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.assertions.counts import EventCount, EventRate
 from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts import assertions as kinds
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.mutations import Heal
 from simharness.contracts.records import Record, SnapshotRecord
 from simharness.contracts.scenario import PeerDecl
 from simharness.contracts.termination import Termination
 from simharness.core.errors import EngineAbort
+from simharness.systems.swim.assertions import (
+    AllAliveAt,
+    AllAliveThroughout,
+    ConvergenceAfter,
+    DeadPeerResurrectsWithin,
+    NameResolvesWithin,
+    NoDeadWhenProbesOk,
+    NoFlapWhileProbesOk,
+    PeerDetectedDeadWithin,
+    SelfIncarnationBounded,
+    WorkerAliveThroughout,
+)
+from simharness.systems.training.assertions import TrainProgress
 from tests.assertions.literal import Reading
 from tests.assertions.strategies import ASSERTIONS, CAST, LAST_NS, OF_KIND, runs
 from tests.assertions.support import Run, afterwards, cited, live, scenario
@@ -59,7 +73,7 @@ def test_a_final_verdict_is_that_of_the_prefix_and_of_the_whole(
     for place, judgement in final.items():
         assert ended_here[place] == judgement
         assert whole[place].outcome == judgement.outcome
-        if not (isinstance(assertions[place], kinds.EventCount) or now_ns == record.virtual_time_ns):
+        if not (isinstance(assertions[place], EventCount) or now_ns == record.virtual_time_ns):
             assert whole[place] == judgement
 
 
@@ -68,8 +82,8 @@ def spoilers(assertion: Assertion, now_ns: int, peers: tuple[PeerDecl, ...]) -> 
     yield Run()
     names = [peer.id for peer in peers]
     match assertion:
-        case kinds.AllAliveAt(at_ns=at_ns) | kinds.AllAliveThroughout(window_end_ns=at_ns):
-            start_ns = at_ns if isinstance(assertion, kinds.AllAliveAt) else assertion.window_start_ns
+        case AllAliveAt(at_ns=at_ns) | AllAliveThroughout(window_end_ns=at_ns):
+            start_ns = at_ns if isinstance(assertion, AllAliveAt) else assertion.window_start_ns
             for state in ("Alive", "Suspect"):
                 yield Run().turn(max(now_ns, start_ns), assertion.peers[0], assertion.peers[1], "Alive", state)
             revived = Run()
@@ -78,8 +92,8 @@ def spoilers(assertion: Assertion, now_ns: int, peers: tuple[PeerDecl, ...]) -> 
             for one, other in permutations(names, 2):
                 revived.turn(max(now_ns, start_ns), one, other, "Alive", "Alive")
             yield revived.snaps(at_ns, *names)
-        case kinds.ConvergenceAfter() | kinds.PeerDetectedDeadWithin():
-            peer = assertion.peer if isinstance(assertion, kinds.PeerDetectedDeadWithin) else names[0]
+        case ConvergenceAfter() | PeerDetectedDeadWithin():
+            peer = assertion.peer if isinstance(assertion, PeerDetectedDeadWithin) else names[0]
             at_ns = assertion.after_ns + assertion.within_ns
             yield Run().snaps(at_ns, *names)
             yield Run().snaps(at_ns, *names, **{peer: "Dead"})
@@ -92,7 +106,7 @@ def spoilers(assertion: Assertion, now_ns: int, peers: tuple[PeerDecl, ...]) -> 
             yield mixed.snap(now_ns, names[0], dict.fromkeys(names[1:], "Suspect"))
             mixed = Run().snaps(at_ns, *names)
             yield mixed.snap(at_ns, names[0], dict.fromkeys(names[1:], "Suspect"))
-        case kinds.NoFlapWhileProbesOk() | kinds.NoDeadWhenProbesOk():
+        case NoFlapWhileProbesOk() | NoDeadWhenProbesOk():
             at_ns = max(now_ns, assertion.window_start_ns)
             other = next(p for p in names if p not in (assertion.peer, "s"))
             yield Run().acked(at_ns, other, assertion.peer)
@@ -104,11 +118,11 @@ def spoilers(assertion: Assertion, now_ns: int, peers: tuple[PeerDecl, ...]) -> 
             fresh.acked(at_ns, other, assertion.peer).acked(at_ns, assertion.peer, other)
             fresh.turn(at_ns, other, assertion.peer, "Suspect", "Alive")
             yield fresh.turn(at_ns, other, assertion.peer, "Alive", "Suspect")
-        case kinds.SelfIncarnationBounded():
+        case SelfIncarnationBounded():
             yield Run().event(now_ns, assertion.peer, "SwimIncarnationBumped", from_=0, to=99)
-        case kinds.MessageSizeBounded():
+        case MessageSizeBounded():
             yield Run().sent(now_ns, "a", assertion.message_kind, 99)
-        case kinds.DeadPeerResurrectsWithin():
+        case DeadPeerResurrectsWithin():
             other = next(p for p in names if p != assertion.peer)
             at_ns = assertion.after_ns + assertion.within_ns
             for state in ("Dead", "Alive"):
@@ -119,26 +133,26 @@ def spoilers(assertion: Assertion, now_ns: int, peers: tuple[PeerDecl, ...]) -> 
                 if name != assertion.peer:
                     alive.turn(at_ns, name, assertion.peer, "Dead", "Alive")
             yield alive
-        case kinds.EventCount() | kinds.EventRate():
-            peer = (assertion.peer if isinstance(assertion, kinds.EventCount) else None) or "a"
+        case EventCount() | EventRate():
+            peer = (assertion.peer if isinstance(assertion, EventCount) else None) or "a"
             for count in range(1, 8):
                 burst = Run()
                 for _ in range(count):
                     burst.event(now_ns, peer, assertion.event_kind, peer="b", target="b", mutation={})
                 yield burst
-        case kinds.TrainProgress():
+        case TrainProgress():
             at_ns = max(now_ns, assertion.after_ns + 1)
             burst = Run()
             for _ in range(assertion.min_steps):
                 burst.event(at_ns, "a", "TrainCommit", step=1)
             yield burst
-        case kinds.RelayQueueDepthBounded():
+        case RelayQueueDepthBounded():
             yield Run().relay(max(now_ns, assertion.window_start_ns or 0), "RelayEnqueue", 99)
-        case kinds.WorkerAliveThroughout():
+        case WorkerAliveThroughout():
             at_ns = max(now_ns, assertion.window_start_ns)
             yield Run().lifecycle(at_ns, "s", "Registering", "Running")
             yield Run().lifecycle(at_ns, "s", "Running", "Halted")
-        case kinds.NameResolvesWithin():
+        case NameResolvesWithin():
             at_ns = assertion.from_ns + assertion.within_ns
             names_shown, without = Run(), Run()
             for observer in assertion.observers:
@@ -178,10 +192,10 @@ def test_resolves_as_early_as_possible(
 ) -> None:
     """After every prefix: while it is open some two futures differ in outcome; once final none changes it (ruling V1)."""
     assertion = data.draw(OF_KIND[kind])
-    if isinstance(assertion, kinds.EventRate) and assertion.event_kind == "CacheStateChange":
+    if isinstance(assertion, EventRate) and assertion.event_kind == "CacheStateChange":
         return  # decided at close (ruling V6)
     assume(getattr(assertion, "within_ns", 1) > 0)  # (t, t] is empty: there is nothing to resolve
-    if isinstance(assertion, kinds.PeerDetectedDeadWithin):
+    if isinstance(assertion, PeerDetectedDeadWithin):
         assume(len({peer.kind for peer in peers if "node" not in peer.kind_config}) == 1 or assertion.peer != "s")
     made = scenario((assertion,), peers)
     evaluator = StreamingEvaluator(made)
@@ -205,7 +219,7 @@ def test_resolves_as_early_as_possible(
 
 def test_a_bound_is_passed_when_the_clock_is_beyond_it() -> None:
     """Ruling V1: while the clock shows the bound itself, more may happen in that instant."""
-    evaluator = StreamingEvaluator(scenario((kinds.AllAliveAt(at_ns=5, peers=("a", "b")),)))
+    evaluator = StreamingEvaluator(scenario((AllAliveAt(at_ns=5, peers=("a", "b")),)))
     for record in Run().snaps(3, "a", "b").records:
         evaluator.observe(record)
     assert not evaluator.all_final(5)
@@ -219,9 +233,9 @@ def test_a_bound_is_passed_when_the_clock_is_beyond_it() -> None:
 def test_newly_final_reports_each_place_once() -> None:
     """Per-step invariants ask what became final since they last asked."""
     assertions = (
-        kinds.EventCount(event_kind="tick", max=1),
-        kinds.EventCount(event_kind="tick", min=1),
-        kinds.EventCount(event_kind="tick", max=9),
+        EventCount(event_kind="tick", max=1),
+        EventCount(event_kind="tick", min=1),
+        EventCount(event_kind="tick", max=9),
     )
     evaluator = StreamingEvaluator(scenario(assertions))
     run = Run().event(1, "a", "tick").event(2, "a", "tick").event(3, "a", "tick")
@@ -237,7 +251,7 @@ def test_newly_final_reports_each_place_once() -> None:
 
 def test_a_record_reaches_only_the_folds_that_asked() -> None:
     """The cost of a step is that of its own events: two hundred assertions about others are not touched."""
-    assertions = [kinds.NoFlapWhileProbesOk(peer=f"p{n}", window_start_ns=0, window_end_ns=9) for n in range(200)]
+    assertions = [NoFlapWhileProbesOk(peer=f"p{n}", window_start_ns=0, window_end_ns=9) for n in range(200)]
     evaluator = StreamingEvaluator(scenario(assertions))
     touched = []
     for place, checker in enumerate(evaluator._evaluation._checkers):
@@ -258,6 +272,6 @@ def test_without_assertions_everything_is_final() -> None:
 @pytest.mark.parametrize("bad", [b"{", b"[]"])
 def test_a_snapshot_that_is_no_object_aborts(bad: bytes) -> None:
     """Ruling B4: the run is aborted by name, not by a traceback."""
-    evaluator = StreamingEvaluator(scenario((kinds.SelfIncarnationBounded(peer="a", max_value=1),)))
+    evaluator = StreamingEvaluator(scenario((SelfIncarnationBounded(peer="a", max_value=1),)))
     with pytest.raises(EngineAbort, match="unwritable-snapshot"):
         evaluator.observe(SnapshotRecord(1, 1, "a", "swim", bad))

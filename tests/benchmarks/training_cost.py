@@ -4,7 +4,6 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from simharness.contracts.assertions import TRAINING_INVARIANTS
 from simharness.contracts.component_protocols import LiveEvaluator
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.records import EventRecord, Record
@@ -13,6 +12,7 @@ from simharness.core.rng import Root
 from simharness.core.units import NS_PER_S
 from simharness.runner import engine_for
 from simharness.scenario.loader import loads
+from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.config import config_from
 from simharness.systems.training.job import Job
 from simharness.systems.training.kind_config import resolve

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 import tomli_w
 
+from simharness.assertions.bounds import RelayQueueDepthBounded
 from simharness.bundle.reader import Bundle
-from simharness.contracts.assertions import RelayQueueDepthBounded
 from simharness.contracts.records import EventRecord
 from simharness.core.canonical_json import compact
 from simharness.core.units import transmission_ns

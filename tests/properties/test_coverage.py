@@ -5,7 +5,7 @@ import pytest
 from hypothesis import find
 
 from simharness import SimulationMachine, ints, links, meshes, relays, swarm
-from simharness.contracts.assertions import MessageSizeBounded
+from simharness.assertions.bounds import MessageSizeBounded
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import (
     ClockDrift,
@@ -37,7 +37,7 @@ from simharness.contracts.mutations import (
 )
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_MS, NS_PER_S
-from simharness.properties.coverage import COUNTERS, check_counter, count, needs_observer
+from simharness.properties.coverage import check_counter, count, fixed_counters, needs_observer
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS
@@ -246,7 +246,7 @@ def test_an_unknown_counter_names_the_choices(name):
     with pytest.raises(InputError) as caught:
         check_counter(name, file="f.toml", field="line 3")
     assert "file: f.toml\nfield: line 3\nrule: unknown counter" in str(caught.value)
-    assert all(known in str(caught.value) for known in COUNTERS)
+    assert all(known in str(caught.value) for known in fixed_counters())
 
 
 def test_the_observer_is_there_when_it_is_needed():

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import find
 
 from simharness import HEAL, PARTITION, PEER_KILL, PEER_RESURRECT, SimulationMachine, meshes, swarm
-from simharness.contracts.assertions import EventCount
+from simharness.assertions.counts import EventCount
 from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.core.units import NS_PER_MS
 from simharness.properties import session_options

@@ -11,16 +11,13 @@ from simharness import (
     PARTITION,
     PEER_KILL,
     PEER_RESURRECT,
-    ConvergenceAfter,
-    NoFlapWhileProbesOk,
-    SelfIncarnationBounded,
     SimulationMachine,
     ints,
     links,
     meshes,
     swarm,
 )
-from simharness.contracts.assertions import EventCount
+from simharness.assertions.counts import EventCount
 from simharness.contracts.host import Halt, RecordEvent, ScheduleTimer, Send
 from simharness.contracts.mutations import LossBurst
 from simharness.contracts.scenario import faults_of
@@ -33,6 +30,7 @@ from simharness.properties.session_options import KINDS, Options, Session
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.simulation import simulate
+from simharness.systems.swim.assertions import ConvergenceAfter, NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import explore
 from tests.properties.toy import StreamHost, StreamKind

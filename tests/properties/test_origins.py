@@ -9,6 +9,7 @@ from hypothesis.stateful import initialize
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.assertions.templates import Facts, Template
 from simharness.cli.main import main
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.links import LinkRef
@@ -16,7 +17,6 @@ from simharness.contracts.mutations import LossBurst, PeerPause
 from simharness.contracts.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.contracts.triggers import mutation_of
 from simharness.core.units import NS_PER_MS, NS_PER_S
-from simharness.properties.assertion_templates import Facts, Template
 from simharness.properties.machine import Base
 from simharness.properties.profiles import FIX
 from simharness.properties.registry import property_named

@@ -5,9 +5,9 @@ from hypothesis import find, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness import ConvergenceAfter as Convergence
-from simharness import NoFlapWhileProbesOk, PeerDetectedDeadWithin, meshes, scenarios, swarm
-from simharness.contracts.assertions import AllAliveAt, ConvergenceAfter, EventCount, NamedCheck
+from simharness import meshes, scenarios, swarm
+from simharness.assertions.counts import EventCount
+from simharness.assertions.named_check import NamedCheck
 from simharness.contracts.mutations import Partition, PeerKill, kind_of
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_MS, NS_PER_S
@@ -19,6 +19,7 @@ from simharness.properties.stepwise_run import DrivenRun
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.simulation import first_difference, simulate
+from simharness.systems.swim.assertions import AllAliveAt, ConvergenceAfter, NoFlapWhileProbesOk, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.stream_oracle import disagreements, stream
 
@@ -100,7 +101,7 @@ def test_snapshots_after_the_end_are_left_out():
 
 def test_the_quiet_phase():
     """Faults end, timed ones are waited for, snapshots come every second, and templates learn when it began."""
-    run = DrivenRun(base(), KINDS, (Convergence.in_quiet_phase(within_ms=20_000),))
+    run = DrivenRun(base(), KINDS, (ConvergenceAfter.in_quiet_phase(within_ms=20_000),))
     assert run.scenario("x").assertions == ()
     run.advance(NS_PER_S)
     run.inject(Partition(at_ns=NS_PER_S, peers_a=("a",), peers_b=("b", "c")))

@@ -11,7 +11,6 @@ from simharness import (
     PARTITION,
     PEER_KILL,
     PEER_RESURRECT,
-    NoFlapWhileProbesOk,
     chains,
     ints,
     links,
@@ -33,6 +32,7 @@ from simharness.properties.session_options import KINDS, Options
 from simharness.properties.topologies import peer_ids
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.systems.swim.assertions import NoFlapWhileProbesOk
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.toy import StreamKind
 

@@ -5,16 +5,8 @@ from typing import Any, ClassVar
 import pytest
 from hypothesis.stateful import Bundle, rule
 
-from simharness import (
-    PARTITION,
-    AllAliveThroughout,
-    EventCount,
-    NoFlapWhileProbesOk,
-    SimulationMachine,
-    ints,
-    meshes,
-    swarm,
-)
+from simharness import PARTITION, EventCount, SimulationMachine, ints, meshes, swarm
+from simharness.systems.swim.assertions import AllAliveThroughout, NoFlapWhileProbesOk
 from tests.properties.running import project, run_pytest
 
 COUNT = EventCount(event_kind="Nothing", max=0)

@@ -3,10 +3,10 @@
 import pytest
 
 from simharness import SimulationMachine, ints, meshes
+from simharness.assertions.counts import EventCount
 from simharness.bundle.atomic_write import remove_leftovers
 from simharness.bundle.output_paths import put_file
 from simharness.bundle.reader import Bundle
-from simharness.contracts.assertions import EventCount
 from simharness.core.canonical_json import parse
 from simharness.core.errors import InputError
 from simharness.properties.failures import folder_name

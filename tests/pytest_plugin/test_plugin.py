@@ -266,7 +266,8 @@ def test_a_machine_that_cannot_be_run_is_refused_where_it_stands(tmp_path, worke
 
 
 VACUOUS = """
-from simharness.contracts.assertions import EventCount, MessageSizeBounded
+from simharness.assertions.counts import EventCount
+from simharness.assertions.bounds import MessageSizeBounded
 from simharness import LOSS_BURST, SimulationMachine, aimed_at, meshes, swarm
 
 class Silent(SimulationMachine):

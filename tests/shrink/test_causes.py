@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.contracts.assertions import NamedCheck
+from simharness.assertions.named_check import NamedCheck
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import LossBurst, PeerPause, Restart
 from simharness.contracts.scenario import Scenario

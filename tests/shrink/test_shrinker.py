@@ -10,8 +10,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.contracts.assertions import EventCount, PeerDetectedDeadWithin
-from simharness.contracts.checks import Finding, RunTrace, check, with_parameters
+from simharness.assertions.counts import EventCount
+from simharness.assertions.named_check import with_parameters
+from simharness.contracts.checks import Finding, RunTrace, check
 from simharness.contracts.host import Kind
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import (
@@ -35,6 +36,7 @@ from simharness.shrink.origin import Candidate, Origin
 from simharness.shrink.shrinker import Shrinker, Shrunk, measure
 from simharness.shrink.signature import FailureSignature, first_failure
 from simharness.simulation import simulate
+from simharness.systems.swim.assertions import PeerDetectedDeadWithin
 from tests.engine.scripted import MS, POLICY
 
 FLAP = Path(__file__).parents[2] / "scenarios" / "reproduction" / "gossip_flap.toml"

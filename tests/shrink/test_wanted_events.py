@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from simharness.assertions.counts import EventCount
 from simharness.assertions.streaming import StreamingEvaluator
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.assertions import EventCount
 from simharness.contracts.records import EventRecord
 from simharness.runner import engine_for
 from tests.scenario_files.library import FILES, KINDS, declared

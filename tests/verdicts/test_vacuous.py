@@ -4,6 +4,7 @@ import pytest
 
 import simharness as sim
 from simharness.properties.vacuity import missed_goals
+from simharness.systems.swim.assertions import ConvergenceAfter
 from tests.properties.running import explore, project, run_pytest
 
 
@@ -83,7 +84,7 @@ def test_no_false_alarm(attributes):
             "counted(event=Lost) is Inconclusive",
         ),
         (
-            {"assertions": (NEVER_LOST, sim.ConvergenceAfter.in_quiet_phase(within_ms=1))},
+            {"assertions": (NEVER_LOST, ConvergenceAfter.in_quiet_phase(within_ms=1))},
             "ConvergenceAfter.in_quiet_phase (assertions[1]) gave no assertion",
         ),
         ({"faults": sim.swarm(sim.PARTITION, sim.HEAL)}, "no fault had an effect"),

@@ -2,20 +2,38 @@
 
 from typing import Final
 
-from simharness.assertions.checker import Board, Checker, Payload, Subscription, integer
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.contracts.assertions import Outcome, SupervisorInvariantsHold, SupervisorSettlesWithin
+from simharness.assertions.checker import Checker, Payload, Subscription, integer
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.contracts.assertions import Assertion, Outcome
+from simharness.contracts.scenario import Scenario
 
 _NO_END: Final = "the run ends before its quiet phase is over"
+
+
+class SupervisorInvariantsHold(Assertion, frozen=True, kw_only=True, tag="supervisor_invariants_hold"):
+    """The invariants of the job supervisor hold after every step (supervisor design, section 12)."""
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _InvariantsChecker(scenario)
+
+
+class SupervisorSettlesWithin(Assertion, frozen=True, kw_only=True, tag="supervisor_settles_within"):
+    """The job ends within `steps` steps of the quiet phase (supervisor design, section 13)."""
+
+    steps: int
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _SettlingChecker(self, scenario)
 
 
 class _WorldChecker(Checker):
     """Concludes at the last record of the world, or is Inconclusive without one."""
 
-    def __init__(self, context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
-        self._world = next((member.id for member in context.members if member.kind == "supervisor"), None)
+    def __init__(self, scenario: Scenario) -> None:
+        super().__init__()
+        self._world = next((peer.id for peer in scenario.peers if peer.kind == "supervisor"), None)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to both records that can end a world."""
@@ -34,7 +52,7 @@ class _WorldChecker(Checker):
         """Fail at the first violation."""
         del host
         self.note = f"invariant {event.get('invariant')}: {event.get('message')}"
-        self._end("Fail", Mark(at_ns, "", key))
+        self._end("Fail", EvidenceRef(at_ns, "", key))
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Conclude without a last record."""
@@ -42,30 +60,27 @@ class _WorldChecker(Checker):
         self.note = "no peer is a supervisor" if self._world is None else _NO_END
         self.conclude("Inconclusive")
 
-    def _end(self, outcome: Outcome, mark: Mark) -> None:
+    def _end(self, outcome: Outcome, mark: EvidenceRef) -> None:
         if self.outcome is None:
             self.conclude(outcome, mark)
 
 
-class SupervisorInvariantsHoldChecker(_WorldChecker):
+class _InvariantsChecker(_WorldChecker):
     """Passes when the job has settled and the quiet phase is over."""
-
-    def __init__(self, _assertion: SupervisorInvariantsHold, context: RunContext, board: Board, place: int) -> None:
-        super().__init__(context, board, place)
 
     def on_settled(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Pass."""
         del host
         if event.get("tampered") is True:
             self.note = "the record was tampered with, and refused"
-        self._end("Pass", Mark(at_ns, "", key))
+        self._end("Pass", EvidenceRef(at_ns, "", key))
 
 
-class SupervisorSettlesWithinChecker(_WorldChecker):
+class _SettlingChecker(_WorldChecker):
     """Passes if the quiet phase took at most `steps` steps."""
 
-    def __init__(self, assertion: SupervisorSettlesWithin, context: RunContext, board: Board, place: int) -> None:
-        super().__init__(context, board, place)
+    def __init__(self, assertion: SupervisorSettlesWithin, scenario: Scenario) -> None:
+        super().__init__(scenario)
         self._most = assertion.steps
 
     def on_settled(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
@@ -73,4 +88,4 @@ class SupervisorSettlesWithinChecker(_WorldChecker):
         del host
         steps = integer(event, "steps")
         self.note = f"{steps} quiet steps"
-        self._end("Pass" if steps <= self._most else "Fail", Mark(at_ns, "", key))
+        self._end("Pass" if steps <= self._most else "Fail", EvidenceRef(at_ns, "", key))

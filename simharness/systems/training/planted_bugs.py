@@ -8,7 +8,6 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.assertions import TRAINING_INVARIANTS, TrainProgress
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, RelayBuffer
 from simharness.contracts.scenario import Scenario
@@ -19,6 +18,7 @@ from simharness.properties.session_options import KINDS
 from simharness.scenario.emit import emit
 from simharness.shrink.shrinker import Shrinker
 from simharness.simulation import simulate
+from simharness.systems.training.assertions import TRAINING_INVARIANTS, TrainProgress
 from simharness.systems.training.commands.inputs import require_numpy
 from simharness.systems.training.config import POLICIES, STRATEGIES, STRATEGY_OF, Strategy
 from simharness.systems.training.schedules import Case, Mix, scenario_of

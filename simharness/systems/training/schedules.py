@@ -8,7 +8,6 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from simharness.contracts.assertions import TrainProgress
 from simharness.contracts.links import LinkPolicy, LinkRef
 from simharness.contracts.mutations import (
     ClockDrift,
@@ -28,6 +27,7 @@ from simharness.contracts.mutations import (
 from simharness.contracts.scenario import Scenario
 from simharness.core.rng import Root
 from simharness.core.units import NS_PER_MS
+from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.config import Policy, Strategy
 from simharness.systems.training.data import Draws
 from simharness.systems.training.kind_config import default_shard_sizes

@@ -6,15 +6,7 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.contracts.assertions import (
-    Assertion,
-    TrainProvenance,
-    TrainReplicasIdentical,
-    TrainSampleAccounting,
-    TrainStepOrder,
-    TrainUpdateMatchesReference,
-    TrainWeights,
-)
+from simharness.contracts.assertions import Assertion
 from simharness.contracts.host import PeerFacts
 from simharness.contracts.links import LinkPolicy
 from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
@@ -22,20 +14,16 @@ from simharness.core.errors import Problem, ScenarioError
 from simharness.core.units import NS_PER_MS
 from simharness.properties.number_strategies import Number, ints, seeds, value_of
 from simharness.properties.topologies import PLACEHOLDER_NS, use_kind
+from simharness.systems.training.assertions import (
+    TRAINING_INVARIANTS,
+)
 from simharness.systems.training.config import HUB_KIND, POLICIES, WORKER_KIND
 
 HUB: Final = "hub"
 TICK_NS: Final = 10 * NS_PER_MS
 LINK: Final = LinkPolicy(latency_ns=500_000, occupancy="wire")
 
-SIX_INVARIANTS: Final[tuple[Assertion, ...]] = (
-    TrainUpdateMatchesReference(),
-    TrainReplicasIdentical(),
-    TrainSampleAccounting(),
-    TrainStepOrder(),
-    TrainWeights(),
-    TrainProvenance(),
-)
+SIX_INVARIANTS: Final[tuple[Assertion, ...]] = tuple(invariant() for invariant in TRAINING_INVARIANTS)
 
 
 def workers_named(count: int) -> tuple[str, ...]:

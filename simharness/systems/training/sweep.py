@@ -18,7 +18,7 @@ from simharness.systems.training.checks.samples import orphans_in
 from simharness.systems.training.checks.update import TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.config import POLICIES, STRATEGIES, Policy, Strategy
 from simharness.systems.training.coverage import covered, missing
-from simharness.systems.training.report.first_failure import aborted, decisive, ended
+from simharness.systems.training.report.first_failure import aborted, ended
 from simharness.systems.training.report.report_schema import MOST_RATIO_PPM
 from simharness.systems.training.schedules import EVERYTHING, Case, Mix, scenario_of
 
@@ -126,7 +126,7 @@ def judged(played: Run) -> Row:
 
 
 def _when(verdict: Verdict) -> str:
-    found = decisive(verdict)
+    found = verdict.failing
     return "" if found is None else f" (at {found.virtual_time_ns} ns)"
 
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import pytest
 
-from simharness.contracts.assertions import TRAINING_INVARIANTS, TrainProgress, TrainUpdateMatchesReference
 from simharness.scenario.emit import emit
+from simharness.systems.training.assertions import TRAINING_INVARIANTS, TrainProgress, TrainUpdateMatchesReference
 from simharness.systems.training.report.first_failure import INVARIANTS
 from tests.lint.check import ROOT
 from tests.scenario_files.library import FILES, declared, finished, path_of, records, verdicts

@@ -8,7 +8,6 @@ import msgspec
 import pytest
 
 from simharness.cli.main import main
-from simharness.contracts.assertions import TrainProgress
 from simharness.contracts.records import EventRecord
 from simharness.contracts.scenario import Scenario
 from simharness.core.canonical_json import parse
@@ -16,6 +15,7 @@ from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from simharness.simulation import evaluate, simulate
+from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.checks.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.commands import sweep as training_sweep
 from simharness.systems.training.config import STRATEGIES

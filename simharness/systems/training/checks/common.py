@@ -7,11 +7,10 @@ committed nothing, or that was cut short, is Inconclusive (rulings V3, J7).
 from collections.abc import Callable
 from typing import Final
 
-from simharness.assertions.checker import Board, Checker, Handler, Payload, Subscription
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.contracts.assertions import Assertion
+from simharness.assertions.checker import Checker, Handler, Payload, Subscription
+from simharness.assertions.evidence_ref import EvidenceRef
 from simharness.contracts.fields import Fields
+from simharness.contracts.scenario import Scenario
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Place, place
 
@@ -40,7 +39,7 @@ class Entry(Fields):
     event: Payload
     generation: int
     step: int
-    mark: Mark
+    mark: EvidenceRef
 
     @property
     def at(self) -> Place:
@@ -56,11 +55,10 @@ class Entry(Fields):
 class TrainingChecker(Checker):
     """An invariant over the records of the one training job of a scenario."""
 
-    def __init__(self, assertion: Assertion, context: RunContext, board: Board, number: int) -> None:
-        super().__init__(board, number)
-        del assertion
+    def __init__(self, scenario: Scenario) -> None:
+        super().__init__()
         self._commits = 0
-        facts = job_of(context.scenario)
+        facts = job_of(scenario)
         self._has_job = facts is not None
         if facts is not None:
             self._start(facts)
@@ -90,7 +88,7 @@ class TrainingChecker(Checker):
             enough, note = self.summary()
             self._settle(enough=enough and not cut, note=note)
 
-    def broken(self, note: str, *evidence: Mark) -> None:
+    def broken(self, note: str, *evidence: EvidenceRef) -> None:
         """Fail, unless it has failed before."""
         if self.outcome is None:
             self.note = note
@@ -111,6 +109,6 @@ def _handler(method: Callable[[Entry], None]) -> Handler:
 
     def handle(at_ns: int, host: str | None, event: Payload, key: int) -> None:
         generation, step = place(event)
-        method(Entry(str(host), event, generation, step, Mark(at_ns, "", key)))
+        method(Entry(str(host), event, generation, step, EvidenceRef(at_ns, "", key)))
 
     return handle

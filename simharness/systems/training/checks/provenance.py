@@ -8,7 +8,7 @@ import struct
 from typing import Final
 
 from simharness.assertions.checker import Subscription, integer
-from simharness.assertions.mark import Mark
+from simharness.assertions.evidence_ref import EvidenceRef
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
@@ -39,11 +39,11 @@ class TrainProvenanceChecker(TrainingChecker):
     def _start(self, facts: TrainingFacts) -> None:
         super()._start(facts)
         self._gradients = Gradients(facts.samples)
-        self._ambiguous: dict[tuple[str, int, int], Mark] = {}
+        self._ambiguous: dict[tuple[str, int, int], EvidenceRef] = {}
         self._view: tuple[int, int] = (-1, -1)
         self._members: dict[str, int] = {}
-        self._recent: dict[_Arrival, Mark] = {}
-        self._older: dict[_Arrival, Mark] = {}
+        self._recent: dict[_Arrival, EvidenceRef] = {}
+        self._older: dict[_Arrival, EvidenceRef] = {}
         self._tag = "READY" if facts.ring else "PUSH"
         self._senders = {worker: index for index, worker in enumerate(facts.workers)}
         self._arrived = self._contributions = 0
@@ -107,7 +107,7 @@ class TrainProvenanceChecker(TrainingChecker):
         """Summarise what was seen."""
         return True, f"{self._contributions} contributions, {self._arrived} messages of {self._tag} delivered"
 
-    def _judge(self, each: Contribution, at: tuple[int, int, int], base: str, mark: Mark) -> None:
+    def _judge(self, each: Contribution, at: tuple[int, int, int], base: str, mark: EvidenceRef) -> None:
         who = f"step {at[2]}, {each.worker} (incarnation {each.incarnation}, gradient {each.seq})"
         found = self._gradients.of(each)
         again = self._ambiguous.get(each.name)

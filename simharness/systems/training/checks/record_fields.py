@@ -9,7 +9,7 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from simharness.assertions.checker import Payload, integer
-from simharness.assertions.mark import Mark
+from simharness.assertions.evidence_ref import EvidenceRef
 from simharness.contracts.fields import Fields
 
 DIGEST_BYTES: Final = 16
@@ -41,7 +41,7 @@ class Gradient(Fields):
     step: int
     base: str
     ids: tuple[int, ...]
-    mark: Mark
+    mark: EvidenceRef
 
     @property
     def at(self) -> tuple[int, int, int]:
@@ -168,7 +168,7 @@ class Gradients:
         self._samples = samples
         self._found: dict[tuple[str, int, int], Gradient] = {}
 
-    def add(self, worker: str | None, event: Payload, mark: Mark) -> Gradient | None:
+    def add(self, worker: str | None, event: Payload, mark: EvidenceRef) -> Gradient | None:
         """Add a `TrainGradient`. Return the gradient of the same name that it replaces, if there is one."""
         ids = tuple([item if type(item) is int else -1 for item in _list(event.get("ids"))])
         generation, step = place(event)

@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from simharness.assertions.checker import integer
-from simharness.assertions.mark import Mark
+from simharness.assertions.evidence_ref import EvidenceRef
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
@@ -23,7 +23,7 @@ class _Known(NamedTuple):
 
     parts: Parts
     by: str
-    mark: Mark | None
+    mark: EvidenceRef | None
     """None for state 0, which the scenario states."""
 
 

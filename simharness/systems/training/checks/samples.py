@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from simharness.assertions.checker import Payload, integer
 from simharness.assertions.evaluation import Evaluation
-from simharness.assertions.mark import Mark
+from simharness.assertions.evidence_ref import EvidenceRef
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
@@ -49,7 +49,7 @@ class _Step(NamedTuple):
     consumed_before: int | None
     bits: int
     orphans: int
-    mark: Mark
+    mark: EvidenceRef
 
 
 class TrainSampleAccountingChecker(SamplesChecker):

@@ -5,11 +5,10 @@ Progress is checked because a system that does nothing violates no safety rule.
 
 from bisect import bisect_right
 
-from simharness.assertions.checker import Board, Checker, Payload, Subscription, integer, mutation_of, whole_stream
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.contracts.assertions import TrainProgress
+from simharness.assertions.checker import Checker, Payload, Subscription, integer, mutation_of, whole_stream
+from simharness.assertions.evidence_ref import EvidenceRef
 from simharness.contracts.fields import Fields
+from simharness.contracts.scenario import Scenario
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.hub_connectivity import Reach
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
@@ -22,7 +21,7 @@ class _Held(Fields):
     generation: int
     step: int
     whole: str
-    mark: Mark
+    mark: EvidenceRef
 
 
 class TrainStepOrderChecker(TrainingChecker):
@@ -42,7 +41,7 @@ class TrainStepOrderChecker(TrainingChecker):
         self._lineage = Lineage()
         self._ends: dict[int, int] = {0: 0}
         """The newest state of each generation."""
-        self._committed: dict[Place, Mark] = {}
+        self._committed: dict[Place, EvidenceRef] = {}
         self._states: dict[Place, tuple[str, ...]] = {}
         self._replicas: dict[tuple[str, int], _Held] = {}
         self._live: dict[str, list[_Held]] = {}
@@ -184,11 +183,11 @@ class TrainProgressChecker(Checker):
     Passes at the commit that makes them, or at the job's last step; fails after the window.
     """
 
-    def __init__(self, assertion: TrainProgress, context: RunContext, board: Board, number: int) -> None:
-        super().__init__(board, number)
-        self._after_ns, self._end_ns = assertion.after_ns, assertion.after_ns + assertion.within_ns
-        self._missing = assertion.min_steps
-        facts = job_of(context.scenario)
+    def __init__(self, scenario: Scenario, after_ns: int, within_ns: int, min_steps: int) -> None:
+        super().__init__()
+        self._after_ns, self._end_ns = after_ns, after_ns + within_ns
+        self._missing = min_steps
+        facts = job_of(scenario)
         self._steps: int = 0 if facts is None else facts.config["steps"]
         self.wake(self._end_ns)
 
@@ -204,7 +203,7 @@ class TrainProgressChecker(Checker):
         if at_ns > self._after_ns:
             self._missing -= 1
         if self._missing <= 0 or integer(event, "step") + 1 == self._steps:
-            self.conclude("Pass", Mark(at_ns, "", key))
+            self.conclude("Pass", EvidenceRef(at_ns, "", key))
 
     def on_passed(self, at_ns: int) -> None:
         """Fail: too few steps by the end of the window."""

@@ -6,9 +6,8 @@ from them. A false report therefore gives a different update, and the check fail
 
 from typing import Final, NamedTuple
 
-from simharness.assertions.checker import Board, integer
-from simharness.assertions.context import RunContext
-from simharness.contracts.assertions import TrainUpdateMatchesReference
+from simharness.assertions.checker import integer
+from simharness.contracts.scenario import Scenario
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
@@ -57,9 +56,9 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
     previous state was never reported. A run does not pass if it has a step without any checked apply.
     """
 
-    def __init__(self, assertion: TrainUpdateMatchesReference, context: RunContext, board: Board, number: int) -> None:
-        self._wanted = assertion.min_discriminating or 0
-        super().__init__(assertion, context, board, number)
+    def __init__(self, scenario: Scenario, min_discriminating: int = 0) -> None:
+        self._wanted = min_discriminating
+        super().__init__(scenario)
 
     def _start(self, facts: TrainingFacts) -> None:
         super()._start(facts)

@@ -4,10 +4,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from simharness import simulation
-from simharness.contracts.assertions import TRAINING_INVARIANTS, Evidence, Verdict
+from simharness.contracts.assertions import Evidence, Verdict
 from simharness.contracts.records import EventRecord, Record
 from simharness.core.errors import EngineAbort
 from simharness.core.units import NS_PER_S
+from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.report.report_schema import Abort, Break, Run
 
 GUARD: Final = "training-guard-"
@@ -21,14 +22,9 @@ INVARIANTS: Final = tuple([str(kind.__struct_config__.tag) for kind in TRAINING_
 _FAR: Final = 1 << 63
 
 
-def decisive(verdict: Verdict) -> Evidence | None:
-    """Return the record at which a rule broke. Folds name it last, after the earlier ones that it contradicts."""
-    return verdict.evidence[-1] if verdict.evidence else None
-
-
 def first_break(verdicts: Sequence[Verdict], events: Sequence[Record]) -> Break | None:
     """Return the earliest violation; of several that one record shows, that of the first invariant. Events are a bundle's lines."""
-    failed = [(found, verdict) for verdict in verdicts if verdict.outcome == "Fail" and (found := decisive(verdict))]
+    failed = [(found, verdict) for verdict in verdicts if (found := verdict.failing)]
     if not failed:
         return None
     found, first = min(failed, key=lambda pair: (pair[0].virtual_time_ns, _line(pair[0])))

@@ -20,7 +20,7 @@ from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.samples import orphans_in
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingDefect
 from simharness.systems.training.report.allowed_events import counters
-from simharness.systems.training.report.first_failure import decisive, ended, first_break
+from simharness.systems.training.report.first_failure import ended, first_break
 from simharness.systems.training.report.report_schema import Curve, Invisible, Judged, Pair, Run
 from simharness.systems.training.report.step_table import marks_of, steps_of, windows_of
 
@@ -123,7 +123,7 @@ def _header(file: File) -> Header | None:
 
 
 def _judged(verdict: Verdict) -> Judged:
-    evidence = decisive(verdict)
+    evidence = verdict.evidence[-1] if verdict.evidence else None
     return Judged(
         kind=verdict.kind,
         outcome=verdict.outcome,

@@ -6,9 +6,6 @@ from itertools import pairwise
 from sys import float_info
 from typing import Any, Final
 
-from simharness.assertions.checker import Board
-from simharness.assertions.context import from_scenario
-from simharness.contracts.assertions import TrainUpdateMatchesReference
 from simharness.contracts.mutations import Mutation, as_table, kind_of
 from simharness.contracts.scenario import Scenario
 from simharness.systems.training.checks.job_facts import TrainingFacts
@@ -29,7 +26,7 @@ def steps_of(scenario: Scenario, facts: TrainingFacts, events: Iterable[Line]) -
     from simharness.systems.training.report.losses import Losses  # noqa: PLC0415  # a report is rendered without numpy
 
     losses = Losses(facts.problem)
-    checker = TrainUpdateMatchesReferenceChecker(TrainUpdateMatchesReference(), from_scenario(scenario), Board(), 0)
+    checker = TrainUpdateMatchesReferenceChecker(scenario)
     handlers = {each.kind: each.handler for each in checker.subscriptions()}
     made: dict[tuple[int, int], bytes] = {}
     for line, record in enumerate(events):

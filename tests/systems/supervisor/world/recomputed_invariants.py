@@ -7,10 +7,9 @@ show the invariants 3, 8, 9 and L; for these it takes the result of the world.
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.assertions.checker import Board, Checker, Handler, Payload, Subscription, integer
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.contracts.assertions import SupervisorInvariantsHold
+from simharness.assertions.checker import Checker, Handler, Payload, Subscription, integer
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.contracts.scenario import Scenario
 from tests.systems.supervisor.world.recomputed_history import (
     EVENT,
     History,
@@ -34,18 +33,17 @@ _AUTHORISATIONS: Final = ("submission_authorised", "attempt_authorised", "open_a
 """What no held job's record may go on to say (R11)."""
 
 
-def world_of(context: RunContext) -> str | None:
+def world_of(scenario: Scenario) -> str | None:
     """Return the peer that is a job's world."""
-    return next((member.id for member in context.members if member.kind == "supervisor"), None)
+    return next((peer.id for peer in scenario.peers if peer.kind == "supervisor"), None)
 
 
 class RecomputedInvariants(Checker):
     """Fails at the first record that shows a violation, naming every invariant that it breaks; passes when the job has settled."""
 
-    def __init__(self, assertion: SupervisorInvariantsHold, context: RunContext, board: Board, number: int) -> None:
-        super().__init__(board, number)
-        del assertion
-        self._world = world_of(context)
+    def __init__(self, scenario: Scenario) -> None:
+        super().__init__()
+        self._world = world_of(scenario)
         self._history = History()
         self._before: list[Payload] = []
         """The acknowledged batch before the one that is judged."""
@@ -101,7 +99,7 @@ class RecomputedInvariants(Checker):
             self._judge(one, version, batch)
             said.take(one, version)
         self._before = batch
-        self._look(Mark(at_ns, "", key))
+        self._look(EvidenceRef(at_ns, "", key))
 
     def _judge(self, event: Payload, version: int, batch: list[Payload]) -> None:
         """Judge an event by the record before it."""
@@ -153,7 +151,7 @@ class RecomputedInvariants(Checker):
         del host
         name = word(event, "obj")
         self._history.objects[name] = Object(name, gated=flag(event, "gated"))
-        self._look(Mark(at_ns, "", key))
+        self._look(EvidenceRef(at_ns, "", key))
 
     def on_changed(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Follow a transition of an object."""
@@ -181,7 +179,7 @@ class RecomputedInvariants(Checker):
                 found.revived = flag(event, "new")
             case "bit":
                 found.bit = flag(event, "new")
-        self._look(Mark(at_ns, "", key))
+        self._look(EvidenceRef(at_ns, "", key))
 
     def on_trainer(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Follow a trainer's start or exit."""
@@ -202,7 +200,7 @@ class RecomputedInvariants(Checker):
         newest = self._history.newest
         if newest and newest not in integers(event, "steps"):
             self._add("10", f"checkpoint {newest} was durable, and is lost")
-        self._look(Mark(at_ns, "", key))
+        self._look(EvidenceRef(at_ns, "", key))
 
     def on_stop(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Look at what a Stop lands on."""
@@ -210,7 +208,7 @@ class RecomputedInvariants(Checker):
         found = self._history.objects.get(word(event, "obj"))
         if found is not None and found.alive and self._history.said.running_canonical() == found.name:
             self._add("5", f"a Stop lands on {found.name}, the canonical of the running submission")
-        self._look(Mark(at_ns, "", key))
+        self._look(EvidenceRef(at_ns, "", key))
 
     def on_call(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Look at a call on its way out."""
@@ -225,7 +223,7 @@ class RecomputedInvariants(Checker):
             case "Start":
                 self._judge_start(subject)
                 history.starts[subject] = key
-        self._look(Mark(at_ns, "", key))
+        self._look(EvidenceRef(at_ns, "", key))
 
     def _judge_start(self, subject: str) -> None:
         said, (n, _, a) = self._history.said, subject.partition("/")
@@ -244,7 +242,7 @@ class RecomputedInvariants(Checker):
         del host
         if self.outcome is None:
             self.note = f"found by the world: {word(event, 'message')} (invariant {word(event, 'invariant')})"
-            self.conclude("Fail", Mark(at_ns, "", key))
+            self.conclude("Fail", EvidenceRef(at_ns, "", key))
 
     def on_settled(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Pass: the quiet phase is over."""
@@ -255,7 +253,7 @@ class RecomputedInvariants(Checker):
             self.note = (
                 f"{history.said.versions} versions, {len(history.objects)} objects, {history.calls} calls{tampered}"
             )
-            self.conclude("Pass", Mark(at_ns, "", key))
+            self.conclude("Pass", EvidenceRef(at_ns, "", key))
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Conclude without an end of the quiet phase."""
@@ -266,7 +264,7 @@ class RecomputedInvariants(Checker):
     def _add(self, invariant: str, message: str) -> None:
         self._broken.append((invariant, message))
 
-    def _look(self, mark: Mark) -> None:
+    def _look(self, mark: EvidenceRef) -> None:
         """Ask everything of everything; fail if anything is wrong."""
         if self.outcome is None:
             broken = dict.fromkeys([*self._broken, *self._standing()])

@@ -6,17 +6,18 @@ from typing import Any, NamedTuple
 import pytest
 
 from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts.assertions import Assertion, SupervisorInvariantsHold, SupervisorSettlesWithin, Verdict
+from simharness.contracts.assertions import Assertion, Verdict
 from simharness.contracts.records import EventRecord, Record
 from simharness.contracts.scenario import PeerDecl
 from simharness.contracts.termination import Termination
-from simharness.registry import ASSERTIONS
+from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.supervisor.config import SupervisorDefect
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import Run as DirectRun
 from simharness.systems.supervisor.world.runner import run
 from simharness.systems.supervisor.world.trace import Recorded
 from tests.assertions.support import Judgement, Run, afterwards, live, scenario
+from tests.systems.supervisor.world.recomputed_invariants import RecomputedInvariants
 from tests.systems.supervisor.world.scenarios import played
 from tests.systems.supervisor.world.test_checks import DECLARED, PLANTS, Plant, commit, of, running
 
@@ -29,8 +30,7 @@ JOB = PeerDecl(id="job", kind="supervisor", initial_state="fresh", kind_config={
 @pytest.fixture(autouse=True)
 def _recomputed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Judge `supervisor_invariants_hold` by the second version."""
-    module = "tests.systems.supervisor.world.recomputed_invariants"
-    monkeypatch.setitem(ASSERTIONS, "supervisor_invariants_hold", f"{module}:RecomputedInvariants")
+    monkeypatch.setattr(SupervisorInvariantsHold, "checker", lambda _, declared: RecomputedInvariants(declared))
 
 
 class Judged(NamedTuple):

@@ -6,8 +6,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from simharness.assertions.bounds import RelayQueueDepthBounded
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.assertions import RelayQueueDepthBounded
 from simharness.contracts.host import Action, Send
 from simharness.contracts.links import LinkOverrides, RelayDecl
 from simharness.contracts.records import EventRecord

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.contracts.assertions import TrainProgress, TrainUpdateMatchesReference
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import ClockOffset, Heal, LatencySpike, LossBurst, Partition, PeerPause
 from simharness.contracts.records import EventRecord
+from simharness.systems.training.assertions import TrainProgress, TrainUpdateMatchesReference
 from tests.systems.training.checks.training_history import (
     HUB,
     MS,

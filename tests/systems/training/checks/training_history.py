@@ -5,8 +5,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
-from simharness.contracts.assertions import (
-    Assertion,
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.links import LinkPolicy
+from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.contracts.termination import Termination
+from simharness.scenario.emit import emit
+from simharness.systems.training.assertions import (
     TrainProvenance,
     TrainReplicasIdentical,
     TrainSampleAccounting,
@@ -14,10 +18,6 @@ from simharness.contracts.assertions import (
     TrainUpdateMatchesReference,
     TrainWeights,
 )
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.contracts.termination import Termination
-from simharness.scenario.emit import emit
 from simharness.systems.training.reference.problem import Problem, problem_of, shards
 from tests.assertions.support import InMemory, Judgement, Run, cited
 from tests.systems.training.checks.floats import Numbers, batch_sum, hexed

@@ -6,13 +6,11 @@ What was wrong in a check is built here a second time, the way it was, since the
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from simharness.assertions.checker import Board
-from simharness.assertions.context import from_scenario
-from simharness.contracts.assertions import TRAINING_INVARIANTS, TrainStepOrder
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.records import EventRecord
 from simharness.scenario.loader import loads
 from simharness.simulation import Run, simulate
+from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.checks.step_order import TrainStepOrderChecker
 from simharness.systems.training.config import STRATEGIES
@@ -79,7 +77,7 @@ class _Unjustified(TrainStepOrderChecker):
 
 
 def _order_checker(played: Run, of: type[TrainStepOrderChecker]) -> TrainStepOrderChecker:
-    checker = of(TrainStepOrder(), from_scenario(played.scenario), Board(), 0)
+    checker = of(played.scenario)
     handlers = {each.kind: each.handler for each in checker.subscriptions()}
     for line, record in enumerate(played.ordered.events):
         event = record.event  # type: ignore[union-attr]  # no snapshot

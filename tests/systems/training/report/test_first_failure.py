@@ -6,7 +6,6 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.assertions.context import from_scenario
 from simharness.assertions.evaluation import Evaluation
 from simharness.bundle.digest import event_lines
 from simharness.cli.main import main
@@ -23,7 +22,7 @@ from simharness.systems.training.commands.sweep import timeline
 from simharness.systems.training.events import TrainView
 from simharness.systems.training.parameter_server import ServerHub
 from simharness.systems.training.planted_bugs import BUGS, TrainingBug, tries_of
-from simharness.systems.training.report.first_failure import WAY_ON, aborted, decisive, first_break, stopped, way_on
+from simharness.systems.training.report.first_failure import WAY_ON, aborted, first_break, stopped, way_on
 from simharness.systems.training.report.report_schema import Abort
 from simharness.systems.training.report.runner import run_file
 from simharness.systems.training.schedules import Case, Mix, scenario_of
@@ -38,7 +37,7 @@ NAMED: Final = ("--seed", "2", "--strategy", "ring", "--policy", "own")
 
 def turned(played: Run) -> dict[int, tuple[int, int | None]]:
     """Return time and line at which each checker turned to Fail; the line is None if that was at the end of a window."""
-    evaluation = Evaluation(from_scenario(played.scenario), str)
+    evaluation = Evaluation(played.scenario, str)
     found: dict[int, tuple[int, int | None]] = {}
 
     def look(at_ns: int, line: int | None) -> None:
@@ -77,7 +76,7 @@ def test_it_broke_when_a_fold_turned(bug: TrainingBug) -> None:
     played, verdicts = failing(bug)
     events = played.ordered.events
     due = turned(played)
-    told = {place: decisive(each) for place, each in enumerate(verdicts) if each.outcome == "Fail"}
+    told = {place: each.failing for place, each in enumerate(verdicts) if each.outcome == "Fail"}
     assert {place: None if found is None else found.virtual_time_ns for place, found in told.items()} == {
         place: at_ns for place, (at_ns, _) in due.items()
     }

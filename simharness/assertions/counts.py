@@ -2,30 +2,67 @@
 
 from bisect import insort
 from collections import deque
+from collections.abc import Iterator, Mapping
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
-from simharness.assertions.checker import Board, Checker, Payload, Subscription, whole_stream
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.contracts.assertions import EventCount, EventRate
+from simharness.assertions.checker import Checker, Payload, Subscription, whole_stream
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.scenario import Scenario
 
 _BACK_DATED: Final = "CacheStateChange"
 
 
-class EventCountChecker(Checker):
+class EventCount(Assertion, frozen=True, kw_only=True, tag="event_count"):
+    """Number of `event_kind` events: at least `min`, at most `max`. Only events of `peer` count."""
+
+    event_kind: str
+    min: int | None = None
+    max: int | None = None
+    peer: str | None = None
+
+    @classmethod
+    def mistakes(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+        """Refuse a count without a bound, or with `min` above `max` (ruling L13)."""
+        low, high = values.get("min"), values.get("max")
+        if complete and low is None and high is None:
+            yield "max", "missing; event_count needs min, max or both"
+        elif complete and low is not None and high is not None and low > high:
+            yield "min", f"min {low} exceeds max {high}"
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        del scenario
+        return _EventCountChecker(self)
+
+
+class EventRate(Assertion, frozen=True, kw_only=True, tag="event_rate"):
+    """No half-open window of `window_ns` that starts at an event `event_kind` contains more than `max_per_window` of them."""
+
+    event_kind: str
+    window_ns: int
+    max_per_window: int
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        del scenario
+        return _EventRateChecker(self)
+
+
+class _EventCountChecker(Checker):
     """Fails at event number `max + 1`. Passes at event number `min` if there is no `max`. Else decided at the end of the run.
 
     Events are counted in file order. A back-dated event can therefore change the evidence, but never the outcome.
     """
 
-    def __init__(self, assertion: EventCount, _context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
+    def __init__(self, assertion: EventCount) -> None:
+        super().__init__()
         self._kind, self._peer = assertion.event_kind, assertion.peer
         self._min, self._max = assertion.min or 0, assertion.max
         self._count = 0
         self.keeps_listening = self._max is not None and self._kind == _BACK_DATED
-        self._first: list[Mark] = []
+        self._first: list[EvidenceRef] = []
         if self._max is None and self._min == 0:
             self.conclude("Pass")
 
@@ -36,7 +73,7 @@ class EventCountChecker(Checker):
 
     def on_event(self, at_ns: int, _host: str | None, _event: Payload, key: int) -> None:
         """Count one event."""
-        mark = Mark(at_ns, "", key)
+        mark = EvidenceRef(at_ns, "", key)
         if self.keeps_listening:
             self._keep(mark)
         elif self.outcome is None:
@@ -57,7 +94,7 @@ class EventCountChecker(Checker):
         else:
             self.conclude("Pass")
 
-    def _keep(self, mark: Mark) -> None:
+    def _keep(self, mark: EvidenceRef) -> None:
         """Keep the first `max + 1` marks in file order; with that many, the last of them is the evidence."""
         assert self._max is not None
         insort(self._first, mark)
@@ -69,13 +106,13 @@ class EventCountChecker(Checker):
                 self.evidence = (self._first[-1],)
 
 
-class EventRateChecker(Checker):
+class _EventRateChecker(Checker):
     """Fails at event number `max_per_window + 1` within less than `window_ns`. Back-dated kinds are judged at the end."""
 
-    def __init__(self, assertion: EventRate, _context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
+    def __init__(self, assertion: EventRate) -> None:
+        super().__init__()
         self._kind, self._window_ns, self._max = assertion.event_kind, assertion.window_ns, assertion.max_per_window
-        self._recent: deque[Mark] = deque(maxlen=None if self._kind == _BACK_DATED else self._max + 1)
+        self._recent: deque[EvidenceRef] = deque(maxlen=None if self._kind == _BACK_DATED else self._max + 1)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to the events of the kind."""
@@ -83,7 +120,7 @@ class EventRateChecker(Checker):
 
     def on_event(self, at_ns: int, _host: str | None, _event: Payload, key: int) -> None:
         """Compare the time with that of the event `max_per_window` places earlier."""
-        self._recent.append(Mark(at_ns, "", key))
+        self._recent.append(EvidenceRef(at_ns, "", key))
         if self._kind != _BACK_DATED and self.outcome is None and len(self._recent) > self._max:
             self._judge(self._recent[0], self._recent[-1])
 
@@ -97,6 +134,6 @@ class EventRateChecker(Checker):
         if self.outcome is None:
             self.conclude("Inconclusive" if cut else "Pass")
 
-    def _judge(self, first: Mark, last: Mark) -> None:
+    def _judge(self, first: EvidenceRef, last: EvidenceRef) -> None:
         if last.at_ns - first.at_ns < self._window_ns:
             self.conclude("Fail", *dict.fromkeys((first, last)))

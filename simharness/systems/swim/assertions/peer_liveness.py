@@ -3,7 +3,7 @@
 from typing import Literal
 
 from simharness.assertions.checker import Handler, Payload, Subscription, mutation_of
-from simharness.assertions.context import RunContext
+from simharness.systems.swim.assertions.members import Cluster
 
 Change = Literal["killed", "halted", "resumed", "rebuilt"]
 
@@ -16,11 +16,11 @@ class Lives:
     therefore does not count as an observer.
     """
 
-    def __init__(self, context: RunContext) -> None:
-        self._stages = {member.id: member.kind == "stage" for member in context.members}
+    def __init__(self, cluster: Cluster) -> None:
+        self._stages = {member.id: member.kind == "stage" for member in cluster.members}
         self._dead: dict[str, bool] = {}
         self._halted: dict[str, bool] = {}
-        self._memberships = {member.id: member.membership for member in context.members}
+        self._memberships = {member.id: member.membership for member in cluster.members}
         self._partitions: list[Payload] = []
 
     def subscriptions(self, handler: Handler) -> tuple[Subscription, ...]:

@@ -8,27 +8,27 @@ newer.
 from typing import NamedTuple
 
 from simharness.assertions.checker import Payload
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.assertions.peer_liveness import Change, Lives
-from simharness.assertions.snapshot_view import MISSING, Shown
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.assertions.snapshot_view import MISSING, SnapshotView
+from simharness.systems.swim.assertions.members import Cluster
+from simharness.systems.swim.assertions.peer_liveness import Change, Lives
 
 
 class Held(NamedTuple):
     """A state and the record that shows it."""
 
     state: str
-    shown: Mark
+    shown: EvidenceRef
 
 
 class Views:
     """The states that all observers hold for `subjects`. A rebuilt peer starts without a view; a dead one has none."""
 
-    def __init__(self, subjects: tuple[str, ...], context: RunContext) -> None:
+    def __init__(self, subjects: tuple[str, ...], cluster: Cluster) -> None:
         self._subjects = subjects
-        self.lives = Lives(context)
+        self.lives = Lives(cluster)
         self._held: dict[str, dict[str, Held]] = {}
-        self._snapshots: dict[str, Mark] = {}
+        self._snapshots: dict[str, EvidenceRef] = {}
 
     def alive(self, observer: str) -> bool:
         """Tell whether `observer` is up."""
@@ -57,11 +57,11 @@ class Views:
 
     def on_transition(self, at_ns: int, observer: str, event: Payload, key: int) -> None:
         """Follow a transition in the view of `observer`."""
-        self._held.setdefault(observer, {})[event["peer"]] = Held(str(event.get("to")), Mark(at_ns, "", key))
+        self._held.setdefault(observer, {})[event["peer"]] = Held(str(event.get("to")), EvidenceRef(at_ns, "", key))
 
-    def on_snapshot(self, at_ns: int, observer: str, shown: Shown, key: int) -> None:
+    def on_snapshot(self, at_ns: int, observer: str, shown: SnapshotView, key: int) -> None:
         """Follow a snapshot of `observer`."""
-        mark = self._snapshots[observer] = Mark(at_ns, observer, key)
+        mark = self._snapshots[observer] = EvidenceRef(at_ns, observer, key)
         newer = {
             subject: held
             for subject, held in self._held.get(observer, {}).items()

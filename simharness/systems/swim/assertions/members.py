@@ -1,16 +1,18 @@
-"""The context of an evaluation: peers, their kinds and timeouts, and the declared assertions.
+"""The facts about peers that the assertions of SWIM use.
 
-It comes from the scenario or from the `scenario.toml` of a bundle. It runs no code of host kinds, so a bundle can be judged where
-they are not installed (ruling B8).
+They come from the scenario alone. No code of a host kind runs, so a bundle can be judged without it (ruling B8).
 """
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.assertions import Assertion
 from simharness.contracts.scenario import Scenario
+
+ALIVE: Final = "Alive"
+SUSPECT: Final = "Suspect"
+DEAD: Final = "Dead"
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True):
@@ -26,26 +28,17 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     initial_incarnation: int
 
 
-class RunContext(msgspec.Struct, frozen=True, kw_only=True):
-    """The scenario, and the facts about its peers that assertions use."""
+class Cluster:
+    """The declared peers of a scenario."""
 
-    scenario: Scenario
-    members: tuple[Member, ...]
-
-    @property
-    def assertions(self) -> tuple[Assertion, ...]:
-        """The assertions in declared order."""
-        return self.scenario.assertions
+    def __init__(self, scenario: Scenario) -> None:
+        self.members = tuple(
+            _member(peer.id, peer.kind, scenario.tick_period_ns(peer), peer.kind_config) for peer in scenario.peers
+        )
 
     def member(self, peer: str) -> Member | None:
         """Return the declared peer of that id."""
         return next((member for member in self.members if member.id == peer), None)
-
-
-def from_scenario(scenario: Scenario) -> RunContext:
-    """Return the context of a run."""
-    members = [_member(peer.id, peer.kind, scenario.tick_period_ns(peer), peer.kind_config) for peer in scenario.peers]
-    return RunContext(scenario=scenario, members=tuple(members))
 
 
 def _member(peer: str, kind: str, tick_period_ns: int, config: Mapping[str, Any]) -> Member:
@@ -58,3 +51,9 @@ def _member(peer: str, kind: str, tick_period_ns: int, config: Mapping[str, Any]
         suspicion_timeout_ns=node.get("suspicion_timeout_ns"),
         initial_incarnation=node.get("initial_incarnation", 0),
     )
+
+
+def single_peer(values: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the mistake of an assertion about several peers that names only one: it would always hold (ruling L23)."""
+    if len(values.get("peers", ())) == 1:
+        yield "peers", "names one peer; what peers hold of each other needs at least two"

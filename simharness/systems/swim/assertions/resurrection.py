@@ -1,13 +1,45 @@
 """`dead_peer_resurrects_within`: each observer that held the peer Dead holds it Alive at the deadline (ruling V5)."""
 
-from simharness.assertions.checker import Board, Checker, Payload, Subscription
-from simharness.assertions.context import RunContext
-from simharness.assertions.membership_view import Views
-from simharness.assertions.snapshot_view import ALIVE, DEAD, Shown
-from simharness.contracts.assertions import DeadPeerResurrectsWithin
+from collections.abc import Iterator
+
+from simharness.assertions.checker import Checker, Payload, Subscription
+from simharness.assertions.snapshot_view import SnapshotView
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.scenario import Scenario
+from simharness.core.units import NS_PER_MS
+from simharness.systems.swim.assertions.members import ALIVE, DEAD, Cluster
+from simharness.systems.swim.assertions.membership_view import Views
 
 
-class DeadPeerResurrectsWithinChecker(Checker):
+class DeadPeerResurrectsWithin(Assertion, frozen=True, kw_only=True, tag="dead_peer_resurrects_within"):
+    """Every observer that held `peer` Dead at any time before after + within holds it Alive at that time.
+
+    Observers that a partition separates from `peer` at that time do not count.
+    """
+
+    peer: str
+    after_ns: int
+    within_ns: int
+
+    @staticmethod
+    def in_quiet_phase(*, within_ms: int, kind: str | None = None) -> Template:
+        """One for each peer, starting with the quiet phase. None if there is no quiet phase."""
+
+        def bind(facts: Facts) -> Iterator[Assertion]:
+            after_ns = facts.quiet_from_ns
+            if after_ns is not None:
+                for peer in facts.peers(kind):
+                    yield DeadPeerResurrectsWithin(peer=peer, after_ns=after_ns, within_ns=within_ms * NS_PER_MS)
+
+        return Template(bind)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _DeadPeerResurrectsWithinChecker(self, Cluster(scenario))
+
+
+class _DeadPeerResurrectsWithinChecker(Checker):
     """Decided at the end of `after + within`.
 
     The judged observers are those that are up then and have held the peer Dead at any time before. A rebuilt observer has no
@@ -16,11 +48,11 @@ class DeadPeerResurrectsWithinChecker(Checker):
     again (§10.2).
     """
 
-    def __init__(self, assertion: DeadPeerResurrectsWithin, context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
+    def __init__(self, assertion: DeadPeerResurrectsWithin, cluster: Cluster) -> None:
+        super().__init__()
         self._peer = assertion.peer
-        self._observers = tuple(member.id for member in context.members if member.id != assertion.peer)
-        self._views = Views((assertion.peer,), context)
+        self._observers = tuple(member.id for member in cluster.members if member.id != assertion.peer)
+        self._views = Views((assertion.peer,), cluster)
         self._held_dead: dict[str, bool] = {}
         self.wake(assertion.after_ns + assertion.within_ns)
 
@@ -48,7 +80,7 @@ class DeadPeerResurrectsWithinChecker(Checker):
             if DEAD in (event.get("from"), event.get("to")):
                 self._held_dead[host] = True
 
-    def on_snapshot(self, at_ns: int, host: str, shown: Shown, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
         """Follow a snapshot."""
         self._views.on_snapshot(at_ns, host, shown, key)
         if shown.state(self._peer) == DEAD:

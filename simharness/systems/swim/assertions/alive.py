@@ -4,23 +4,71 @@ Both read membership views that are exact at the end of each instant (`membershi
 view. A rebuilt peer has none until its first snapshot. If a view is missing and nothing else fails, the outcome is Inconclusive.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Any
 
-from simharness.assertions.checker import Board, Checker, Payload, Subscription
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.assertions.membership_view import Views
-from simharness.assertions.snapshot_view import ALIVE, Shown
-from simharness.contracts.assertions import AllAliveAt, AllAliveThroughout
+from simharness.assertions.checker import Checker, Payload, Subscription
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.assertions.snapshot_view import SnapshotView
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.scenario import Scenario
+from simharness.systems.swim.assertions.members import ALIVE, Cluster, single_peer
+from simharness.systems.swim.assertions.membership_view import Views
+
+
+class AllAliveAt(Assertion, frozen=True, kw_only=True, tag="all_alive_at"):
+    """At `at_ns` each of `peers` holds the others Alive."""
+
+    at_ns: int
+    peers: tuple[str, ...]
+
+    @classmethod
+    def mistakes(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+        """Refuse a single peer."""
+        del complete
+        return single_peer(values)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _AllAliveAtChecker(self, Cluster(scenario))
+
+
+class AllAliveThroughout(Assertion, frozen=True, kw_only=True, tag="all_alive_throughout"):
+    """In the whole window each of `peers` holds the others Alive."""
+
+    window_start_ns: int
+    window_end_ns: int
+    peers: tuple[str, ...]
+
+    @staticmethod
+    def all_peers(*, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> Template:
+        """One over all peers, over a window of the run."""
+
+        def bind(facts: Facts) -> Iterator[Assertion]:
+            start, end = facts.window(from_ms, until_ms)
+            yield AllAliveThroughout(peers=facts.peers(kind), window_start_ns=start, window_end_ns=end)
+
+        return Template(bind)
+
+    @classmethod
+    def mistakes(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+        """Refuse a single peer."""
+        del complete
+        return single_peer(values)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _AllAliveThroughoutChecker(self, Cluster(scenario))
 
 
 class _MutualViews(Checker):
     """Tracks the states that `peers` hold for each other."""
 
-    def __init__(self, peers: tuple[str, ...], context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
+    def __init__(self, peers: tuple[str, ...], cluster: Cluster) -> None:
+        super().__init__()
         self.peers = peers
-        self.views = Views(peers, context)
+        self.views = Views(peers, cluster)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to transitions recorded by the named observers, kills and resurrections."""
@@ -40,7 +88,7 @@ class _MutualViews(Checker):
         if host is not None and event.get("peer") in self.peers:
             self.views.on_transition(at_ns, host, event, key)
 
-    def on_snapshot(self, at_ns: int, host: str, shown: Shown, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
         """Follow a snapshot."""
         self.views.on_snapshot(at_ns, host, shown, key)
 
@@ -48,17 +96,17 @@ class _MutualViews(Checker):
         """Yield the other named peers."""
         return (peer for peer in self.peers if peer != observer)
 
-    def not_alive(self) -> list[Mark]:
+    def not_alive(self) -> list[EvidenceRef]:
         """Return the records that currently show a named peer in a state other than Alive."""
         held = (self.views.of(observer, subject) for observer in self.peers for subject in self.others(observer))
         return [view.shown for view in held if view is not None and view.state != ALIVE]
 
 
-class AllAliveAtChecker(_MutualViews):
+class _AllAliveAtChecker(_MutualViews):
     """Decided at the end of `at_ns`. Fail: a state is not Alive, or an entry is missing. Pass: every view is known."""
 
-    def __init__(self, assertion: AllAliveAt, context: RunContext, board: Board, place: int) -> None:
-        super().__init__(assertion.peers, context, board, place)
+    def __init__(self, assertion: AllAliveAt, cluster: Cluster) -> None:
+        super().__init__(assertion.peers, cluster)
         self.wake(assertion.at_ns)
 
     def on_passed(self, _at_ns: int) -> None:
@@ -71,15 +119,15 @@ class AllAliveAtChecker(_MutualViews):
             self.conclude("Pass" if known else "Inconclusive")
 
 
-class AllAliveThroughoutChecker(_MutualViews):
+class _AllAliveThroughoutChecker(_MutualViews):
     """Fails at the first state other than Alive: at the start of the window, or in a snapshot or transition inside it.
 
     A transition *from* another state shows that the peer was not Alive before it. A Pass needs a snapshot from every named peer in
     the window, and every named peer must be up in the whole window.
     """
 
-    def __init__(self, assertion: AllAliveThroughout, context: RunContext, board: Board, place: int) -> None:
-        super().__init__(assertion.peers, context, board, place)
+    def __init__(self, assertion: AllAliveThroughout, cluster: Cluster) -> None:
+        super().__init__(assertion.peers, cluster)
         self._start_ns, self._end_ns = assertion.window_start_ns, assertion.window_end_ns
         self._seen: dict[str, bool] = {}
         self._gap = False
@@ -100,16 +148,16 @@ class AllAliveThroughoutChecker(_MutualViews):
             return
         left_other = at_ns > self._start_ns and event.get("from") != ALIVE
         if left_other or event.get("to") != ALIVE:
-            self.violated(Mark(at_ns, "", key))
+            self.violated(EvidenceRef(at_ns, "", key))
 
-    def on_snapshot(self, at_ns: int, host: str, shown: Shown, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
         """Fail on a snapshot in the window that lacks a named peer or shows it in a state other than Alive."""
         super().on_snapshot(at_ns, host, shown, key)
         if not self._within(at_ns):
             return
         self._seen[host] = True
         if any(shown.state(peer) != ALIVE for peer in self.others(host)):
-            self.violated(Mark(at_ns, host, key))
+            self.violated(EvidenceRef(at_ns, host, key))
 
     def on_passed(self, at_ns: int) -> None:
         """Check the states at the start of the window; decide the outcome at its end."""

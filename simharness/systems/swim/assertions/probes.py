@@ -9,16 +9,64 @@ failed. The observer's last completed probe is younger than its suspicion timeou
 A rebuilt observer starts without memory, so its earlier records do not count. An observer that resumes with its state keeps them.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
-from simharness.assertions.checker import Board, Checker, Payload, Subscription
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.assertions.peer_liveness import Lives
-from simharness.assertions.snapshot_view import ALIVE, DEAD, SUSPECT
-from simharness.contracts.assertions import NoDeadWhenProbesOk, NoFlapWhileProbesOk
+from simharness.assertions.checker import Checker, Payload, Subscription
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.scenario import Scenario
+from simharness.systems.swim.assertions.members import ALIVE, DEAD, SUSPECT, Cluster
+from simharness.systems.swim.assertions.peer_liveness import Lives
 
 _NEVER: Final = -1
+
+
+class NoFlapWhileProbesOk(Assertion, frozen=True, kw_only=True, tag="no_flap_while_probes_ok"):
+    """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways (ruling V4)."""
+
+    peer: str
+    window_start_ns: int
+    window_end_ns: int
+
+    @staticmethod
+    def each_peer(*, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> Template:
+        """One for each peer, over a window of the run."""
+
+        def bind(facts: Facts) -> Iterator[Assertion]:
+            start, end = facts.window(from_ms, until_ms)
+            for peer in facts.peers(kind):
+                yield NoFlapWhileProbesOk(peer=peer, window_start_ns=start, window_end_ns=end)
+
+        return Template(bind)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _NoFlapWhileProbesOkChecker(self, Cluster(scenario))
+
+
+class NoDeadWhenProbesOk(Assertion, frozen=True, kw_only=True, tag="no_dead_when_probes_ok"):
+    """No observer declares `peer` Dead while probes succeed both ways (ruling V4)."""
+
+    peer: str
+    window_start_ns: int
+    window_end_ns: int
+
+    @staticmethod
+    def each_peer(*, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> Template:
+        """One for each peer, over a window of the run."""
+
+        def bind(facts: Facts) -> Iterator[Assertion]:
+            start, end = facts.window(from_ms, until_ms)
+            for peer in facts.peers(kind):
+                yield NoDeadWhenProbesOk(peer=peer, window_start_ns=start, window_end_ns=end)
+
+        return Template(bind)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _NoDeadWhenProbesOkChecker(self, Cluster(scenario))
 
 
 class _Pair:
@@ -33,7 +81,7 @@ class _Pair:
         """Forget everything."""
         self.acked_out = self.acked_back = self.failed = _NEVER
         self.acked_out_ns = self.acked_back_ns = self.failed_ns = _NEVER
-        self.states: list[tuple[str, int, Mark]] = []
+        self.states: list[tuple[str, int, EvidenceRef]] = []
 
     def ok_since(self, order: int, now_ns: int) -> bool:
         """Tell whether the probes of the pair were ok after record number `order` until now."""
@@ -44,16 +92,14 @@ class _Pair:
 class _Probes(Checker):
     """Tracks transitions and probes between one peer and each of its observers."""
 
-    def __init__(
-        self, assertion: NoFlapWhileProbesOk | NoDeadWhenProbesOk, context: RunContext, board: Board, place: int
-    ) -> None:
-        super().__init__(board, place)
+    def __init__(self, assertion: NoFlapWhileProbesOk | NoDeadWhenProbesOk, cluster: Cluster) -> None:
+        super().__init__()
         self._peer = assertion.peer
         self._start_ns, self._end_ns = assertion.window_start_ns, assertion.window_end_ns
-        self._lives = Lives(context)
+        self._lives = Lives(cluster)
         self._pairs = {
             member.id: _Pair(member.suspicion_timeout_ns, member.tick_period_ns)
-            for member in context.members
+            for member in cluster.members
             if member.suspicion_timeout_ns is not None and member.id != assertion.peer
         }
         self._order = 0
@@ -95,13 +141,13 @@ class _Probes(Checker):
         pair = self._pairs.get(host or "")
         if pair is not None and self._start_ns <= at_ns <= self._end_ns and self.outcome is None:
             self._order += 1
-            self.judge(pair, str(event.get("to")), Mark(at_ns, "", key))
+            self.judge(pair, str(event.get("to")), EvidenceRef(at_ns, "", key))
 
     def on_passed(self, _at_ns: int) -> None:
         """Decide the outcome at the end of the window. It is Inconclusive if no probe completed in it."""
         self.conclude("Pass" if self._probed else "Inconclusive")
 
-    def judge(self, pair: _Pair, state: str, mark: Mark) -> None:
+    def judge(self, pair: _Pair, state: str, mark: EvidenceRef) -> None:
         """Judge a transition in the window."""
         raise NotImplementedError  # each subclass defines it
 
@@ -118,10 +164,10 @@ class _Probes(Checker):
         return acked
 
 
-class NoFlapWhileProbesOkChecker(_Probes):
+class _NoFlapWhileProbesOkChecker(_Probes):
     """Fails at Suspect, Alive, Suspect if the probes were ok in between. Equal states in a row count once."""
 
-    def judge(self, pair: _Pair, state: str, mark: Mark) -> None:
+    def judge(self, pair: _Pair, state: str, mark: EvidenceRef) -> None:
         """Keep the last three states."""
         states = pair.states
         if states and states[-1][0] == state:
@@ -132,10 +178,10 @@ class NoFlapWhileProbesOkChecker(_Probes):
             self.conclude("Fail", *(shown for _, _, shown in states))
 
 
-class NoDeadWhenProbesOkChecker(_Probes):
+class _NoDeadWhenProbesOkChecker(_Probes):
     """Fails at a Dead if the probes were ok during the suspicion timeout before it, excluding its first nanosecond."""
 
-    def judge(self, pair: _Pair, state: str, mark: Mark) -> None:
+    def judge(self, pair: _Pair, state: str, mark: EvidenceRef) -> None:
         """Look back one suspicion timeout."""
         since_ns = mark.at_ns - pair.timeout_ns
         both_ways = min(pair.acked_out_ns, pair.acked_back_ns) > max(since_ns, _NEVER)

@@ -1,26 +1,82 @@
 """`worker_alive_throughout` and `name_resolves_within`: stages and their names."""
 
-from simharness.assertions.checker import Board, Checker, Payload, Subscription, mutation_of
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.assertions.snapshot_view import Shown
-from simharness.contracts.assertions import NameResolvesWithin, WorkerAliveThroughout
+from collections.abc import Iterator
+
+from simharness.assertions.checker import Checker, Payload, Subscription, mutation_of
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.assertions.snapshot_view import SnapshotView
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.scenario import Scenario
+from simharness.core.units import NS_PER_MS
 
 
-class WorkerAliveThroughoutChecker(Checker):
+class WorkerAliveThroughout(Assertion, frozen=True, kw_only=True, tag="worker_alive_throughout"):
+    """The stage `peer` is Running in the whole window, both ends included."""
+
+    peer: str
+    window_start_ns: int
+    window_end_ns: int
+
+    @staticmethod
+    def each_peer(*, kind: str = "stage", from_ms: int = 0, until_ms: int | None = None) -> Template:
+        """One for each stage, over a window of the run."""
+
+        def bind(facts: Facts) -> Iterator[Assertion]:
+            start, end = facts.window(from_ms, until_ms)
+            for peer in facts.peers(kind):
+                yield WorkerAliveThroughout(peer=peer, window_start_ns=start, window_end_ns=end)
+
+        return Template(bind)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        del scenario
+        return _WorkerAliveThroughoutChecker(self)
+
+
+class NameResolvesWithin(Assertion, frozen=True, kw_only=True, tag="name_resolves_within"):
+    """Each of `observers` shows `name` in a snapshot of [from, from + within]."""
+
+    name: str
+    observers: tuple[str, ...]
+    within_ns: int
+    from_ns: int
+
+    @staticmethod
+    def everywhere(*, name: str, within_ms: int, from_ms: int = 0, kind: str | None = None) -> Template:
+        """Every peer of the kind shows the name in time."""
+
+        def bind(facts: Facts) -> Iterator[Assertion]:
+            yield NameResolvesWithin(
+                name=name,
+                observers=facts.peers(kind),
+                within_ns=within_ms * NS_PER_MS,
+                from_ns=from_ms * NS_PER_MS,
+            )
+
+        return Template(bind)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        del scenario
+        return _NameResolvesWithinChecker(self)
+
+
+class _WorkerAliveThroughoutChecker(Checker):
     """Fails at a halt or a kill in the window, both ends included, or if the stage is down at its start.
 
     A killed process cannot record that it halts, so its `peer_kill` counts as the halt (ruling E14). The time before the first
     start of the stage is no violation. The outcome is Inconclusive if the stage has not started by the end of the window.
     """
 
-    def __init__(self, assertion: WorkerAliveThroughout, _context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
+    def __init__(self, assertion: WorkerAliveThroughout) -> None:
+        super().__init__()
         self._peer = assertion.peer
         self._start_ns, self._end_ns = assertion.window_start_ns, assertion.window_end_ns
         self._ran = False
         self._dead = False
-        self._down: Mark | None = None
+        self._down: EvidenceRef | None = None
         """The halt or kill after which the stage has not run again; None while it runs."""
         self.wake(self._start_ns)
 
@@ -36,7 +92,7 @@ class WorkerAliveThroughoutChecker(Checker):
         if event.get("to") == "Running":
             self._ran, self._down = True, None
         elif event.get("to") == "Halted":
-            self._halt(Mark(at_ns, "", key))
+            self._halt(EvidenceRef(at_ns, "", key))
 
     def on_mutation(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
         """Follow kills. Killing a dead peer changes nothing (ruling E8)."""
@@ -45,7 +101,7 @@ class WorkerAliveThroughoutChecker(Checker):
             return
         if mutation.get("kind") == "peer_kill" and not self._dead:
             self._dead = True
-            self._halt(Mark(at_ns, "", key))
+            self._halt(EvidenceRef(at_ns, "", key))
         elif mutation.get("kind") == "peer_resurrect":
             self._dead = False
 
@@ -59,38 +115,39 @@ class WorkerAliveThroughoutChecker(Checker):
         if at_ns == self._end_ns and self.outcome is None:
             self.conclude("Pass" if self._ran else "Inconclusive")
 
-    def _halt(self, mark: Mark) -> None:
+    def _halt(self, mark: EvidenceRef) -> None:
         if self._start_ns <= mark.at_ns <= self._end_ns:
             self.violated(mark)
         elif self._ran and self._down is None:
             self._down = mark
 
 
-class NameResolvesWithinChecker(Checker):
+class _NameResolvesWithinChecker(Checker):
     """Passes when every observer has shown the name in a snapshot of the window. Else decided at the end of the window.
 
     Snapshots from before and after a restart of an observer count (ruling V5). An observer without a snapshot has not resolved the
     name. The outcome is Inconclusive only if no observer gave a snapshot.
     """
 
-    def __init__(self, assertion: NameResolvesWithin, _context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
+    def __init__(self, assertion: NameResolvesWithin) -> None:
+        super().__init__()
         self._name, self._observers = assertion.name, assertion.observers
         self._from_ns, self._deadline_ns = assertion.from_ns, assertion.from_ns + assertion.within_ns
-        self._resolved: dict[str, Mark] = {}
-        self._asked: dict[str, Mark] = {}
+        self._resolved: dict[str, EvidenceRef] = {}
+        self._asked: dict[str, EvidenceRef] = {}
         self.wake(self._deadline_ns)
 
     def snapshot_hosts(self) -> tuple[str, ...]:
         """Subscribe to the observers' snapshots."""
         return self._observers
 
-    def on_snapshot(self, at_ns: int, host: str, shown: Shown, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
         """Look for the name."""
         if not self._from_ns <= at_ns <= self._deadline_ns or self.outcome is not None:
             return
-        mark = self._asked[host] = Mark(at_ns, host, key)
-        if host not in self._resolved and shown.names(self._name):
+        mark = self._asked[host] = EvidenceRef(at_ns, host, key)
+        registry = shown.body.get("name_registry")
+        if host not in self._resolved and isinstance(registry, dict) and self._name in registry:
             self._resolved[host] = mark
             if len(self._resolved) == len(self._observers):
                 self.conclude("Pass", *sorted(self._resolved.values()))

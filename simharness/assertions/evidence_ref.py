@@ -3,8 +3,8 @@
 import msgspec
 
 
-class Mark(msgspec.Struct, frozen=True, order=True, gc=False):
-    """A record as evidence. Marks sort by time, then events before snapshots, then by host and key.
+class EvidenceRef(msgspec.Struct, frozen=True, order=True, gc=False):
+    """A record as evidence. References sort by time, then events before snapshots, then by host and key.
 
     `key` is the run-wide sequence of a record while running; afterwards the line of an event or the number of a snapshot.
     """

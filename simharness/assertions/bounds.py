@@ -1,71 +1,61 @@
-"""`self_incarnation_bounded`, `message_size_bounded` and `relay_queue_depth_bounded`: a number that stays below a bound."""
+"""`message_size_bounded` and `relay_queue_depth_bounded`: a number that stays below a bound."""
 
-from simharness.assertions.checker import Board, Checker, Payload, Subscription, integer, mutation_of
-from simharness.assertions.context import RunContext
-from simharness.assertions.mark import Mark
-from simharness.assertions.snapshot_view import Shown
-from simharness.contracts.assertions import MessageSizeBounded, RelayQueueDepthBounded, SelfIncarnationBounded
+from collections.abc import Iterator
+from typing import ClassVar
+
+from simharness.assertions.checker import Checker, Payload, Subscription, integer, mutation_of
+from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.scenario import Scenario
 
 
-class SelfIncarnationBoundedChecker(Checker):
-    """Fails at the first incarnation above the bound, in a `SwimIncarnationBumped` event, a snapshot or the initial configuration.
+class MessageSizeBounded(Assertion, frozen=True, kw_only=True, tag="message_size_bounded"):
+    """No sent `message_kind` has a payload above `max_bytes` bytes.
 
-    Inconclusive unless the peer has recorded an event or given a snapshot (ruling V7): a peer that never ran shows nothing.
+    The kind is a type tag or its last part (ruling B11).
     """
 
-    def __init__(self, assertion: SelfIncarnationBounded, context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
-        self._peer, self._max = assertion.peer, assertion.max_value
-        member = context.member(assertion.peer)
-        self._starts_above = member is not None and member.initial_incarnation > self._max
-        self._present_at_ns: int | None = None
-        self._waiting = True
+    message_kind: str
+    max_bytes: int
 
-    def subscriptions(self) -> tuple[Subscription, ...]:
-        """Subscribe to the peer's bumps."""
-        return (Subscription("SwimIncarnationBumped", "host_id", self._peer, self.on_bump),)
+    reads_message_sizes: ClassVar[bool] = True
 
-    def snapshot_hosts(self) -> tuple[str, ...]:
-        """Subscribe to the peer's snapshots."""
-        return (self._peer,)
-
-    def awaited(self) -> str | None:
-        """Wait for the peer's first record."""
-        return self._peer if self._waiting else None
-
-    def on_presence(self, mark: Mark) -> None:
-        """Store the peer's first record, and compare the other records of that instant."""
-        if self._present_at_ns is None:
-            self._present_at_ns = mark.at_ns
-            self.wake(mark.at_ns)
-        if self._starts_above and mark.at_ns == self._present_at_ns:
-            self.violated(mark)
-
-    def on_passed(self, _at_ns: int) -> None:
-        """Stop waiting."""
-        self._waiting = False
-        self.listen_anew()
-
-    def on_bump(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
-        """Compare a bump with the bound."""
-        if max(integer(event, "from"), integer(event, "to")) > self._max:
-            self.violated(Mark(at_ns, "", key))
-
-    def on_snapshot(self, at_ns: int, host: str, shown: Shown, key: int) -> None:
-        """Compare a snapshot with the bound."""
-        if integer(shown.body, "self_incarnation") > self._max:
-            self.violated(Mark(at_ns, host, key))
-
-    def on_end(self, _end_ns: int, *, cut: bool) -> None:
-        """Nothing above the bound was seen."""
-        self.conclude("Inconclusive" if cut or self._present_at_ns is None else "Pass")
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        del scenario
+        return _MessageSizeBoundedChecker(self)
 
 
-class MessageSizeBoundedChecker(Checker):
+class RelayQueueDepthBounded(Assertion, frozen=True, kw_only=True, tag="relay_queue_depth_bounded"):
+    """The relay `relay` never holds more than `max_bytes` bytes, from `window_start_ns` on, until `window_end_ns`."""
+
+    relay: str
+    max_bytes: int
+    window_start_ns: int | None = None
+    window_end_ns: int | None = None
+
+    @staticmethod
+    def each_relay(*, max_bytes: int) -> Template:
+        """One for each relay, over the whole run."""
+
+        def bind(facts: Facts) -> Iterator[Assertion]:
+            for relay in facts.scenario.relays:
+                yield RelayQueueDepthBounded(relay=relay.id, max_bytes=max_bytes)
+
+        return Template(bind)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        del scenario
+        return _RelayQueueDepthBoundedChecker(self)
+
+
+class _MessageSizeBoundedChecker(Checker):
     """Fails at the first sent message of the kind whose payload is above the bound; inconclusive if none was sent."""
 
-    def __init__(self, assertion: MessageSizeBounded, _context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
+    def __init__(self, assertion: MessageSizeBounded) -> None:
+        super().__init__()
         self._kind, self._max = assertion.message_kind, assertion.max_bytes
         self._sent = False
 
@@ -79,27 +69,27 @@ class MessageSizeBoundedChecker(Checker):
         if self._kind in (tag, tag.rpartition("::")[2]):
             self._sent = True
             if integer(event, "size") > self._max:
-                self.violated(Mark(at_ns, "", key))
+                self.violated(EvidenceRef(at_ns, "", key))
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """No message was too long."""
         self.conclude("Pass" if self._sent and not cut else "Inconclusive")
 
 
-class RelayQueueDepthBoundedChecker(Checker):
+class _RelayQueueDepthBoundedChecker(Checker):
     """Fails at the first enqueue in the window that takes the queue above the bound, or if the queue is above it at the start.
 
     The checker adds up `byte_len` itself and does not trust the relay's `enqueued_bytes`, which could be wrong (ruling K7). A
     `relay_kill` empties the queue. Inconclusive if no message ever reached the relay.
     """
 
-    def __init__(self, assertion: RelayQueueDepthBounded, _context: RunContext, board: Board, place: int) -> None:
-        super().__init__(board, place)
+    def __init__(self, assertion: RelayQueueDepthBounded) -> None:
+        super().__init__()
         self._relay, self._max = assertion.relay, assertion.max_bytes
         self._start_ns, self._end_ns = assertion.window_start_ns or 0, assertion.window_end_ns
         self._depth = 0
         self._reached = False
-        self._lifted: Mark | None = None
+        self._lifted: EvidenceRef | None = None
         """The enqueue that took the queue above the bound; None while it is below."""
         self.wake(self._start_ns)
 
@@ -118,10 +108,10 @@ class RelayQueueDepthBoundedChecker(Checker):
         if event.get("kind") == "RelayDequeue":
             self._set(self._depth - integer(event, "byte_len"))
             return
-        self._set(self._depth + integer(event, "byte_len"), Mark(at_ns, "", key))
+        self._set(self._depth + integer(event, "byte_len"), EvidenceRef(at_ns, "", key))
         inside = self._start_ns <= at_ns and (self._end_ns is None or at_ns <= self._end_ns)
         if inside and self._depth > self._max:
-            self.violated(Mark(at_ns, "", key))
+            self.violated(EvidenceRef(at_ns, "", key))
 
     def on_drop(self, _at_ns: int, _host: str | None, _event: Payload, _key: int) -> None:
         """Note that something reached the relay."""
@@ -153,7 +143,7 @@ class RelayQueueDepthBoundedChecker(Checker):
     def _conclude_clean(self) -> None:
         self.conclude("Pass" if self._reached else "Inconclusive")
 
-    def _set(self, depth: int, cause: Mark | None = None) -> None:
+    def _set(self, depth: int, cause: EvidenceRef | None = None) -> None:
         self._depth = depth
         if depth <= self._max:
             self._lifted = None

@@ -1,0 +1,34 @@
+"""Turns the `assertions` of a property into those of one scenario."""
+
+from collections.abc import Callable
+from types import FunctionType
+
+import msgspec
+
+from simharness.assertions.named_check import with_parameters
+from simharness.assertions.templates import Facts, Template
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.checks import Finding
+from simharness.scenario.default_assertions import default_assertions
+
+Declared = Template | Assertion | Callable[..., Finding]
+"""The items that a property may declare: templates, assertions as in a scenario, and checks."""
+
+
+def bound(declared: tuple[Declared, ...], facts: Facts) -> tuple[Assertion, ...]:
+    """Return the assertions that the declarations create from these facts, in declared order; then the default ones."""
+    found: list[Assertion] = []
+    for item in declared:
+        if isinstance(item, Template):
+            found += item(facts)
+        else:
+            found.append(with_parameters(item) if isinstance(item, FunctionType) else item)  # type: ignore[arg-type]  # an assertion
+    return *found, *default_assertions(facts.scenario.peers, found)
+
+
+def deadline_ns(assertion: Assertion) -> int:
+    """Return the latest time in the assertion, or 0 if it has none. A run must last at least that long (§8.2)."""
+    given: dict[str, int | None] = msgspec.structs.asdict(assertion)
+    after = given.get("after_ns", given.get("from_ns")) or 0
+    named = (given.get("at_ns"), given.get("window_start_ns"), given.get("window_end_ns"))
+    return max(after + (given.get("within_ns") or 0), *(instant or 0 for instant in named))

@@ -1,0 +1,27 @@
+"""The assertions that read the events of SWIM nodes and of stages (§10.1).
+
+Example:
+    >>> from simharness.systems.swim.assertions import NoFlapWhileProbesOk
+    >>> for_one = NoFlapWhileProbesOk(peer="a", window_start_ns=0, window_end_ns=10**9)
+    >>> for_all = NoFlapWhileProbesOk.each_peer()
+"""
+
+from simharness.systems.swim.assertions.alive import AllAliveAt, AllAliveThroughout
+from simharness.systems.swim.assertions.convergence import ConvergenceAfter, PeerDetectedDeadWithin
+from simharness.systems.swim.assertions.incarnation import SelfIncarnationBounded
+from simharness.systems.swim.assertions.probes import NoDeadWhenProbesOk, NoFlapWhileProbesOk
+from simharness.systems.swim.assertions.resurrection import DeadPeerResurrectsWithin
+from simharness.systems.swim.assertions.stages import NameResolvesWithin, WorkerAliveThroughout
+
+__all__ = [
+    "AllAliveAt",
+    "AllAliveThroughout",
+    "ConvergenceAfter",
+    "DeadPeerResurrectsWithin",
+    "NameResolvesWithin",
+    "NoDeadWhenProbesOk",
+    "NoFlapWhileProbesOk",
+    "PeerDetectedDeadWithin",
+    "SelfIncarnationBounded",
+    "WorkerAliveThroughout",
+]

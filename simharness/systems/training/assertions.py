@@ -1,0 +1,102 @@
+"""The assertions about a training job (training design, section 13).
+
+Each imports its checker from `checks/` when a run needs it.
+Those modules are compiled, and too slow to load for `simharness check`.
+"""
+# ruff: noqa: PLC0415
+
+from typing import Final
+
+from simharness.assertions.checker import Checker
+from simharness.contracts.assertions import Assertion
+from simharness.contracts.scenario import Scenario
+
+
+class TrainUpdateMatchesReference(Assertion, frozen=True, kw_only=True, tag="train_update_matches_reference"):
+    """Invariant 1: every committed step equals the update that a single process computes from the same samples, within tolerance.
+
+    Inconclusive if the steps could not reveal a known wrong weighting, or fewer than `min_discriminating` steps could.
+    """
+
+    min_discriminating: int | None = None
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        from simharness.systems.training.checks.update import TrainUpdateMatchesReferenceChecker
+
+        return TrainUpdateMatchesReferenceChecker(scenario, self.min_discriminating or 0)
+
+
+class TrainReplicasIdentical(Assertion, frozen=True, kw_only=True, tag="train_replicas_identical"):
+    """Invariant 2: all states reported for one generation and step are the same, byte for byte."""
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        from simharness.systems.training.checks.replicas import TrainReplicasIdenticalChecker
+
+        return TrainReplicasIdenticalChecker(scenario)
+
+
+class TrainSampleAccounting(Assertion, frozen=True, kw_only=True, tag="train_sample_accounting"):
+    """Invariant 3: in each epoch of the lineage every sample of the participating workers contributes exactly once."""
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        from simharness.systems.training.checks.samples import TrainSampleAccountingChecker
+
+        return TrainSampleAccountingChecker(scenario)
+
+
+class TrainStepOrder(Assertion, frozen=True, kw_only=True, tag="train_step_order"):
+    """Invariant 4: steps are committed and applied in order, one at a time, and no step is rolled back without need."""
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        from simharness.systems.training.checks.step_order import TrainStepOrderChecker
+
+        return TrainStepOrderChecker(scenario)
+
+
+class TrainWeights(Assertion, frozen=True, kw_only=True, tag="train_weights"):
+    """Invariant 5: the weight of a contribution matches its number of samples, and the weights of a step add up to one."""
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        from simharness.systems.training.checks.samples import TrainWeightsChecker
+
+        return TrainWeightsChecker(scenario)
+
+
+class TrainProvenance(Assertion, frozen=True, kw_only=True, tag="train_provenance"):
+    """Invariant 6: each contribution to a committed step was computed for that step by a member, and had reached the hub."""
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        from simharness.systems.training.checks.provenance import TrainProvenanceChecker
+
+        return TrainProvenanceChecker(scenario)
+
+
+class TrainProgress(Assertion, frozen=True, kw_only=True, tag="train_progress"):
+    """At least `min_steps` steps are committed in (after, after + within], unless the job is complete."""
+
+    after_ns: int
+    within_ns: int
+    min_steps: int
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        from simharness.systems.training.checks.step_order import TrainProgressChecker
+
+        return TrainProgressChecker(scenario, self.after_ns, self.within_ns, self.min_steps)
+
+
+TRAINING_INVARIANTS: Final[tuple[type[Assertion], ...]] = (
+    TrainUpdateMatchesReference,
+    TrainReplicasIdentical,
+    TrainSampleAccounting,
+    TrainStepOrder,
+    TrainWeights,
+    TrainProvenance,
+)
+"""The six invariants of data-parallel training, in their order."""

@@ -1,0 +1,7 @@
+"""The classes of all registered assertions."""
+
+from typing import Final
+
+from simharness.registry import assertion_class, assertion_table
+
+ASSERTION_TYPES: Final = tuple(of for name in assertion_table() if (of := assertion_class(name)) is not None)
