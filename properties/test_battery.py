@@ -13,10 +13,12 @@ from simharness.contracts.assertions import Assertion
 from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import Heal, LossBurst, Mutation, Partition, RelayPeerConnDown
 from simharness.core.units import NS_PER_MS, NS_PER_S
+from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.number_strategies import seeds
-from simharness.properties.session_options import KINDS, Options
+from simharness.properties.session_options import Options
 from simharness.properties.spaces import Numbers
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.simulation import simulate
 from simharness.systems.swim.assertions import (
@@ -245,7 +247,9 @@ def test_two_faults_violate_no_more_than_each_alone(times: Times, seed: int) -> 
 def test_a_compound_bug_is_found() -> None:
     """With names that a false death erases, the same comparison finds an excess: the name, and nothing else."""
     times = {"cut_s": 2, "cut_length_s": 20, "down_s": 5, "down_length_s": 15}
-    with session_options.using(Options(seed=0, swim_defects=("FALSE_DEATH_ERASES_NAMES", "DEAD_WITHOUT_ASKING"))):
+    with session_options.using(
+        Options(seed=0, overrides=Overrides.parse(("FALSE_DEATH_ERASES_NAMES", "DEAD_WITHOUT_ASKING")))
+    ):
         names = f"a{len(claims(0)) - 1}"
         assert excess(times, 0) == {names}
     assert excess(times, 0) == set()

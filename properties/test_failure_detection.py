@@ -9,9 +9,9 @@ from simharness.assertions.templates import Facts, Template
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.mutations import PeerKill
 from simharness.core.units import NS_PER_MS
-from simharness.properties.session_options import KINDS
 from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import peer_ids
+from simharness.registry import KINDS
 from simharness.simulation import simulate
 from simharness.systems.swim.assertions import PeerDetectedDeadWithin as Detected
 from simharness.systems.swim.checks import asked_before_dead

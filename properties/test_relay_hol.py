@@ -9,9 +9,11 @@ import pytest
 import simharness as sim
 from simharness.assertions.bounds import RelayQueueDepthBounded
 from simharness.contracts.links import RelayDecl
+from simharness.overrides import Overrides
 from simharness.properties import session_options
-from simharness.properties.session_options import KINDS, Options
+from simharness.properties.session_options import Options
 from simharness.properties.spaces import Numbers
+from simharness.registry import KINDS
 from simharness.simulation import simulate
 from simharness.systems.swim.strategies import RELAY, behind, swim_cluster
 
@@ -67,7 +69,7 @@ class RelayHol(sim.SpaceMachine):
 
 TestRelayHol = RelayHol.TestCase
 
-DEPLOYED = Options(seed=0, swim_defects=("COMBINED_PIGGYBACK",))
+DEPLOYED = Options(seed=0, overrides=Overrides.parse(("COMBINED_PIGGYBACK",)))
 WIDE_BPS = 100_000_000
 
 

@@ -14,9 +14,9 @@ from simharness.contracts.links import LinkPolicy
 from simharness.contracts.mutations import WorkerExit
 from simharness.contracts.scenario import MeshDecl, PeerDecl, SnapshotDecl
 from simharness.core.units import NS_PER_MS
-from simharness.properties.session_options import KINDS
 from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import resolved_peer, use_kind
+from simharness.registry import KINDS
 from simharness.simulation import Run, simulate
 from simharness.systems.swim.assertions import (
     ConvergenceAfter,

@@ -89,6 +89,7 @@ if TYPE_CHECKING:
     from simharness.properties.faults import swarm as swarm
     from simharness.properties.machine import SimulationMachine as SimulationMachine
     from simharness.properties.number_strategies import ints as ints
+    from simharness.properties.planted_bugs import PlantedBug as PlantedBug
     from simharness.properties.scenario_strategies import fault_timelines as fault_timelines
     from simharness.properties.scenario_strategies import scenarios as scenarios
     from simharness.properties.space_property import SpaceMachine as SpaceMachine
@@ -101,6 +102,9 @@ if TYPE_CHECKING:
     from simharness.properties.topologies import rings as rings
     from simharness.properties.topologies import stars as stars
     from simharness.simulation import Run as Run
+    from simharness.system import Command as Command
+    from simharness.system import Option as Option
+    from simharness.system import System as System
 else:  # hidden from type checkers, which accept every name of a module that has `__getattr__`
     from functools import cache as _cache
 

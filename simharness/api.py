@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from simharness.contracts.scenario import Scenario
-from simharness.registry import Kinds
+from simharness.registry import KINDS
 from simharness.scenario import loader
 from simharness.simulation import Run, simulate
 
@@ -14,7 +14,7 @@ def load(file: str | Path, *, seed: int | None = None) -> Scenario:
     Raises:
         ScenarioError: If the file is wrong. The error lists every mistake with file, field and rule.
     """
-    return loader.load(str(file), Kinds(), seed=seed).scenario
+    return loader.load(str(file), KINDS, seed=seed).scenario
 
 
 def run(scenario: Scenario | str | Path) -> Run:
@@ -24,4 +24,4 @@ def run(scenario: Scenario | str | Path) -> Run:
         EngineAbort: If a host breaks a rule, which aborts the run.
         ScenarioError: If the file is wrong.
     """
-    return simulate(scenario if isinstance(scenario, Scenario) else load(scenario), Kinds())
+    return simulate(scenario if isinstance(scenario, Scenario) else load(scenario), KINDS)

@@ -1,76 +1,130 @@
-"""The registry of host kinds: a table of names, whose modules are imported on first use (§6.3).
+"""Finds systems, and their parts by name. Nothing is imported before its first use (§6.3).
 
-A kind of another project has the name `module:attribute`. An installed distribution may give it a short name, under the entry-point
-group `simharness.kinds`.
+Our systems are the folders of `simharness/systems`, so they need no installation. Those of other packages are entry points of
+the group `simharness.systems`. Their names win over ours, so that a new name of ours breaks no package.
 """
 
-from functools import cached_property
-from importlib import import_module
-from typing import Final
+import os
+import sys
+from functools import cache
+from typing import Final, Literal
 
 from simharness.contracts.assertions import Assertion
 from simharness.contracts.host import Kind, why_no_kind
+from simharness.contracts.program_events import PROGRAM_KIND
 from simharness.core.code_reference import load_reference
 from simharness.core.errors import InputError
+from simharness.system import System
 
-BUILT_IN: Final = {
-    "echo": "simharness.systems.echo.kind:KIND",
-    "parity_stub": "simharness.systems.parity_stub.kind:KIND",
-    "program": "simharness.programs.kind:KIND",
-    "raft": "simharness.systems.raft.kind:KIND_SERVER",
-    "raft_client": "simharness.systems.raft.kind:KIND_CLIENT",
-    "stage": "simharness.systems.swim.stage.kind:KIND",
-    "supervisor": "simharness.systems.supervisor.host:KIND",
-    "swim": "simharness.systems.swim.kind:KIND",
-    "train_hub": "simharness.systems.training.kind:KIND_HUB",
-    "train_worker": "simharness.systems.training.kind:KIND_WORKER",
-}
+GROUP: Final = "simharness.systems"
+Table = Literal["kinds", "checks", "properties", "commands"]
+"""The fields of `System` whose names all systems share."""
+
+_PACKAGE: Final = os.path.dirname(__file__)
+_IN_WHEEL: Final = f"{_PACKAGE}/_library"
+LIBRARY: Final = _IN_WHEEL if os.path.isdir(_IN_WHEEL) else f"{os.path.dirname(_PACKAGE)}/properties"
+"""The folder `properties/` of the repository. A wheel has a copy, for `simharness sweep` and `simharness bugs`."""
+
+_OUR_MODULES: Final = ("simharness.systems.", "simharness.programs.")
+_PROGRAM: Final = "simharness.programs.kind:KIND"
+_NAMED_CHECK: Final = "simharness.assertions.named_check:NamedCheck"
 GENERIC_ASSERTIONS: Final = {
     "message_size_bounded": "simharness.assertions.bounds:MessageSizeBounded",
     "event_count": "simharness.assertions.counts:EventCount",
     "event_rate": "simharness.assertions.counts:EventRate",
     "relay_queue_depth_bounded": "simharness.assertions.bounds:RelayQueueDepthBounded",
 }
-SWIM_ASSERTIONS: Final = {
-    "all_alive_at": "simharness.systems.swim.assertions:AllAliveAt",
-    "all_alive_throughout": "simharness.systems.swim.assertions:AllAliveThroughout",
-    "convergence_after": "simharness.systems.swim.assertions:ConvergenceAfter",
-    "dead_peer_resurrects_within": "simharness.systems.swim.assertions:DeadPeerResurrectsWithin",
-    "name_resolves_within": "simharness.systems.swim.assertions:NameResolvesWithin",
-    "no_dead_when_probes_ok": "simharness.systems.swim.assertions:NoDeadWhenProbesOk",
-    "no_flap_while_probes_ok": "simharness.systems.swim.assertions:NoFlapWhileProbesOk",
-    "peer_detected_dead_within": "simharness.systems.swim.assertions:PeerDetectedDeadWithin",
-    "self_incarnation_bounded": "simharness.systems.swim.assertions:SelfIncarnationBounded",
-    "worker_alive_throughout": "simharness.systems.swim.assertions:WorkerAliveThroughout",
-}
-TRAINING_ASSERTIONS: Final = {
-    "train_update_matches_reference": "simharness.systems.training.assertions:TrainUpdateMatchesReference",
-    "train_replicas_identical": "simharness.systems.training.assertions:TrainReplicasIdentical",
-    "train_sample_accounting": "simharness.systems.training.assertions:TrainSampleAccounting",
-    "train_step_order": "simharness.systems.training.assertions:TrainStepOrder",
-    "train_weights": "simharness.systems.training.assertions:TrainWeights",
-    "train_provenance": "simharness.systems.training.assertions:TrainProvenance",
-    "train_progress": "simharness.systems.training.assertions:TrainProgress",
-}
-SUPERVISOR_ASSERTIONS: Final = {
-    "supervisor_invariants_hold": "simharness.systems.supervisor.checks:SupervisorInvariantsHold",
-    "supervisor_settles_within": "simharness.systems.supervisor.checks:SupervisorSettlesWithin",
-}
-PLANTED_BUGS: Final = {
-    "raft": "simharness.systems.raft.planted_bugs:BUGS",
-    "supervisor": "simharness.systems.supervisor.planted_bugs:BUGS",
-    "swim": "simharness.systems.swim.planted_bugs:BUGS",
-    "training": "simharness.systems.training.planted_bugs:BUGS",
-}
-"""System to its planted bugs, see `simharness.properties.planted_bugs` (ruling K1)."""
-GROUP: Final = "simharness.kinds"
 
-_NAMED_CHECK: Final = "simharness.assertions.named_check:NamedCheck"
+
+def systems() -> dict[str, System]:
+    """Return all systems by name: ours, then the installed ones.
+
+    Raises:
+        InputError: If one cannot be imported, or is no `System`.
+    """
+    return {name: _load_system(name, reference) for name, reference in {**_our_systems(), **_installed()}.items()}
+
+
+def names(table: Table) -> list[str]:
+    """Return the names that the systems have in one of their tables, sorted."""
+    return sorted({name for system in systems().values() for name in getattr(system, table)})
+
+
+def system_with(table: Table, name: str) -> System | None:
+    """Return the system that has a name in one of its tables; None if there is none.
+
+    Raises:
+        InputError: If a system cannot be loaded, or two installed ones have the name.
+    """
+    installed = {owner: _load_system(owner, reference) for owner, reference in _installed().items()}
+    owners = [owner for owner, system in installed.items() if name in getattr(system, table)]
+    if len(owners) > 1:
+        rule = f"the systems {' and '.join(owners)} both have this name; uninstall one of them"
+        raise InputError(file=f"(entry points of {GROUP})", field=f"{table}.{name}", rule=rule)
+    if owners:
+        return installed[owners[0]]
+    ours = {owner: reference for owner, reference in _our_systems().items() if owner not in installed}
+
+    def cost(owner: str) -> tuple[bool, bool]:
+        """Put the likely owners first, so that a scenario imports only its own system."""
+        return ours[owner].partition(":")[0] not in sys.modules, not name.startswith(owner)
+
+    candidates = (_load_system(owner, ours[owner]) for owner in sorted(ours, key=cost))
+    return next((system for system in candidates if name in getattr(system, table)), None)
+
+
+def _load_system(name: str, reference: str) -> System:
+    # Not from the working directory: `eval` also looks up names, and a bundle must bring no code.
+    system = load_reference(reference, field=f"system {name}", installed_only=True)
+    if not isinstance(system, System):
+        raise InputError(file=reference, field=f"system {name}", rule="must be an instance of simharness.System")
+    return system
+
+
+@cache
+def _our_systems() -> dict[str, str]:
+    folder = f"{_PACKAGE}/systems"
+    owners = [name for name in sorted(os.listdir(folder)) if os.path.isfile(f"{folder}/{name}/system.py")]
+    return {name: f"simharness.systems.{name}.system:SYSTEM" for name in owners}
+
+
+def _installed() -> dict[str, str]:
+    """Return the entry points of the group. The first folder of `sys.path` wins, as for imports."""
+    # The command line adds the working directory to `sys.path`. It may be a stranger's bundle, so it counts only on request.
+    here = os.getcwd()
+    is_requested = here in [
+        os.path.abspath(path) for path in os.environ.get("PYTHONPATH", "").split(os.pathsep) if path
+    ]
+    folders = [folder for folder in map(os.path.abspath, reversed(sys.path)) if is_requested or folder != here]
+    return {name: reference for folder in folders for name, reference in _entry_points_in(folder).items()}
+
+
+@cache
+def _entry_points_in(folder: str) -> dict[str, str]:
+    """Read the entry points of the distributions in a folder. `importlib.metadata` is too slow to import for each command."""
+    try:
+        distributions = [name for name in sorted(os.listdir(folder)) if name.endswith((".dist-info", ".egg-info"))]
+    except OSError:
+        return {}
+    points = {}
+    for distribution in distributions:
+        try:
+            with open(f"{folder}/{distribution}/entry_points.txt", "rb") as file:
+                text = file.read().decode(errors="replace")
+        except OSError:
+            continue
+        for line in text.partition(f"[{GROUP}]")[2].partition("\n[")[0].splitlines():
+            name, equals, reference = line.partition("=")
+            if equals and not name.lstrip().startswith(("#", ";")):
+                points[name.strip()] = reference.partition("[")[0].strip()  # extras may follow in brackets
+    return points
 
 
 def assertion_table() -> dict[str, str]:
     """Return the `module:Class` of every registered assertion, by its name in scenario files."""
-    return GENERIC_ASSERTIONS | SWIM_ASSERTIONS | TRAINING_ASSERTIONS | SUPERVISOR_ASSERTIONS
+    return {
+        name: target for system in systems().values() for name, target in system.checks.items()
+    } | GENERIC_ASSERTIONS
 
 
 def assertion_class(name: str) -> type[Assertion] | None:
@@ -81,15 +135,13 @@ def assertion_class(name: str) -> type[Assertion] | None:
     Raises:
         InputError: If the registered class cannot be imported, or is not an assertion of that name.
     """
-    target = _NAMED_CHECK if ":" in name else GENERIC_ASSERTIONS.get(name) or assertion_table().get(name)
+    target = _NAMED_CHECK if ":" in name else GENERIC_ASSERTIONS.get(name)
     if target is None:
-        return None
-    module, _, attribute = target.partition(":")
-    try:
-        # Not `load_reference`: it searches the working directory first, and that may be a stranger's bundle.
-        loaded = getattr(import_module(module), attribute)
-    except (ImportError, AttributeError) as error:
-        raise InputError(file=target, field=f"assertion {name}", rule=f"{target} cannot be loaded: {error}") from error
+        system = system_with("checks", name)
+        if system is None:
+            return None
+        target = system.checks[name]
+    loaded = load_reference(target, field=f"assertion {name}", installed_only=True)
     if not (
         isinstance(loaded, type) and issubclass(loaded, Assertion) and loaded.__struct_config__.tag in (name, None)
     ):
@@ -99,15 +151,14 @@ def assertion_class(name: str) -> type[Assertion] | None:
 
 
 class Kinds:
-    """Finds kinds by name: first those registered at run time, then built-in, then installed ones."""
+    """Finds host kinds by name: first those registered at run time, then those of systems. `module:attribute` names any other."""
 
     def __init__(self) -> None:
         self._found: dict[str, Kind] = {}
 
     def register(self, kind: Kind) -> None:
-        """Add a kind for this process only, such as one from a test module."""
+        """Add a kind for this process only, such as one from a test module. It replaces a system's kind of the same name."""
         assert kind.kind_tag, "a kind has a non-empty tag"
-        assert kind.kind_tag not in BUILT_IN, f"{kind.kind_tag!r} is a built-in kind"
         self._found[kind.kind_tag] = kind
 
     def get(self, name: str) -> Kind | None:
@@ -118,29 +169,39 @@ class Kinds:
         """
         kind = self._found.get(name)
         if kind is None:
-            target = name if ":" in name else BUILT_IN.get(name) or self._installed.get(name)
+            target = _reference_of_kind(name)
             if target is None:
                 return None
             kind = self._found[name] = _loaded(name, target)
         return kind
 
-    @cached_property
-    def _installed(self) -> dict[str, str]:
-        """The names that other distributions register. Built-in names cannot be replaced."""
-        from importlib.metadata import entry_points  # noqa: PLC0415  # slow to import, and needed only for third-party kinds
-
-        return {point.name: point.value for point in entry_points(group=GROUP) if point.name not in BUILT_IN}
+    def is_built_in(self, name: str) -> bool:
+        """Tell whether a name stands for one of our kinds, and not for a user's kind of that name."""
+        return type(self.get(name)).__module__.startswith(_OUR_MODULES)
 
     def names(self) -> tuple[str, ...]:
         """Return every known name, sorted."""
-        return tuple(sorted({*BUILT_IN, *self._found, *self._installed}))
+        return tuple(sorted({PROGRAM_KIND, *self._found, *names("kinds")}))
+
+
+KINDS: Final = Kinds()
+"""The host kinds of this process; strategies register the kinds that they receive."""
+
+
+def _reference_of_kind(name: str) -> str | None:
+    if ":" in name:
+        return name
+    if name == PROGRAM_KIND:
+        return _PROGRAM
+    system = system_with("kinds", name)
+    return None if system is None else system.kinds[name]
 
 
 def _loaded(name: str, target: str) -> Kind:
     """Import a kind and check its members. Any exception in its code becomes a structured error."""
     kind: Kind = load_reference(target, field=f"host kind {name}")
     # A built-in kind imports its codec on first use, which `simharness check` must not cause.
-    why = None if name in BUILT_IN else why_no_kind(kind)
+    why = None if target.startswith(_OUR_MODULES) else why_no_kind(kind)
     if why is not None:
         raise InputError(file=target, field=f"host kind {name}", rule=f"is no host kind: {why}")
     return kind

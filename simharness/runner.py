@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import cache, partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -30,6 +30,7 @@ from simharness.disk.crash import CrashDisk
 from simharness.engine.engine import Engine
 from simharness.engine.traced_engine import CallTracingEngine, MessageTracingEngine
 from simharness.network.link_network import LinkNetwork
+from simharness.overrides import bugs_switched_on
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import Loaded
 
@@ -95,13 +96,6 @@ def kinds_of(scenario: Scenario, kinds: KindRegistry) -> dict[str, Kind]:
             raise InputError(file=scenario.name, field=f"peers[{index}].kind", rule=rule)
         found[peer.kind] = kind
     return found
-
-
-def defects_of(scenario: Scenario) -> tuple[str, ...]:
-    """Return the defects that any peer has switched on, sorted (ruling K1)."""
-    tables: list[dict[str, Any]] = [peer.kind_config for peer in scenario.peers]
-    tables += [table["node"] for table in tables if isinstance(table.get("node"), dict)]
-    return tuple(sorted({defect for table in tables for defect in table.get("defects", ())}))
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,7 +174,7 @@ def facts_of(loaded: Loaded) -> RunFacts:
         seed=scenario.seed,
         duration_ns=scenario.duration_ns,
         host_architecture=platform.machine(),
-        defects=defects_of(scenario),
+        defects=bugs_switched_on(scenario),
         substitutions=("wall_ms is virtual time divided by 10**6",),
     )
 

@@ -43,7 +43,7 @@ class Night:
         programs.mkdir()
         shutil.copytree(ROOT.joinpath(".ci"), root.joinpath(".ci"))
         root.joinpath("tests").symlink_to(ROOT.joinpath("tests"))
-        stand_ins = [programs.joinpath(tool) for tool in TOOLS] + [root / ".ci/wheels", root / ".ci/without_systems"]
+        stand_ins = [programs.joinpath(tool) for tool in TOOLS] + [root / ".ci/wheels"]
         for version in ("dev", "3.11", "3.12", "3.13", "3.14", "torch", "oldest"):
             inside = root.joinpath("made", version, "bin")
             inside.mkdir(parents=True)
@@ -98,7 +98,6 @@ def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
     assert [(args.system, args.bug) for args in asked if args.command == "bugs"] == [("all", [])]
     assert "sweep" in [args.action for args in asked if args.command == "training"]
     assert night.of("wheels")
-    assert night.of("without_systems") == [["tests"]]
     named = [words[words.index("-m") + 1] for words in night.of("pytest") if "-m" in words]
     assert set(named) == {""}
     assert ["lowest-direct" in words for words in night.of("uv")] == [True]

@@ -129,8 +129,6 @@ def test_how_simharness_is_called() -> None:
 )
 def test_the_console_blocks(document: str, name: str, tmp_path: Path) -> None:
     """Typed line by line beside the scenarios of this repository, they exit and print as they are shown."""
-    if name == "bug":
-        pytest.importorskip("simharness.systems.raft")  # another process needs it
     shutil.copytree(ROOT.joinpath("scenarios"), tmp_path.joinpath("scenarios"))
     play(block(document, "test", name).text, tmp_path)
 

@@ -1,15 +1,17 @@
-"""The registry of host kinds: names, resolved on first use (§6.3)."""
+"""The registry of systems: names, resolved on first use (§6.3)."""
 
 import ast
 import subprocess
 import sys
-from importlib import metadata
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
+from simharness import registry
 from simharness.contracts.records import ENGINE_EVENTS
-from simharness.registry import BUILT_IN, GROUP, Kinds
+from simharness.core.code_reference import load_reference
+from simharness.properties.machine import property_named
 from simharness.systems.echo.kind import KIND as ECHO
 from simharness.systems.parity_stub.kind import KIND as PARITY_STUB
 from simharness.systems.swim.kind import KIND as SWIM
@@ -18,25 +20,24 @@ from simharness.systems.swim.stage.kind import KIND as STAGE
 ROOT = Path(__file__).parent.parent
 
 
-def installed(monkeypatch: pytest.MonkeyPatch, **points: str) -> None:
-    """Let other distributions register kinds."""
+@pytest.mark.parametrize("name", registry.systems())
+def test_every_reference_of_a_system_exists(name: str) -> None:
+    """Strings are no import edges, so a test follows them."""
+    system = registry.systems()[name]
+    references = [*system.kinds.values(), *system.checks.values(), *([system.bugs] if system.bugs else [])]
+    references += [option.choices for option in system.options.values() if isinstance(option.choices, str)]
+    references += [f"{command.module}:add_options" for command in system.commands.values()]
+    assert all(load_reference(reference) is not None for reference in references)
+    assert [property_named(known).name for known in system.properties] == [*system.properties]
+    assert all(kind in system.kinds for option in system.options.values() for kind in option.fields)
 
-    def entry_points(*, group: str) -> tuple[metadata.EntryPoint, ...]:
-        assert group == GROUP == "simharness.kinds"
-        return tuple(metadata.EntryPoint(name, value, group) for name, value in points.items())
 
-    monkeypatch.setattr(metadata, "entry_points", entry_points)
-
-
-def test_an_installed_kind_is_found_and_a_built_in_one_is_not_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Architecture 1: built-ins stand in a literal table, others come from the entry-point group."""
-    installed(monkeypatch, foreign="simharness.systems.parity_stub.kind:KIND", swim="no.such.module:KIND")
-    kinds = Kinds()
-    assert kinds.get("foreign") is PARITY_STUB
-    swim = kinds.get("swim")
-    assert swim is not None
-    assert swim.kind_tag == "swim"
-    assert kinds.names() == tuple(sorted([*BUILT_IN, "foreign"]))
+@pytest.mark.parametrize("table", get_args(registry.Table))
+def test_our_systems_share_no_name(table: registry.Table) -> None:
+    """Else the order of imports would decide which one is found."""
+    assert sorted(name for system in registry.systems().values() for name in getattr(system, table)) == registry.names(
+        table
+    )
 
 
 def test_checking_a_swim_file_imports_no_other_system() -> None:

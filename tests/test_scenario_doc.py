@@ -10,7 +10,7 @@ from simharness.contracts.host import accepted
 from simharness.contracts.links import LinkPolicy, RelayDecl
 from simharness.contracts.mutations import MUTATION_TYPES, kind_of
 from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, SnapshotDecl
-from simharness.registry import BUILT_IN, Kinds
+from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from simharness.scenario.merged_tables import ARRAYS, SCALARS, TABLES
@@ -76,7 +76,7 @@ def test_every_kind_is_described() -> None:
         if ":" not in entry["kind"]  # a check, which has no name of its own
     }
     registry = Kinds()
-    accepted_ones = {kind for name in BUILT_IN if (host := registry.get(name)) for kind in accepted(host)}
+    accepted_ones = {kind for name in Kinds().names() if (host := registry.get(name)) for kind in accepted(host)}
     assert shown == kinds - ({"process_exit", "process_signal"} - accepted_ones)
 
 
@@ -89,4 +89,4 @@ def test_every_host_kind_is_described() -> None:
     examples = [loads(example.text, kinds) for example in EXAMPLES if example.name.startswith("file ")]
     resolved = {field for scenario in examples for peer in scenario.peers for field in peer.kind_config}
     fields = {*resolved, *FIELDS, *ALIASES, *training.FIELDS}
-    assert not {*fields, *BUILT_IN, *Defect.__members__, *TrainingDefect.__members__} - words()
+    assert not {*fields, *Kinds().names(), *Defect.__members__, *TrainingDefect.__members__} - words()

@@ -1,12 +1,10 @@
-"""Reads numbers, times and SWIM options of the command line."""
+"""Reads numbers, times and options of systems from the command line."""
 
 import argparse
 from collections.abc import Callable
 from typing import Final
 
-from simharness.contracts.host import KindRegistry
 from simharness.core.units import NS_PER_S
-from simharness.scenario.swim_options import SwimOptions
 
 
 def _integer(low: int, high: int, description: str) -> Callable[[str], int]:
@@ -38,20 +36,15 @@ def seconds(text: str) -> int:
 seconds.__name__ = "decimal number of seconds"
 
 
-def add_swim_options(parser: argparse.ArgumentParser) -> None:
-    """Add `--swim-profile` and `--swim-defect` to a command."""
-    parser.add_argument("--swim-profile", metavar="NAME", help="profile of every swim peer")
+def add_overrides(parser: argparse.ArgumentParser) -> None:
+    """Add `--bug` and `--option` to a command; `Overrides.parse(args.bug, args.option)` reads them."""
     parser.add_argument(
-        "--swim-defect", metavar="NAME", action="append", default=[], help="switch a defect on, repeatable"
+        "--bug", metavar="NAME", action="append", default=[], help="switch a planted bug on, repeatable"
     )
-
-
-def swim_options(args: argparse.Namespace, kinds: KindRegistry) -> SwimOptions:
-    """Return the SWIM options of a command.
-
-    Raises:
-        RefusedError: If a name is unknown.
-    """
-    options = SwimOptions(args.swim_profile, tuple(dict.fromkeys(args.swim_defect)))
-    options.check(kinds)
-    return options
+    parser.add_argument(
+        "--option",
+        metavar="SYSTEM.NAME=VALUE",
+        action="append",
+        default=[],
+        help="set an option of a system, repeatable",
+    )

@@ -4,19 +4,18 @@ import argparse
 import os
 import time
 from collections.abc import Iterator, Sequence
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
+from simharness import registry
 from simharness.bundle.output_paths import check_own, put_file
 from simharness.cli import argument_types, formatting, patched_project
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.core.choices import choose
 from simharness.core.units import NS_PER_S
 from simharness.properties.planted_bugs import BugRow, Found, PlantedBug, bugs_of
-from simharness.registry import PLANTED_BUGS
 from simharness.sweep.process_pool import ordered
 
 _MARK: Final = "# Planted bug "
@@ -33,7 +32,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
     parser.add_argument("patches", nargs="?", metavar="PATCH_DIR", help="directory of patches for the project here")
     parser.add_argument("tests", nargs="*", metavar="TEST", help="with PATCH_DIR: what pytest runs (all tests)")
-    parser.add_argument("--system", default="all", metavar="NAME", help=f"{', '.join(PLANTED_BUGS)} or all (all)")
+    parser.add_argument("--system", default="all", metavar="NAME", help="only the bugs of this system (all)")
     parser.add_argument("--bug", metavar="NAME", action="append", default=[], help="only this bug, repeatable")
     parser.add_argument("--list", action="store_true", help="only list the bugs")
     parser.add_argument("--jobs", type=argument_types.small_count, metavar="N", help="processes (one a core)")
@@ -77,9 +76,9 @@ def _chosen(args: argparse.Namespace) -> list[tuple[str, PlantedBug]]:
     Raises:
         InputError: If a system or a bug is unknown.
     """
-    system = choose(args.system, (*PLANTED_BUGS, "all"), what="system", field="--system")
-    installed = [name for name in PLANTED_BUGS if find_spec(f"simharness.systems.{name}")]
-    bugs = bugs_of(installed if system == "all" else [system])
+    with_bugs = [name for name, declared in registry.systems().items() if declared.bugs]
+    system = choose(args.system, (*with_bugs, "all"), what="system", field="--system")
+    bugs = bugs_of(with_bugs if system == "all" else [system])
     names = {bug.name.upper(): bug.name for _, bug in bugs}
     wanted = [choose(names.get(name.upper(), name), names.values(), what="bug", field="--bug") for name in args.bug]
     return [(system, bug) for system, bug in bugs if not wanted or bug.name in wanted]

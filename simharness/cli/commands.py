@@ -1,8 +1,8 @@
-"""The commands of `simharness`. Those of one system are below the name of the system."""
+"""The commands of `simharness`. Systems add their own."""
 
 from typing import Final
 
-from simharness.cli.parser import Command
+from simharness.system import Command
 
 JUDGED: Final = "0 all Pass, 1 a Fail, 2 bad input, 3 nothing worse than Inconclusive"
 WRITTEN: Final = "0 written, 2 bad input"
@@ -67,29 +67,5 @@ COMMANDS: Final = {
         "run a scenario or a property again whenever a source file changes",
         "2 bad input, 130 when it is interrupted",
     ),
-    "swim": Command(
-        "simharness.systems.swim.commands.swim",
-        "SWIM: comparison with captured runs, production's archives and tables",
-        "those of the command below it, 2 bad input",
-    ),
-    "training": Command(
-        "simharness.systems.training.commands.training",
-        "data-parallel training: report, fault scenarios, sweep, benchmarks, cross-check",
-        f"{JUDGED}, 4 engine abort; crosscheck: 1 not within tolerance",
-    ),
-    "supervisor": Command(
-        "simharness.systems.supervisor.commands.supervisor",
-        "run the job supervisor's world by the seed: batches, replays, minimised failures",
-        "0 clean, or equal, 1 a violation, or a difference, 2 bad input, 3 a counter of --coverage stayed zero",
-    ),
 }
 """The exit codes are all that a command can give, but for 130, which Ctrl-C gives with each."""
-
-FORMER_NAMES: Final = {
-    "calibrate": ("swim", "calibrate"),
-    "export": ("swim", "export"),
-    "knobs": ("bugs",),
-    "render": ("swim", "render"),
-    "sweep training": ("training", "sweep"),
-}
-"""Names that commands had before, which scripts may still use."""

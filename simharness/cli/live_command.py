@@ -14,8 +14,8 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.errors import EngineAbort
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.live.run import LiveResult, refuse, run_live
+from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds
-from simharness.runner import defects_of
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 
@@ -32,17 +32,17 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--seed", type=argument_types.unsigned, help="use this seed instead of the file's")
     parser.add_argument("--address", default="127.0.0.1", metavar="IP", help="loopback address to bind to (127.0.0.1)")
     parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of a run that was broken off")
-    argument_types.add_swim_options(parser)
+    argument_types.add_overrides(parser)
 
 
 def run(args: argparse.Namespace) -> int:
     """Run one file. An abort is reported in the same way as in a simulated run."""
     kinds = Kinds()
-    options = argument_types.swim_options(args, kinds)
+    options = Overrides.parse(args.bug, args.option)
     loaded = load(args.file, kinds, seed=args.seed, reconfigure=options.reconfigure)
     options.refuse_if_unused([loaded.scenario])
     file, scenario = printable(args.file), loaded.scenario
-    defects = defects_of(scenario)
+    defects = bugs_switched_on(scenario)
     report: dict[str, Any] = {"file": file, "seed": scenario.seed, "defects": defects}
     place = Path(args.out) if args.out is not None else _RUNS.joinpath(default_name(args.file))
     refuse(loaded, place, args.address, file=file)

@@ -3,7 +3,8 @@
 import sys
 from collections.abc import Sequence
 
-from simharness.cli.commands import COMMANDS, FORMER_NAMES
+from simharness import registry
+from simharness.cli.commands import COMMANDS
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, PASSED
 from simharness.cli.parser import CommandParser, WrongUsageError, cannot_be_loaded
 from simharness.cli.stdio import complain, guarded
@@ -11,6 +12,7 @@ from simharness.core.errors import EngineAbort, InputError, RefusedError
 from simharness.core.safe_repr import printable
 from simharness.core.signals import ended_by_signals
 from simharness.core.version import VERSION
+from simharness.system import Command
 
 
 def parser(words: Sequence[str] = ()) -> CommandParser:
@@ -18,18 +20,26 @@ def parser(words: Sequence[str] = ()) -> CommandParser:
     root = CommandParser(prog="simharness", description="Deterministic simulation of distributed protocols.")
     root.add_argument("--version", action="version", version=f"simharness {VERSION}")
     root.set_defaults(json=False)
-    first = words[0] if words else ""
-    root.add_commands({first: COMMANDS[first]} if first in COMMANDS else COMMANDS)
+    first = _command(words[0]) if words else None
+    if first is not None:
+        root.add_commands({words[0]: first})
+    else:
+        names = [*COMMANDS, *registry.names("commands")]
+        root.add_commands({name: command for name in names if (command := _command(name)) is not None})
     return root
+
+
+def _command(name: str) -> Command | None:
+    """Return the command of a name. A system cannot replace one of the harness."""
+    if name in COMMANDS:
+        return COMMANDS[name]
+    system = registry.system_with("commands", name)
+    return None if system is None else system.commands[name]
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code. User errors never show a traceback."""
     words = [*(sys.argv[1:] if argv is None else argv)]
-    for old, new in FORMER_NAMES.items():
-        length = len(old.split())
-        if words[:length] == old.split():
-            words[:length] = new
     if "" not in sys.path:
         sys.path.append("")  # as with `python -m`: scenario files may name host kinds in the working directory
     as_json = "--json" in words

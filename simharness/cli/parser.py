@@ -5,25 +5,15 @@ import re
 from collections.abc import Mapping
 from importlib import import_module
 from types import ModuleType
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Any, Final, NoReturn
 
 from simharness.core.errors import InputError, RefusedError
 from simharness.core.safe_repr import describe_exception, responsible_frame
+from simharness.system import Command
 
 _WIDTH: Final = 100
 _OF_ONE: Final = r"(?s)argument (?P<name>[^:]+): (?P<rule>.*)"
 _OF_VALUE: Final = r"(?s)invalid (?P<kind>.*) value: (?P<value>.*)"
-
-
-class Command(NamedTuple):
-    """A command, and the module that has its `add_options(parser)` and `run(args) -> int`.
-
-    A module without `run` has subcommands: its `add_options` calls `CommandParser.add_commands`.
-    """
-
-    module: str
-    summary: str
-    exit_codes: str
 
 
 class WrongUsageError(Exception):

@@ -11,8 +11,9 @@ from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.core.errors import InputError
 from simharness.core.limits import UNLIMITED
+from simharness.overrides import bugs_switched_on
 from simharness.registry import Kinds
-from simharness.runner import defects_of, run_to_bundle
+from simharness.runner import run_to_bundle
 from simharness.scenario.loader import load
 
 
@@ -27,7 +28,7 @@ def run(args: argparse.Namespace) -> int:
     if original.manifest["termination"].get("source") == "live":
         rule = (
             "a live run has no second time; `simharness run` simulates its scenario. The two always differ, since no clock is "
-            "that exact: `simharness swim calibrate --live` says whether they are alike"
+            "that exact, so compare their verdicts"
         )
         raise InputError(file=str(original.root.joinpath("manifest.json")), field="termination.source", rule=rule)
     if original.manifest["termination"]["reason"] == "aborted":
@@ -37,7 +38,7 @@ def run(args: argparse.Namespace) -> int:
     kinds = Kinds()
     loaded = load(original.root.joinpath("scenario.toml"), kinds)
     if not args.json:
-        formatting.print_defects(defects_of(loaded.scenario))
+        formatting.print_defects(bugs_switched_on(loaded.scenario))
     with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
         same = result.digest == recorded

@@ -25,8 +25,9 @@ from simharness.core.errors import EngineAbort, InputError, Problem, ScenarioErr
 from simharness.core.limits import BUDGET_RULES, MOST_MESSAGES, RUNAWAY, Limits
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.engine.engine import Engine
+from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds
-from simharness.runner import Result, defects_of, run_to_bundle
+from simharness.runner import Result, run_to_bundle
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import Loaded, Source, load, loads
 
@@ -97,7 +98,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         action=argparse.BooleanOptionalAction,
         help=f"after a failure, write its page, or only name the command for it (write it up to {_MOST_DISPATCHES} dispatches)",
     )
-    argument_types.add_swim_options(parser)
+    argument_types.add_overrides(parser)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -159,7 +160,7 @@ def _set_breakpoint(args: argparse.Namespace, loaded: list[Loaded]) -> "Breakpoi
 
 def _load_all(args: argparse.Namespace, program: Mapping[Path, str], kinds: Kinds) -> list[Loaded]:
     """Load every file; report the mistakes of all files together."""
-    options = argument_types.swim_options(args, kinds)
+    options = Overrides.parse(args.bug, args.option)
     if program:
         ((path, text),) = program.items()
         scenario = loads(text, kinds, name="(command line)", seed=args.seed, reconfigure=options.reconfigure)
@@ -222,7 +223,7 @@ def _run_one(
 ) -> tuple[int, dict[str, Any]]:
     """Run one scenario; after an abort, the other files still run."""
     scenario = loaded.scenario
-    defects = defects_of(scenario)
+    defects = bugs_switched_on(scenario)
     report: dict[str, Any] = {"file": file, "seed": scenario.seed, "defects": defects}
     if not args.json:
         formatting.print_defects(defects)

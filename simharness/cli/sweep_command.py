@@ -18,9 +18,8 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.limits import BUDGET_RULES, RUNAWAY
 from simharness.core.safe_repr import describe_exception
 from simharness.properties.failures import run_command, with_hash_seed
-from simharness.properties.registry import PROPERTIES
-from simharness.properties.session_options import KINDS
 from simharness.properties.vacuity import missed_goals
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable
 from simharness.shrink.shrinker import Shrinker
@@ -40,13 +39,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_seed_options(parser)
     parser.add_argument("--stop-at-first", action="store_true", help="end with the first seed that fails")
     parser.add_argument("--shrink", action="store_true", help="shrink the first failing scenario")
-    argument_types.add_swim_options(parser)
+    argument_types.add_overrides(parser)
 
 
 def run(args: argparse.Namespace) -> int:
     """Run every seed that the row file does not hold yet; report over all of them."""
     first, last = chosen_seeds(args)
-    task = Task(args.target, args.swim_profile, tuple(dict.fromkeys(args.swim_defect)))
+    task = Task(args.target, tuple(args.bug), tuple(args.option))
     task.check()
     totals = Totals()
     check_writable(SWEEPS.joinpath("x.toml"))
@@ -73,7 +72,7 @@ def run(args: argparse.Namespace) -> int:
 def _compare_processes(task: Task, totals: Totals) -> Comparison:
     """Return how the first failing seed, or else the first seed, differs between processes."""
     row = totals.first_failing or totals.first
-    if row is None or task.target in PROPERTIES:
+    if row is None:
         return Comparison()
     example = task.example_of(row)
     comparison = compare_processes(example.scenario, example.limits, has_failed=_shown_by_file(row))
@@ -94,8 +93,8 @@ def _report(args: argparse.Namespace, task: Task, totals: Totals, difference: Co
     differs = difference.lines
     report: dict[str, Any] = {
         "space": task.name,
-        "defects": task.defects,
-        "profile": task.profile,
+        "defects": task.overrides.bugs,
+        "options": task.overrides.options,
         "seeds": totals.seeds,
         "resumed": resumed,
         "outcomes": dict(sorted(totals.outcomes.items())),
@@ -159,8 +158,8 @@ def what_is_wrong(outcomes: Mapping[str, int]) -> str:
 
 
 def _switched_on(task: Task) -> str:
-    profile = "" if task.profile is None else f", swim profile {task.profile}"
-    return profile + (f", defects switched on: {', '.join(task.defects)}" if task.defects else "")
+    options, bugs = "".join(f", {text}" for text in task.overrides.options), task.overrides.bugs
+    return options + (f", defects switched on: {', '.join(bugs)}" if bugs else "")
 
 
 def _counts(counts: Any) -> str:
@@ -174,7 +173,7 @@ def _write_scenario(args: argparse.Namespace, task: Task, row: Row, difference: 
     scenario = origin.with_limits(example.scenario)
     if example.failed_assert is not None and not args.json:
         print(f"error        {printable(describe_exception(example.failed_assert))}")
-    stem = f"{task.name if task.name in PROPERTIES else default_name(task.target)}-{row['seed']}"
+    stem = f"{task.name if task.is_registered else default_name(task.target)}-{row['seed']}"
     shown_by_file = _shown_by_file(row)
     about = f"# Seed {row['seed']} of {task.name}.\n#\n# reproduces: {_what_failed(row)}\n"
     expected = "fail-until-fix" if shown_by_file else "pass-now"
@@ -206,9 +205,7 @@ def _write_scenario(args: argparse.Namespace, task: Task, row: Row, difference: 
             replay = with_hash_seed(replay, difference.hash_seeds)
             replay += "  # not shrunk; use `shrink` in place of `run`" if args.shrink else ""
         return replay, str(place)
-    words = ["simharness", "sweep", task.target, "--seed", str(row["seed"])]
-    words += [] if task.profile is None else ["--swim-profile", task.profile]
-    words += [word for defect in task.defects for word in ("--swim-defect", defect)]
+    words = ["simharness", "sweep", task.target, "--seed", str(row["seed"]), *task.overrides.words()]
     return shlex.join(words) + ("  (not shrunk: no assertion of the file shows it)" if args.shrink else ""), str(place)
 
 

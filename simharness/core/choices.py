@@ -24,4 +24,4 @@ def choose_defects(names: Iterable[str], known: Iterable[str]) -> tuple[str, ...
     Raises:
         InputError: If one is unknown.
     """
-    return tuple(dict.fromkeys([choose(name.upper(), known, what="defect", field="--defect") for name in names]))
+    return tuple(dict.fromkeys([choose(name.upper(), known, what="bug", field="--bug") for name in names]))

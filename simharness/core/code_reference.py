@@ -14,19 +14,20 @@ from simharness.core.safe_repr import describe_exception
 from simharness.core.side_effects import side_effects_limited
 
 
-def load_reference(reference: str, *, field: str = "(code)") -> Any:
+def load_reference(reference: str, *, field: str = "(code)", installed_only: bool = False) -> Any:
     """Import the object that a reference names. The working directory is searched too.
 
     Args:
         reference: See the module.
         field: The field that an error names.
+        installed_only: Do not add the working directory to the search path.
 
     Raises:
         InputError: If the module cannot be imported or has no such name.
     """
     module, name = _parts(reference)
     here = os.getcwd()  # noqa: PTH109  # `simharness check` does not import pathlib, which is slow
-    if here not in sys.path:
+    if not installed_only and here not in sys.path:
         sys.path.insert(0, here)
     try:
         with side_effects_limited():

@@ -6,7 +6,7 @@ that came late, early or not at all. The names of the counters are:
 - a fault kind, such as `partition`;
 - `drop:<reason>`;
 - `event:<kind>` and `event:<kind>:<probe kind>`;
-- `transition:<from>-><to>:<reason>`;
+- `transition:<from>-><to>:<reason>`, for an event with these fields whose kind ends in `Transition`;
 - `precondition:<assertion kind>`, for a verdict other than Inconclusive;
 - `inconclusive:<assertion kind>`, for an Inconclusive one.
 """
@@ -67,7 +67,7 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
         kind = event["kind"]
         if kind in ("DropOnSend", "DropOnDelivery"):
             counts[f"drop:{event['reason']}"] += 1
-        elif kind == "SwimTransition":
+        elif kind.endswith("Transition") and all(field in event for field in ("from", "to", "reason")):
             counts[f"transition:{event['from']}->{event['to']}:{event['reason']}"] += 1
         elif "probe_kind" in event:
             counts[f"event:{kind}:{event['probe_kind']}"] += 1

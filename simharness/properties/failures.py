@@ -17,7 +17,7 @@ from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.limits import RUNAWAY, Limits
 from simharness.core.safe_repr import printable, without_controls
 from simharness.properties.session_options import Session, short
-from simharness.registry import GROUP, Kinds
+from simharness.registry import GROUP, KINDS, Kinds
 from simharness.scenario.emit import emit
 from simharness.simulation import in_bundle_order
 
@@ -154,7 +154,7 @@ def _run_line(failure: Failure, session: Session, option: str = "") -> str:
     run = run_command(f"{folder(failure, session)}/scenario.toml", failure.limits) + option
     run = with_hash_seed(run, failure.hash_seeds)
     local = kinds_only_this_process_knows(failure.scenario)
-    return f"{run}  # once {', '.join(local)} is an entry point of {GROUP}" if local else run
+    return f"{run}  # once {', '.join(local)} is a kind of a system in {GROUP}" if local else run
 
 
 def run_command(file: str, limits: Limits) -> str:
@@ -165,7 +165,9 @@ def run_command(file: str, limits: Limits) -> str:
 
 def kinds_only_this_process_knows(scenario: Scenario) -> list[str]:
     """Return the kinds of a scenario that a new process cannot find by their names."""
-    return [tag for tag in dict.fromkeys(peer.kind for peer in scenario.peers) if Kinds().get(tag) is None]
+    tags, fresh = dict.fromkeys(peer.kind for peer in scenario.peers), Kinds()
+    # A user's kind may have the name of one of ours, which the new process would find in its place.
+    return [tag for tag in tags if fresh.get(tag) is None or fresh.is_built_in(tag) != KINDS.is_built_in(tag)]
 
 
 def with_hash_seed(command: str, hash_seeds: Sequence[int]) -> str:

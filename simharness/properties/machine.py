@@ -16,12 +16,15 @@ from hypothesis.control import current_build_context
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from msgspec.structs import replace
 
+from simharness import registry
 from simharness.assertions.typo_hint import bounded_kind, recordable
 from simharness.contracts.fault_ends import LASTING, end_of, is_end
 from simharness.contracts.mutations import Mutation, kind_of
 from simharness.contracts.scenario import Scenario
 from simharness.contracts.triggers import Triggered
-from simharness.core.errors import EngineAbort
+from simharness.core.choices import choose
+from simharness.core.code_reference import load_reference
+from simharness.core.errors import EngineAbort, InputError
 from simharness.core.limits import Limits
 from simharness.core.units import NS_PER_MS
 from simharness.properties import session_options
@@ -407,6 +410,21 @@ class SimulationMachine(RuleBasedStateMachine):
 _AFTER_EVENT: Final = SimulationMachine.after_event
 _RULES: Final = {kind: _fault(kind) for kind in FAULTS}
 """A rule for each fault kind. A subclass may override them."""
+
+
+def property_named(name: str) -> type[SimulationMachine]:
+    """Return the property that a system has under a name.
+
+    Raises:
+        InputError: If there is none, or if it cannot be loaded.
+    """
+    system = registry.system_with("properties", choose(name, registry.names("properties"), what="property"))
+    assert system is not None
+    machine = load_reference(system.properties[name], field=f"property {name}")
+    if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
+        rule = "must be a subclass of SimulationMachine"
+        raise InputError(file=system.properties[name], field=f"property {name}", rule=rule)
+    return machine
 
 
 def limits_of(machine: SimulationMachine | type[SimulationMachine]) -> Limits:

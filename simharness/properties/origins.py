@@ -27,8 +27,8 @@ from simharness.properties.declared_assertions import Declared, bound
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Swarm
 from simharness.properties.number_strategies import POOL
-from simharness.properties.session_options import KINDS
 from simharness.properties.spaces import Space, facts_of
+from simharness.registry import KINDS
 from simharness.runner import kinds_of
 from simharness.shrink import passes
 from simharness.shrink.origin import Candidate, Choices, Origin

@@ -1,10 +1,10 @@
 """Planted bugs: systems contain bugs that a scenario can switch on. `simharness bugs` checks that each one is found (ruling K1).
 
-A property that never fails may be unable to find anything. Each system registers a table of `PlantedBug` in `simharness.registry`.
+A property that never fails may be unable to find anything. `System.bugs` names the planted bugs of a system.
 """
 
-from collections.abc import Iterable, Mapping
-from typing import Annotated, Any, Final
+from collections.abc import Iterable
+from typing import Annotated, Final
 
 import msgspec
 from hypothesis import seed as with_seed
@@ -12,15 +12,17 @@ from hypothesis import settings
 from hypothesis.errors import Flaky
 from hypothesis.stateful import run_state_machine_as_test
 
-from simharness.contracts.scenario import Scenario
+from simharness import registry
+from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.code_reference import load_reference
 from simharness.core.units import U63_MAX
+from simharness.overrides import Overrides, without_bugs
 from simharness.properties import session_options
 from simharness.properties.failures import Failure, PropertyFailedError
 from simharness.properties.judge_run import ExampleResult, judge_example, run_example
-from simharness.properties.machine import SimulationMachine, machine_settings
-from simharness.properties.session_options import KINDS, Options
-from simharness.registry import PLANTED_BUGS
+from simharness.properties.machine import SimulationMachine, machine_settings, property_named
+from simharness.properties.session_options import Options
+from simharness.registry import KINDS
 from simharness.scenario.loader import loads
 from simharness.simulation import simulate
 
@@ -49,7 +51,11 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
-    """A bug that a scenario can switch on, and the search that must find it. Each system has a subclass with its own search."""
+    """A bug that a scenario can switch on, and the search that must find it. A subclass may have its own search.
+
+    Example:
+        PlantedBug(name="never_expires", breaks="a lease has no end", searched_with="leases", found_by=("one_holder",), budget=50)
+    """
 
     name: str
     """Its name in scenarios."""
@@ -65,6 +71,10 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
     """What distinguishes several searches for the same bug, such as a strategy."""
     exempt: str = ""
     """Why nothing can find the bug. Then it must not be found."""
+    max_faults: int | None = None
+    """The most faults that the shrunk scenario may have."""
+    max_peers: int | None = None
+    """The most peers that the shrunk scenario may have."""
 
     @property
     def title(self) -> str:
@@ -75,8 +85,20 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
         """Raise an `InputError` if the search cannot run here, for example because a library is missing."""
 
     def search(self, budget: int) -> Found:
-        """Run up to `budget` examples or seeds. The result is the same every time."""
-        raise NotImplementedError
+        """Run up to `budget` examples of the property with the bug, and shrink the failure. The result is the same every time."""
+        options = Options(overrides=Overrides.parse([self.name]), twice="nondeterminism" in self.found_by)
+        runs, failure = search_with_property(property_named(self.searched_with), options, budget)
+        if failure is None:
+            return Found(runs=runs)
+        problems = []
+        if failure.kind.rpartition(":")[2] not in self.found_by:
+            problems.append(f"{self.name} was found by {failure.kind}, not by {' or '.join(self.found_by)}")
+        faults, peers = len(faults_of(failure.scenario)), len(failure.scenario.peers)
+        for what, count, limit in (("faults", faults, self.max_faults), ("peers", peers, self.max_peers)):
+            if limit is not None and count > limit:
+                problems.append(f"{self.name} shrank to {count} {what}; {limit} are allowed")
+        found = Found(runs=runs, by=failure.kind, size=faults, scenario=failure.toml(), problems=tuple(problems))
+        return with_file(found, failure.digest)
 
     def problems(self, found: Found) -> tuple[str, ...]:
         """Return how a result differs from what the table says; empty if it does not."""
@@ -111,7 +133,8 @@ class BugRow(msgspec.Struct, frozen=True, kw_only=True):
 
 def bugs_of(systems: Iterable[str]) -> list[tuple[str, PlantedBug]]:
     """Return the planted bugs of some systems, each with its system."""
-    return [(system, bug) for system in systems for bug in load_reference(PLANTED_BUGS[system])]
+    tables = {name: system.bugs for name, system in registry.systems().items()}
+    return [(name, bug) for name in systems if (table := tables[name]) for bug in load_reference(table)]
 
 
 def search_with_property(machine: type[SimulationMachine], options: Options, budget: int) -> tuple[int, Failure | None]:
@@ -152,19 +175,14 @@ def _first_failure(machine: type[SimulationMachine]) -> Failure | None:
     return None
 
 
-def with_file(found: Found, no_bug: Mapping[str, Any], digest: str = "") -> Found:
+def with_file(found: Found, digest: str = "") -> Found:
     """Return a result with the outcome of its scenario file without the bug. It has a problem if the file does not fail with it.
 
     Args:
         found: The result of a search, with its scenario file.
-        no_bug: The fields of a `kind_config` that switch the bug off.
         digest: The digest that a run of the file must have, if it is known.
     """
-
-    def repaired(_kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
-        return {name: no_bug.get(name, value) for name, value in config.items()}
-
-    faulty, correct = loads(found.scenario, KINDS), loads(found.scenario, KINDS, reconfigure=repaired)
+    faulty, correct = loads(found.scenario, KINDS), loads(found.scenario, KINDS, reconfigure=without_bugs)
     outcome = _outcome_of_reruns if found.by == "nondeterminism" else _outcome
     problems = [] if outcome(faulty) in _FAILING else [f"the shrunk file does not show {found.by}"]
     if digest and simulate(faulty, KINDS).digest != digest:

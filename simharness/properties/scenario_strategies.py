@@ -11,7 +11,7 @@ from simharness.properties.declared_assertions import Declared, bound, deadline_
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Swarm, swarm
 from simharness.properties.number_strategies import Number, ints, pick, value_of
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.runner import kinds_of
 
 

@@ -9,9 +9,9 @@ from typing import Any, Final
 import msgspec
 
 from simharness.core.rng import siphash
+from simharness.overrides import Overrides
 from simharness.properties.profiles import DEV, Profile
-from simharness.registry import Kinds
-from simharness.scenario.swim_options import SwimOptions
+from simharness.registry import KINDS
 
 ROOT: Final = ".simharness"
 """The output directory of a session, relative to the working directory of pytest."""
@@ -24,8 +24,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     twice: bool = False
     """Run every example twice and compare the digests."""
     coverage: bool = False
-    swim_profile: str | None = None
-    swim_defects: tuple[str, ...] = ()
+    overrides: Overrides = Overrides()
+    """`--bug` and `--sim-option`."""
     seed: int | str | None = None
     """The Hypothesis seed of every machine; None lets Hypothesis choose."""
     artefacts: str = ROOT
@@ -39,9 +39,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         words.append(f"--sim-profile={self.profile.name}")
         if self.twice:
             words.append("--sim-twice")
-        if self.swim_profile is not None:
-            words.append(f"--swim-profile={self.swim_profile}")
-        return words + [f"--swim-defect={defect}" for defect in self.swim_defects]
+        return words + self.overrides.words("--sim-option")
 
 
 class Ledger:
@@ -122,9 +120,6 @@ def short(test_id: str) -> str:
     return f"{siphash(test_id.encode()) & 0xFFFFFF:06x}"
 
 
-KINDS: Final = Kinds()
-"""The host kinds of this process; strategies register the kinds that they receive."""
-
 _CURRENT: Final[ContextVar[Session]] = ContextVar("simharness_session")
 
 
@@ -153,6 +148,5 @@ def using(options: Options) -> Iterator[Session]:
 
 
 def with_session_options(kind: str, raw: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return a raw `kind_config` with the session's SWIM profile and defects in it; for the loader's `reconfigure` too."""
-    options = current().options
-    return SwimOptions(options.swim_profile, options.swim_defects).reconfigure(kind, raw)
+    """Return a raw `kind_config` with the session's bugs and options in it; for the loader's `reconfigure` too."""
+    return current().options.overrides.reconfigure(kind, raw)

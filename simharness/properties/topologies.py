@@ -15,7 +15,8 @@ from simharness.core.errors import InputError, Problem, ScenarioError
 from simharness.core.safe_repr import shown
 from simharness.core.units import NS_PER_MS
 from simharness.properties.number_strategies import Number, ints, seeds, value_of
-from simharness.properties.session_options import KINDS, with_session_options
+from simharness.properties.session_options import with_session_options
+from simharness.registry import KINDS
 
 Config = Mapping[str, Any] | st.SearchStrategy[Mapping[str, Any]]
 """A raw `kind_config` for every peer, or a strategy of one."""
@@ -39,7 +40,7 @@ def use_kind(kind: Kind | str) -> Kind:
     """Return a kind given as an object or by name; an object is registered, so that scenarios may name it.
 
     Raises:
-        InputError: If the name is unknown, or an object takes the name of a built-in kind.
+        InputError: If the name is unknown, or an object is no host kind.
     """
     if isinstance(kind, str):
         found = KINDS.get(kind)
@@ -239,7 +240,7 @@ def resolved_peers(
 
 
 def resolved_peer(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> PeerDecl:
-    """Return a peer with its configuration checked and resolved by the kind, under the session's SWIM options.
+    """Return a peer with its configuration checked and resolved by the kind, under the session's bugs and options.
 
     Raises:
         ScenarioError: If the kind refuses it. The error lists every mistake.

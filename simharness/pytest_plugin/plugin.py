@@ -31,9 +31,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 @pytest.hookimpl(trylast=True)  # after the options in the project's conftest.py
-def pytest_load_initial_conftests(parser: pytest.Parser) -> None:
+def pytest_load_initial_conftests(parser: pytest.Parser, args: list[str]) -> None:
     """Add the command-line options."""
-    add_options(parser)
+    add_options(parser, args)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -91,7 +91,7 @@ class Fixtures:
 
     @pytest.fixture
     def scenario(self, pytestconfig: pytest.Config) -> Callable[[str], Any]:
-        """Return a function that loads and runs a scenario file in memory, under the session's SWIM options."""
+        """Return a function that loads and runs a scenario file in memory, under the session's bugs and options."""
         return load_recorder(pytestconfig).play
 
 

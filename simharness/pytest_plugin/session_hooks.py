@@ -16,13 +16,14 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.errors import RefusedError
 from simharness.core.safe_repr import without_controls
 from simharness.core.signals import ended_by_signals
+from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, folder, raised
 from simharness.properties.faults import ENDS
 from simharness.properties.judge_run import add_to_ledger, diverged, judge_example
 from simharness.properties.machine import SimulationMachine, limits_of
 from simharness.properties.profiles import PROFILES
-from simharness.properties.session_options import KINDS, ROOT, Options, Session, with_session_options
+from simharness.properties.session_options import ROOT, Options, Session, with_session_options
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary
 from simharness.pytest_plugin.collect import (
@@ -35,7 +36,6 @@ from simharness.pytest_plugin.collect import (
 from simharness.pytest_plugin.known_failures import KnownFailure
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.scenario.loader import load
-from simharness.scenario.swim_options import SwimOptions
 from simharness.simulation import Run, simulate
 from simharness.sweep.process_comparison import Comparison, compare_processes
 
@@ -61,17 +61,16 @@ def options_of(config: pytest.Config) -> Options:
         return value
 
     profile = PROFILES[given("--sim-profile", PROFILES) or "dev"]
-    swim = SwimOptions(given("--swim-profile"), tuple(dict.fromkeys(given("--swim-defect") or ())))
     try:
-        swim.check(KINDS)
+        overrides = Overrides.parse(given("--bug") or (), given("--sim-option") or ())
     except RefusedError as error:
-        raise pytest.UsageError("; ".join([f"{each.field}: {each.rule}" for each in error.problems])) from None
+        lines = [f"{each.field.replace('--option', '--sim-option')}: {each.rule}" for each in error.problems]
+        raise pytest.UsageError("; ".join(lines)) from None
     return Options(
         profile=profile,
         twice=bool(given("--sim-twice")),
         coverage=bool(given("--sim-coverage")),
-        swim_profile=swim.profile,
-        swim_defects=swim.defects,
+        overrides=overrides,
         seed=_seed(config, derandomize=profile.derandomize),
         artefacts=given("--sim-artefacts") or ROOT,
         directory=str(config.invocation_params.dir),
@@ -119,7 +118,7 @@ class Recorder:
         return collector_of(machine, collector, name) if is_bare else None
 
     def play(self, path: str) -> Run:
-        """Load and run a scenario file in memory, under the session's SWIM options."""
+        """Load and run a scenario file in memory, under the session's bugs and options."""
         kinds = self._session.kinds
         return simulate(load(path, kinds, reconfigure=with_session_options).scenario, kinds)
 

@@ -1,8 +1,7 @@
 """The options, the seed and the summaries of a pytest session. This module imports no large module."""
 
 import secrets
-from argparse import ArgumentError
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import Any, Final
 
 import pytest
@@ -21,16 +20,26 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--sim-twice": {"action": "store_true", "help": "run every example twice and compare the digests"},
     "--sim-coverage": {"action": "store_true", "help": "fail if a required counter of a property stays zero"},
     "--sim-artefacts": {"metavar": "DIR", "help": "where failures are written (.simharness)"},
-    "--swim-profile": {"metavar": "NAME", "help": "profile of every SWIM peer: current, deployed"},
-    "--swim-defect": {"metavar": "NAME", "action": "append", "help": "switch a defect on, repeatable"},
+    "--sim-option": {
+        "metavar": "SYSTEM.NAME=VALUE",
+        "action": "append",
+        "help": "set an option of a system, repeatable",
+    },
+    "--bug": {"metavar": "NAME", "action": "append", "help": "switch a planted bug on: --sim-option SYSTEM.bug=NAME"},
 }
 
 
-def add_options(parser: pytest.Parser) -> None:
-    """Add the command-line options, except those whose name the project already uses."""
+def add_options(parser: pytest.Parser, args: Sequence[str]) -> None:
+    """Add the command-line options, except those whose name the project or another plugin already uses."""
+    # pytest 8 notices a clash between groups only when it parses, and has no public list of the options.
+    groups = (*parser._groups, parser._anonymous)  # noqa: SLF001
+    taken = {name for group in groups for known in group.options for name in known.names()}
+    # A conftest.py that is loaded later may want this common name, so take it only if the command line asks for it.
+    if not any(word.partition("=")[0] in ("--bug", "--help", "-h") for word in args):
+        taken.add("--bug")
     group = parser.getgroup("simharness", "deterministic simulation")
     for name, form in OPTIONS.items():
-        with suppress(ArgumentError, ValueError):
+        if name not in taken:
             group.addoption(name, dest=_destination(name), **form)
 
 

@@ -17,8 +17,7 @@ from simharness.core.limits import Limits
 from simharness.core.safe_repr import describe_exception
 from simharness.core.signals import signals_blocked
 from simharness.properties.failures import kinds_only_this_process_knows
-from simharness.properties.session_options import KINDS
-from simharness.registry import BUILT_IN, Kinds
+from simharness.registry import KINDS, Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.simulation import first_different_line, simulate
@@ -67,7 +66,7 @@ def compare_processes(
         has_failed: Whether it has failed in some process. Then more hash seeds are tried, until it fails with one.
         fixtures: The names of the test's own fixtures. They may replace code of the hosts, which a new process would run.
     """
-    has_own_hosts = any(peer.kind not in BUILT_IN for peer in scenario.peers)
+    has_own_hosts = not all(KINDS.is_built_in(peer.kind) for peer in scenario.peers)
     if not has_own_hosts and all(peer.kind != PROGRAM_KIND for peer in scenario.peers):
         return Comparison()
     if has_own_hosts and (names := ", ".join(fixtures)):

@@ -5,28 +5,40 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from simharness import registry
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import printable
+from simharness.overrides import Overrides
 from simharness.properties import session_options
-from simharness.properties.registry import PROPERTIES, property_named
+from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, examples_of, examples_of_machine
-from simharness.properties.session_options import KINDS, Options
+from simharness.properties.session_options import Options
+from simharness.registry import KINDS
 from simharness.scenario.loader import load
-from simharness.scenario.swim_options import SwimOptions
 from simharness.sweep import resumable
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.seed_run import FileSource, Row, Source, row_of
 
 _EXAMPLES_TO_SEARCH: Final = 20
-"""The SWIM options are refused if none of so many examples has a SWIM peer."""
+"""A bug or an option is refused if it applies to no peer of so many examples."""
 
 
 class Task(NamedTuple):
-    """The task of each process: the target from the command line, and the SWIM options."""
+    """The task of each process: the target from the command line, and the bugs and options."""
 
     target: str
-    profile: str | None
-    defects: tuple[str, ...]
+    bugs: tuple[str, ...] = ()
+    options: tuple[str, ...] = ()
+
+    @property
+    def overrides(self) -> Overrides:
+        """The bugs and options, looked up."""
+        return Overrides.parse(self.bugs, self.options)
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether the target is the name of a system's property."""
+        return registry.system_with("properties", self.target) is not None
 
     @property
     def name(self) -> str:
@@ -37,12 +49,11 @@ class Task(NamedTuple):
         """Read the target.
 
         Raises:
-            RefusedError: If it is neither a space nor a valid scenario file, or if an option is unknown or has no effect.
+            RefusedError: If it is neither a space nor a valid scenario file, or if an option has no effect.
         """
-        self.options.check(KINDS)
         _source.cache_clear()  # the file may have changed since an earlier sweep in this process
         source = self.source()
-        self.options.refuse_if_unused(source.example(seed).scenario for seed in range(_EXAMPLES_TO_SEARCH))
+        self.overrides.refuse_if_unused(source.example(seed).scenario for seed in range(_EXAMPLES_TO_SEARCH))
 
     def source(self) -> Source:
         """Return the source of the scenarios. Each process reads it once."""
@@ -52,26 +63,21 @@ class Task(NamedTuple):
         """Draw the example of a row again."""
         return self.source().example(row["seed"])
 
-    @property
-    def options(self) -> SwimOptions:
-        """The SWIM options."""
-        return SwimOptions(self.profile, self.defects)
-
 
 @lru_cache(maxsize=1)
 def _source(task: Task) -> Source:
-    session_options.start(session_options.Session(Options(swim_profile=task.profile, swim_defects=task.defects)))
-    if task.target in PROPERTIES:
+    session_options.start(session_options.Session(Options(overrides=task.overrides)))
+    if task.is_registered:
         return examples_of_machine(task.target, property_named(task.target))
     if SEPARATOR in task.target:
         return examples_of(task.target)
     if task.target.endswith(".py") or not (Path(task.target).exists() or task.target.endswith(".toml")):
         rule = (
             f"{task.target!r} is neither a scenario file, a space nor a property. "
-            f"Name yours as in tests/test_x.py::TestX; the library has {', '.join(PROPERTIES)}"
+            f"Name yours as in tests/test_x.py::TestX; the library has {', '.join(registry.names('properties'))}"
         )
         raise InputError(file="(command line)", field="SPACE", rule=rule)
-    loaded = load(task.target, KINDS, reconfigure=task.options.reconfigure)
+    loaded = load(task.target, KINDS, reconfigure=task.overrides.reconfigure)
     return FileSource(name=task.name, base=loaded.scenario)
 
 

@@ -22,7 +22,7 @@ from simharness.contracts.host import Action, App, HostContext, HostMessage, Kin
 from simharness.contracts.mutations import Restart
 from simharness.contracts.scenario import Scenario
 from simharness.core.limits import Limits
-from simharness.registry import BUILT_IN, Kinds
+from simharness.registry import Kinds
 from simharness.scenario.loader import loads
 from simharness.simulation import first_different_line, simulate
 
@@ -154,7 +154,7 @@ def shared_state(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> 
     shared = _Modules(project)
     scenario = shared.call(loads, text, shared.kinds)
     kinds: dict[str, Any] = {
-        peer.kind: shared.kinds.get(peer.kind) for peer in scenario.peers if peer.kind not in BUILT_IN
+        peer.kind: shared.kinds.get(peer.kind) for peer in scenario.peers if not shared.kinds.is_built_in(peer.kind)
     }
     project.packages += [tag.partition(":")[0].partition(".")[0] for tag in kinds]
     project.packages += [type(kind).__module__.partition(".")[0] for kind in kinds.values()]

@@ -17,8 +17,8 @@ from simharness.contracts.mutations import Mutation, PeerKill, PeerResurrect
 from simharness.contracts.records import EventRecord, MutationRecord, Record
 from simharness.contracts.scenario import Scenario
 from simharness.core.units import NS_PER_MS
-from simharness.properties.session_options import KINDS
 from simharness.properties.topologies import peer_ids
+from simharness.registry import KINDS
 from simharness.runner import engine_for
 from simharness.scenario.emit import emit
 from simharness.systems.swim.config import Defect

@@ -10,8 +10,8 @@ from simharness.contracts.links import LinkRef
 from simharness.contracts.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
 from simharness.contracts.records import EventRecord
 from simharness.core.units import NS_PER_S
-from simharness.properties.session_options import KINDS
 from simharness.properties.topologies import peer_ids
+from simharness.registry import KINDS
 from simharness.simulation import simulate
 from simharness.systems.swim.strategies import swim_cluster
 

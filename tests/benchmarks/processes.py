@@ -73,7 +73,7 @@ def run(scale: Scale) -> list[Row]:
             "flap": (*base, "flap.toml", "--out", "flap"),
             "flap with its page": (*base, "flap.toml", "--out", "flap", "--page"),
             "N3 deployed": (*base, "n3.toml", "--out", "deployed"),
-            "N3 current": (*base, "n3.toml", "--out", "current", "--swim-profile", "current"),
+            "N3 current": (*base, "n3.toml", "--out", "current", "--option", "swim.profile=current"),
         }
         spent = _alternate(commands, scale.of(5, 1), root)
         events = root.joinpath("flap", "events.ndjson").read_bytes().count(b"\n")

@@ -29,7 +29,7 @@ from simharness.systems.raft.planted_bugs import BUGS
 
 ROOT: Final = str(Path(__file__).parents[2])
 WITH_BUG: Final = '''
-from simharness.properties.registry import property_named
+from simharness.properties.machine import property_named
 from simharness.systems.raft.strategies import LINK, clusters
 
 

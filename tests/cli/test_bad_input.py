@@ -143,8 +143,8 @@ def test_a_read_only_directory(simharness: Terminal) -> None:
 @pytest.mark.parametrize(
     ("option", "value", "choices"),
     [
-        ("--swim-profile", "deploid", ("current", "deployed")),
-        ("--swim-defect", "ONE_STEP", ("ONE_STEP_REFUTE", "REFUTE_STALE_CLAIM", "UNORDERED_MEMBERS")),
+        ("--option", "swim.profile=deploid", ("current", "deployed")),
+        ("--bug", "ONE_STEP", ("ONE_STEP_REFUTE", "REFUTE_STALE_CLAIM", "UNORDERED_MEMBERS")),
     ],
 )
 def test_an_unknown_profile_or_defect_is_named_with_the_choice(
@@ -161,9 +161,9 @@ def test_an_unknown_profile_or_defect_is_named_with_the_choice(
 
 def test_an_option_that_nothing_takes_is_refused(simharness: Terminal) -> None:
     """A SWIM option on files without a swim peer would be ignored without a word (ruling C4)."""
-    said = simharness("run", simharness.write("x.toml"), "--swim-profile", "deployed", "--out", "x")
+    said = simharness("run", simharness.write("x.toml"), "--option", "swim.profile=deployed", "--out", "x")
     assert said.code == 2
-    assert "field: --swim-profile\nrule: no scenario here has a swim peer" in said.err
+    assert "field: --option\nrule: no scenario here has a swim or stage peer" in said.err
     assert simharness.tree().keys() == {"x.toml"}
 
 

@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from simharness.cli.commands import FORMER_NAMES
 from simharness.core.version import VERSION
 from simharness.systems.swim.config import PROFILES
 from tests.cli.support import BREAKS, EARLY, HOLDS, IDLE, SWIM, Terminal
@@ -122,7 +121,7 @@ def test_early_termination_says_so(simharness: Terminal) -> None:
 def test_defects_come_first(simharness: Terminal) -> None:
     """A run with a defect on says so on its first output line and in the manifest; so does its replay (ruling K1)."""
     file = simharness.write("x.toml", SWIM)
-    said = simharness("run", file, "--out", "x", "--swim-defect", "ONE_STEP_REFUTE")
+    said = simharness("run", file, "--out", "x", "--bug", "ONE_STEP_REFUTE")
     assert said.out.splitlines()[0] == "defects switched on: ONE_STEP_REFUTE"
     assert b'"ONE_STEP_REFUTE"' in (simharness.tree()["x/manifest.json"] or b"")
     assert simharness("replay", "x").out.splitlines()[0] == "defects switched on: ONE_STEP_REFUTE"
@@ -132,8 +131,10 @@ def test_defects_come_first(simharness: Terminal) -> None:
 
 
 def test_a_profile_sets_its_defects_and_defaults(simharness: Terminal) -> None:
-    """`--swim-profile deployed` switches on the whole set; what the file says itself stays."""
-    said = simharness("run", simharness.write("x.toml", SWIM), "--out", "x", "--swim-profile", "deployed", "--json")
+    """`--option swim.profile=deployed` switches on the whole set; what the file says itself stays."""
+    said = simharness(
+        "run", simharness.write("x.toml", SWIM), "--out", "x", "--option", "swim.profile=deployed", "--json"
+    )
     assert said.json["runs"][0]["defects"] == sorted(PROFILES["deployed"].defects)
     emitted = (simharness.tree()["x/scenario.toml"] or b"").decode()
     assert "probe_interval_ns = 1000000000" in emitted
@@ -218,11 +219,3 @@ def test_help_names_the_codes_that_can_happen(simharness: Terminal) -> None:
     assert [
         text for command, text in codes.items() if command in ("check", "diff", "eval", "swim export") and "4 " in text
     ] == []
-
-
-@pytest.mark.parametrize(("old", "new"), [(old, " ".join(new)) for old, new in FORMER_NAMES.items()])
-def test_a_former_name_is_the_command(old: str, new: str, simharness: Terminal) -> None:
-    """Scripts that were written before a command moved still work."""
-    said = simharness(*old.split(), "--help")
-    assert said.code == 0
-    assert f"usage: simharness {new} " in said.out

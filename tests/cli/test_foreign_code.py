@@ -2,14 +2,14 @@
 
 import sys
 from collections.abc import Iterator
-from importlib import metadata
 from pathlib import Path
 
 import pytest
 
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.sweep import run_seeds
 from tests.cli.support import HOLDS, Terminal
+from tests.installed import install
 
 _KIND = """
 from simharness.contracts.host import Kind, RecordEvent, Send, Validated, Wire
@@ -92,10 +92,8 @@ def scenario(simharness: Terminal, monkeypatch: pytest.MonkeyPatch, request: pyt
     simharness.directory.joinpath("foreign_x.py").write_text(_KIND.format(**(_SOUND | wrong)), encoding="utf-8")
     monkeypatch.syspath_prepend(simharness.directory)
     monkeypatch.delitem(sys.modules, "foreign_x", raising=False)
-    point = metadata.EntryPoint("foreign", "foreign_x:KIND", "simharness.kinds")
-    monkeypatch.setattr(metadata, "entry_points", lambda group: (point,))
+    install(simharness.directory, monkeypatch, foreign='System(kinds={"foreign": "foreign_x:KIND"})')
     monkeypatch.setattr(KINDS, "_found", {})  # an earlier test may have loaded a kind of this name
-    monkeypatch.setitem(vars(KINDS), "_installed", {"foreign": point.value})
     return simharness.write("x.toml", _PEER, HOLDS)
 
 
@@ -159,6 +157,7 @@ def test_a_host_may_change_the_working_directory(simharness: Terminal, scenario:
     assert sorted(path.name for path in simharness.directory.iterdir() if path.name != "__pycache__") == [
         "foreign_x.py",
         "out",
+        "site",
         "x.toml",
     ]
 

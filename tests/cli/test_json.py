@@ -75,7 +75,7 @@ def test_every_sample_is_checked() -> None:
 def test_run_and_eval(simharness: Terminal) -> None:
     """A run and its second judgement."""
     file = simharness.write("x.toml", BREAKS, SWIM)
-    said = simharness("run", file, "--out", "x", "--swim-defect", "ONE_STEP_REFUTE", "--json")
+    said = simharness("run", file, "--out", "x", "--bug", "ONE_STEP_REFUTE", "--json")
     assert said.code == 1
     assert shape(said.json) == documented("run")
     said = simharness("eval", "x", "--json")
@@ -89,7 +89,7 @@ def test_run_and_eval(simharness: Terminal) -> None:
 
 def test_an_aborted_run(simharness: Terminal) -> None:
     """An abort is a value too."""
-    argv = ("--max-dispatches", "5", "--swim-defect", "ONE_STEP_REFUTE", "--json")
+    argv = ("--max-dispatches", "5", "--bug", "ONE_STEP_REFUTE", "--json")
     said = simharness("run", simharness.write("x.toml", SWIM), *argv)
     assert said.code == 4
     assert shape(said.json) == documented("aborted")
@@ -152,7 +152,7 @@ def test_sweep(simharness: Terminal) -> None:
     """Totals, and the first failing row with the line that replays it."""
     bounded = '[[assertions]]\nkind = "event_count"\nevent_kind = "EchoReceived"\nmax = 5\npeer = "a"\n'
     file = simharness.write("x.toml", bounded, SWIM, '[[mutations]]\nat_ns = 5\nkind = "heal"\n')
-    argv = ("--seeds", "0..2", "--jobs", "1", "--swim-defect", "ONE_STEP_REFUTE", "--json")
+    argv = ("--seeds", "0..2", "--jobs", "1", "--bug", "ONE_STEP_REFUTE", "--json")
     said = simharness("sweep", file, *argv)
     assert said.code == 1
     assert shape(said.json) == documented("sweep")

@@ -126,7 +126,7 @@ def test_a_place_that_cannot_be_is_found_before_any_work(simharness: Terminal, p
         ("sweep", file, "--seeds", "0..2"),
         ("training", "sweep", *case),
         ("supervisor", "batch", "--seeds", "0..2"),
-        ("supervisor", "minimise", "--seed", "1", "--shape", "slurm", "--defect", "LOCAL_CHOICE"),
+        ("supervisor", "minimise", "--seed", "1", "--shape", "slurm", "--bug", "LOCAL_CHOICE"),
         ("training", "report", "--quick"),
         ("training", "crosscheck"),
         ("training", "sweep", *case, "--emit"),

@@ -129,7 +129,6 @@ def test_a_run_that_is_told_to_end(simharness: Terminal, number: signal.Signals)
 
 def test_a_reader_that_is_gone_is_no_error(simharness: Terminal) -> None:
     """Output into a closed pipe ends the command quietly, as in `simharness check ... | head -0` (ruling C6)."""
-    pytest.importorskip("simharness.systems.echo")  # another process needs it
     file = simharness.write("x.toml")
     reader, writer = os.pipe()
     os.close(reader)

@@ -25,7 +25,6 @@ def test_a_reader_that_is_gone_changes_no_verdict(
     simharness: Terminal, assertion: str, code: int, more: tuple[str, ...]
 ) -> None:
     """`simharness run x | head -0` ends quietly with the verdict's exit code, and the bundle is whole."""
-    pytest.importorskip("simharness.systems.echo")  # another process needs it
     simharness.write("x.toml", assertion)
     reader, writer = os.pipe()
     os.close(reader)
@@ -52,7 +51,6 @@ def test_output_that_cannot_be_written(simharness: Terminal) -> None:
 
 def test_closed_streams(simharness: Terminal) -> None:
     """Without a standard output nothing is run; without a standard error the command still has its exit code."""
-    pytest.importorskip("simharness.systems.echo")  # another process needs it
     simharness.write("x.toml", BREAKS)
     code, err = _ended(simharness.directory, "run", "x.toml", how=">&-")
     assert (code, err.splitlines()[0]) == (2, "file: (standard output)")

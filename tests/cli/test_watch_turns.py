@@ -8,6 +8,7 @@ import pytest
 from simharness.cli import watch_command
 from tests.cli.support import HOLDS, Terminal
 from tests.documents import ROOT
+from tests.installed import install
 
 _BOOM = """
 from simharness import Kind
@@ -29,11 +30,8 @@ def one_turn(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Let the watcher see no change; a kind `boom` is installed for the processes that it starts."""
     root = simharness.directory
     root.joinpath("boom.py").write_text(_BOOM, encoding="utf-8")
-    metadata = root.joinpath("boom-1.dist-info")
-    metadata.mkdir()
-    metadata.joinpath("METADATA").write_text("Metadata-Version: 2.1\nName: boom\nVersion: 1\n", encoding="utf-8")
-    metadata.joinpath("entry_points.txt").write_text("[simharness.kinds]\nboom = boom:KIND\n", encoding="utf-8")
-    monkeypatch.setenv("PYTHONPATH", f"{ROOT}:{root}")
+    site = install(root, monkeypatch, boom='System(kinds={"boom": "boom:KIND"})')
+    monkeypatch.setenv("PYTHONPATH", f"{ROOT}:{site}")
     monkeypatch.setattr(watch_command, "_changes", lambda _: iter([()]))
     return root
 
@@ -46,7 +44,7 @@ def test_a_turn_says_that_it_runs_and_why_it_broke_off(simharness: Terminal) -> 
     assert said.code == 0
     assert said.out.startswith("running      x.toml\n")
     assert "1 aborted: host-raised" in said.out
-    assert "ValueError: the third wheel (boom.py, line 9)" in said.out
+    assert "ValueError: the third wheel (boom.py, line 10)" in said.out
     turn = orjson.loads(simharness("watch", "x.toml", "--json").out)
     assert turn["verdicts"] == {"engine": "aborted: host-raised"}
     assert "the third wheel" in turn["trouble"]
@@ -75,6 +73,5 @@ def test_code_that_cannot_be_loaded_is_told_once(simharness: Terminal) -> None:
 @pytest.mark.usefixtures("one_turn")
 def test_a_turn_that_goes_well(simharness: Terminal) -> None:
     """Verdicts, and no trouble."""
-    pytest.importorskip("simharness.systems.echo")  # another process needs it
     turn = orjson.loads(simharness("watch", simharness.write("y.toml", HOLDS), "--json").out)
     assert (list(turn["verdicts"].values()), turn["trouble"]) == (["Pass"], "")

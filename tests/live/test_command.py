@@ -45,7 +45,7 @@ def test_exit_codes_are_those_of_run(simharness: Terminal) -> None:
     assert said.code == 0
     assert "verdict      1 Pass" in said.out
     assert simharness.directory.joinpath(".simharness", "live", "holds", "manifest.json").is_file()
-    said = simharness("live", "breaks.toml", "--out", "x", "--swim-defect", "ONE_STEP_REFUTE", "--json")
+    said = simharness("live", "breaks.toml", "--out", "x", "--bug", "ONE_STEP_REFUTE", "--json")
     assert said.code == 1
     assert shape(said.json) == documented("live")
 

@@ -5,7 +5,7 @@ import pytest
 from simharness import LOSS_BURST, MESSAGE_DELAY, SimulationMachine, aimed_at, ints, meshes, swarm
 from simharness.assertions.counts import EventCount
 from simharness.properties.profiles import FIX
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.scenario.loader import loads
 from simharness.simulation import simulate
 from tests.properties.running import explore

@@ -41,7 +41,7 @@ from simharness.properties.coverage import check_counter, count, fixed_counters,
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS
-from simharness.properties.session_options import KINDS, Ledger
+from simharness.properties.session_options import Ledger
 from simharness.properties.stepwise_run import DrivenRun
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin.summary import (
@@ -51,6 +51,7 @@ from simharness.pytest_plugin.summary import (
     summary_of,
     table,
 )
+from simharness.registry import KINDS
 from simharness.runner import kinds_of
 from tests.properties.running import explore
 from tests.properties.toy import QuietKind, StoringKind, StreamKind

@@ -30,7 +30,7 @@ from simharness.core.errors import InputError
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import ENDS, FAULTS, Swarm
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.runner import kinds_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads

@@ -23,10 +23,12 @@ from simharness.contracts.mutations import LossBurst
 from simharness.contracts.scenario import faults_of
 from simharness.contracts.triggers import Triggered
 from simharness.core.units import NS_PER_MS
+from simharness.overrides import Overrides
 from simharness.properties.failures import describe, folder_name, replay_lines
 from simharness.properties.machine import machine_settings
 from simharness.properties.profiles import CI, FIX, NIGHTLY
-from simharness.properties.session_options import KINDS, Options, Session
+from simharness.properties.session_options import Options, Session
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.simulation import simulate
@@ -134,19 +136,18 @@ def test_every_example_runs_twice_if_asked():
 def test_the_text_of_a_failure_is_enough_to_replay_it(found):
     """The text holds the verdict, its evidence, the file's path, both commands, and the scenario itself."""
     _, error = found
-    session = Session(Options(seed=0, swim_defects=("REFUTE_STALE_CLAIM",)))
+    session = Session(Options(seed=0, overrides=Overrides.parse(("REFUTE_STALE_CLAIM",))))
     failure = error.failure
     text = describe(failure, session)
     assert "event_count(event_kind=Gap, max=0) is Fail at" in text
     assert '"event":{"kind":"Gap","number":' in text
     assert f"scenario: .simharness/failures/{folder_name(failure)}/scenario.toml" in text
     assert f"replay:   simharness run .simharness/failures/{folder_name(failure)}/scenario.toml" in text
-    assert "scenario.toml  # once stream is an entry point of simharness.kinds" in text
+    assert "scenario.toml  # once stream is a kind of a system in simharness.systems" in text
     assert text.endswith(emit(failure.scenario, brief=True))
     named = msgspec.structs.replace(failure, test_id="properties/test_x.py::TestNoGap::runTest")
     assert replay_lines(named, session)[1] == (
-        "pytest properties/test_x.py::TestNoGap::runTest --hypothesis-seed=0 --sim-profile=dev"
-        " --swim-defect=REFUTE_STALE_CLAIM"
+        "pytest properties/test_x.py::TestNoGap::runTest --hypothesis-seed=0 --sim-profile=dev --bug=REFUTE_STALE_CLAIM"
     )
 
 
@@ -194,10 +195,10 @@ class Flap(SimulationMachine):
 
 def test_the_deployed_profile_fails_at_once():
     """K1: the session's profile is all it takes; the failure shrinks to at most four peers and no mutation."""
-    _, error = explore(Flap, swim_profile="deployed", profile=FIX)
+    _, error = explore(Flap, overrides=Overrides.parse(options=["swim.profile=deployed"]), profile=FIX)
     assert error is not None
     assert error.failure.kind in ("no_flap_while_probes_ok", "self_incarnation_bounded")
-    assert "--swim-profile=deployed" not in replay_lines(error.failure, Session(Options()))[0]
+    assert "--sim-option=swim.profile=deployed" not in replay_lines(error.failure, Session(Options()))[0]
     assert error.failure.scenario.mutations == ()
 
 
@@ -286,7 +287,7 @@ def test_unordered_members_are_caught_by_running_twice():
         max_steps = 10
         budget = 10
 
-    _, error = explore(Unordered, twice=True, swim_defects=("UNORDERED_MEMBERS",))
+    _, error = explore(Unordered, twice=True, overrides=Overrides.parse(("UNORDERED_MEMBERS",)))
     assert error is not None
     assert error.failure.kind == "nondeterminism"
     assert explore(Unordered, twice=True)[1] is None

@@ -17,10 +17,9 @@ from simharness.contracts.mutations import LossBurst, PeerPause
 from simharness.contracts.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.contracts.triggers import mutation_of
 from simharness.core.units import NS_PER_MS, NS_PER_S
-from simharness.properties.machine import Base
+from simharness.properties.machine import Base, property_named
 from simharness.properties.profiles import FIX
-from simharness.properties.registry import property_named
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.scenario.loader import loads
 from simharness.shrink.shrinker import Shrinker
 from simharness.shrink.signature import first_failure

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from simharness.properties.machine import property_named
 from simharness.properties.planted_bugs import bugs_of, with_file
-from simharness.properties.registry import property_named
-from simharness.registry import PLANTED_BUGS
+from simharness.registry import systems
 from simharness.systems.supervisor.config import SupervisorDefect
 from simharness.systems.swim.config import Defect
 from simharness.systems.training.config import TrainingDefect
@@ -20,7 +20,7 @@ def test_every_bug_is_in_the_table() -> None:
         assert {bug.name for _, bug in bugs_of([system])} == set(names)
 
 
-@pytest.mark.parametrize("system", PLANTED_BUGS)
+@pytest.mark.parametrize("system", [name for name, system in systems().items() if system.bugs])
 def test_exemptions_are_few_and_have_a_reason(system: str) -> None:
     """A system has at most two bugs that nothing finds (ruling K1). All others name what must find them."""
     bugs = [bug for _, bug in bugs_of([system])]
@@ -51,19 +51,19 @@ def test_a_search_leaves_the_property_alone() -> None:
 
 def test_what_is_wrong_with_a_result() -> None:
     """Another assertion, a scenario that is too large, and a file that shows something else."""
-    strict = replace(PAUSE, found_by=("no_flap_while_probes_ok",), most_mutations=0)
+    strict = replace(PAUSE, found_by=("no_flap_while_probes_ok",), max_faults=0)
     found = strict.search(strict.budget)
     assert [text.split(" ", 2)[1] for text in strict.problems(found)] == ["was", "shrank"]
     assert found.without_bug == "Pass"
-    sound, no_bug = replace(found, problems=()), {"defects": []}
-    assert with_file(sound, no_bug, "0").problems == ("the file's run has another digest than the run that was found",)
+    sound = replace(found, problems=())
+    assert with_file(sound, "0").problems == ("the file's run has another digest than the run that was found",)
     repaired = replace(sound, scenario=sound.scenario.replace(f'"{PAUSE.name}",', ""))
-    assert with_file(repaired, no_bug).problems == (f"the shrunk file does not show {found.by}",)
+    assert with_file(repaired).problems == (f"the shrunk file does not show {found.by}",)
 
 
 def test_a_file_that_fails_without_its_bug_is_wrong() -> None:
     """The claim is about the shrunk file as it is written (ruling K14)."""
     found = PAUSE.search(PAUSE.budget)
     always = 'assertions = [\n    { kind = "event_count", event_kind = "MessageSent", max = 0 },'
-    wrong = with_file(replace(found, scenario=found.scenario.replace("assertions = [", always)), {"defects": []})
+    wrong = with_file(replace(found, scenario=found.scenario.replace("assertions = [", always)))
     assert PAUSE.problems(wrong) == (f"the shrunk file of {PAUSE.name} also fails without the bug",)

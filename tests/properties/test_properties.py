@@ -7,12 +7,12 @@ import pytest
 from hypothesis import find
 from msgspec.structs import replace
 
-from simharness import SimulationMachine, chains, meshes, relayed, rings, stars
+from simharness import SimulationMachine, chains, meshes, registry, relayed, rings, stars
 from simharness.contracts.checks import MARK, Line, RunTrace
 from simharness.contracts.records import ENGINE_EVENTS, EventRecord
 from simharness.core.errors import InputError
-from simharness.properties.registry import LIBRARY, PROPERTIES, property_named
-from simharness.properties.session_options import KINDS
+from simharness.properties.machine import property_named
+from simharness.registry import KINDS
 from simharness.scenario.loader import load
 from simharness.simulation import in_bundle_order, simulate
 from simharness.systems.swim import checks
@@ -190,7 +190,7 @@ def test_acks_answer_their_probe(calm) -> None:
     ]
 
 
-@pytest.mark.parametrize("name", PROPERTIES)
+@pytest.mark.parametrize("name", registry.names("properties"))
 def test_every_property_makes_a_claim(name: str) -> None:
     """A written claim, something that judges, and a budget."""
     machine = property_named(name)
@@ -199,7 +199,7 @@ def test_every_property_makes_a_claim(name: str) -> None:
     assert machine.budget > 0
 
 
-@pytest.mark.parametrize("name", [name for name in PROPERTIES if name != "gossip_flap"])
+@pytest.mark.parametrize("name", [name for name in registry.names("properties") if name != "gossip_flap"])
 @pytest.mark.slow
 def test_properties_conclude(name: str) -> None:
     """A handful of examples of each: all Pass but for a tenth that says nothing."""
@@ -217,9 +217,9 @@ def test_properties_conclude(name: str) -> None:
 def test_the_deployed_profile_flaps(tmp_path: Path) -> None:
     """P1: with the deployed profile `gossip_flap` fails; the text alone replays it, by the file and by the search."""
     test = tmp_path / "test_flap.py"
-    test.write_text(LIBRARY.joinpath("test_flap.py").read_text().partition("TestGossipFlapHealthy")[0])
+    test.write_text(Path(registry.LIBRARY, "test_flap.py").read_text().partition("TestGossipFlapHealthy")[0])
     tmp_path.joinpath("pytest.ini").write_text("[pytest]\n")
-    done = run_pytest(tmp_path, "-q", "--swim-profile=deployed", "--hypothesis-seed=1", "test_flap.py")
+    done = run_pytest(tmp_path, "-q", "--sim-option=swim.profile=deployed", "--hypothesis-seed=1", "test_flap.py")
     assert done.returncode == 1, done.stdout
     lines = [
         line.lstrip("E ").removeprefix("scenario: ").removeprefix("replay:").strip()
@@ -245,8 +245,8 @@ def test_the_document_names_everything() -> None:
         for line in text.splitlines()
         if line.startswith("| `")
     ]
-    assert [row[0] for row in rows if row[0] in PROPERTIES and len(row) == 3] == sorted(
-        PROPERTIES, key=[row[0] for row in rows].index
+    assert [row[0] for row in rows if row[0] in registry.names("properties") and len(row) == 3] == sorted(
+        registry.names("properties"), key=[row[0] for row in rows].index
     )
     assert sorted(row[0] for row in rows if row[0] in CHECKS and len(row) == 2) == sorted(CHECKS)
 

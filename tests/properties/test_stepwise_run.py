@@ -5,17 +5,17 @@ from hypothesis import find, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness import meshes, scenarios, swarm
+from simharness import meshes, registry, scenarios, swarm
 from simharness.assertions.counts import EventCount
 from simharness.assertions.named_check import NamedCheck
 from simharness.contracts.mutations import Partition, PeerKill, kind_of
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.properties.faults import FAULTS
-from simharness.properties.registry import PROPERTIES, property_named
+from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import examples_of_machine
-from simharness.properties.session_options import KINDS
 from simharness.properties.stepwise_run import DrivenRun
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.simulation import first_difference, simulate
@@ -138,7 +138,7 @@ def test_a_disagreement_is_seen():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", PROPERTIES)
+@pytest.mark.parametrize("name", registry.names("properties"))
 def test_stream_and_bundle_agree_on_the_examples_of_the_library(name):
     """The machine stops at a Fail of the stream, and reports that of the bundle."""
     drawn = examples_of_machine(name, property_named(name)).example(1).scenario

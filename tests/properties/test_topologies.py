@@ -26,10 +26,12 @@ from simharness.contracts.mutations import PeerKill
 from simharness.contracts.topology import Topology
 from simharness.core.errors import InputError, ScenarioError
 from simharness.core.units import NS_PER_MS
+from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.faults import FAULTS
-from simharness.properties.session_options import KINDS, Options
+from simharness.properties.session_options import Options
 from simharness.properties.topologies import peer_ids
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk
@@ -129,7 +131,7 @@ def test_what_a_kind_refuses_is_named():
 
 def test_the_session_switches_swim_on():
     """K1: the session's profile and defects reach every SWIM peer of a space, beside the space's own."""
-    options = Options(swim_profile="deployed", swim_defects=("ACK_DISPATCHED_AS_PING",))
+    options = Options(overrides=Overrides.parse(("ACK_DISPATCHED_AS_PING",), ["swim.profile=deployed"]))
     with session_options.using(options):
         base = find(swim_meshes(defects=("UNORDERED_MEMBERS",)), lambda _: True)
     table = base.peers[0].kind_config

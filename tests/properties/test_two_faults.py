@@ -6,7 +6,7 @@ import pytest
 
 import simharness as sim
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.simulation import simulate
 
 LEASE_NS = 1_000_000_000

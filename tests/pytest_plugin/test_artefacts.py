@@ -11,8 +11,9 @@ from simharness.core.canonical_json import parse
 from simharness.core.errors import InputError
 from simharness.properties.failures import folder_name
 from simharness.properties.scenario_header import header_of
-from simharness.properties.session_options import KINDS, Options, Session
+from simharness.properties.session_options import Options, Session
 from simharness.pytest_plugin.artefacts import put_folder, write_failure, write_rows
+from simharness.registry import KINDS
 from simharness.scenario.loader import load
 from tests.properties.running import explore
 

@@ -227,14 +227,14 @@ def test_a_failure_is_shown_where_nothing_can_be_written(tmp_path):
     ("option", "expected"),
     [
         ("--sim-profile=quick", "'quick' is unknown; choose from fix, dev, ci, nightly"),
-        ("--swim-profile=old", "must be one of current, deployed"),
-        ("--swim-defect=B1", "must be one of REFUTE_STALE_CLAIM, "),
+        ("--sim-option=swim.profile=old", "unknown swim.profile 'old'; choose from current, deployed"),
+        ("--bug=B1", "unknown bug 'B1'; choose from "),
     ],
 )
 def test_an_unknown_name_is_one_clear_error(option, expected):
     """Bad input: the choices are named."""
     name, _, value = option.removeprefix("--").partition("=")
-    given = {f"simharness_{name.replace('-', '_')}": [value] if name == "swim-defect" else value}
+    given = {f"simharness_{name.replace('-', '_')}": value if name == "sim-profile" else [value]}
     config = SimpleNamespace(getoption=lambda asked, default=None: given.get(asked, default))
     with pytest.raises(pytest.UsageError, match=re.escape(f"--{name}: {expected}")):
         session_hooks.options_of(config)
@@ -243,9 +243,9 @@ def test_an_unknown_name_is_one_clear_error(option, expected):
 @pytest.mark.slow
 def test_an_unknown_name_ends_the_session_before_anything_runs(tmp_path):
     """Bad input: exit code of a usage error, one line, no traceback."""
-    done = run_pytest(project(tmp_path), "--swim-defect=B1")
+    done = run_pytest(project(tmp_path), "--bug=B1")
     assert done.returncode == pytest.ExitCode.USAGE_ERROR
-    assert done.stderr.strip().splitlines()[-1].startswith("ERROR: --swim-defect: must be one of ")
+    assert done.stderr.strip().splitlines()[-1].startswith("ERROR: --bug: unknown bug 'B1'; ")
     assert "Traceback" not in done.stderr
 
 

@@ -12,9 +12,9 @@ from simharness.contracts.triggers import OTHERS, RECORDER, SAME_KIND, After, Tr
 from simharness.core.errors import InputError
 from simharness.core.rng import RedrawnRoot, Root
 from simharness.core.units import NS_PER_MS, NS_PER_S
+from simharness.overrides import Overrides
 from simharness.registry import Kinds
 from simharness.scenario.loader import load, loads
-from simharness.scenario.swim_options import SwimOptions
 from simharness.shrink.causes import Explanation, explain
 from simharness.view.causes_section import certainty_of, name_faults, needed_faults, seeds_of, unneeded_faults
 from tests.documents import ROOT
@@ -130,8 +130,8 @@ def test_an_entry_of_an_old_term() -> None:
 
 
 def _with_defect(file: str, defect: str) -> Scenario:
-    swim = SwimOptions(defects=(defect,))
-    return load(ROOT / f"scenarios/operations/{file}.toml", Kinds(), reconfigure=swim.reconfigure).scenario
+    overrides = Overrides.parse([defect])
+    return load(ROOT / f"scenarios/operations/{file}.toml", Kinds(), reconfigure=overrides.reconfigure).scenario
 
 
 @pytest.mark.slow

@@ -12,14 +12,13 @@ import orjson
 import pytest
 from msgspec.structs import replace
 
+from simharness import registry
 from simharness.cli.main import main
-from simharness.core.code_reference import load_reference
 from simharness.core.errors import InputError
 from simharness.core.rng import Root
-from simharness.properties import registry
-from simharness.properties.session_options import KINDS
+from simharness.properties.machine import property_named
 from simharness.properties.spaces import Space
-from simharness.registry import PLANTED_BUGS
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.sweep.seed_run import TWICE_EVERY, FileSource, Totals, row_of
@@ -30,7 +29,7 @@ from tests.shrink.test_shrinker import noisy
 SPACE = "demand_served"
 """A quick one."""
 
-BROKEN = "--swim-defect=OWN_PAUSE_COUNTED"
+BROKEN = "--bug=OWN_PAUSE_COUNTED"
 
 
 def sweep(*words: str) -> int:
@@ -52,10 +51,10 @@ def echo_file(path: Path, assertion: str) -> Path:
 # --- the scenario of a seed ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("name", [name for name in registry.PROPERTIES if "_under_" not in name])
+@pytest.mark.parametrize("name", [name for name in registry.names("properties") if "_under_" not in name])
 def test_a_space_is_a_function_of_the_seed(name: str) -> None:
     """Every space: the same scenario each time, another for another seed, numbers within their ranges, a file that loads."""
-    space = registry.property_named(name).space
+    space = property_named(name).space
     scenario = space.scenario(5)
     assert scenario == space.scenario(5)
     assert scenario != space.scenario(6)
@@ -82,16 +81,7 @@ def test_numbers_of_a_seed_come_from_its_mutation_stream() -> None:
 def test_unknown_names_are_refused_with_the_choices() -> None:
     """A property, a space: the error names what there is."""
     with pytest.raises(InputError, match=r"choose from .*gossip_flap"):
-        registry.property_named("nonesuch")
-
-
-def test_every_registered_name_exists() -> None:
-    """Strings are no import edges, so a test follows them: properties and planted bugs."""
-    for target in PLANTED_BUGS.values():
-        assert load_reference(target) is not None
-    assert {name: registry.property_named(name).name for name in registry.PROPERTIES} == {
-        n: n for n in registry.PROPERTIES
-    }
+        property_named("nonesuch")
 
 
 # --- rows ------------------------------------------------------------------------------------------------------------------
@@ -130,7 +120,7 @@ def test_lost_determinism_is_seen(tmp_path: Path, capsys: pytest.CaptureFixture[
     """One seed in twenty runs twice; member order that changes within a process fails the sweep, and the first line says so."""
     assert TWICE_EVERY == 20
     rows = tmp_path / "rows"
-    code = sweep(SPACE, "--seeds", "40", "--jobs", "1", "--swim-defect", "UNORDERED_MEMBERS", "--out", str(rows))
+    code = sweep(SPACE, "--seeds", "40", "--jobs", "1", "--bug", "UNORDERED_MEMBERS", "--out", str(rows))
     assert code == 1
     assert rows_in(rows)[0]["outcome"] == "Diverged"
     first = capsys.readouterr().out.splitlines()[0]
@@ -300,8 +290,8 @@ def test_a_failure_of_a_check_is_written_and_shrunk(
         (SPACE, "--seeds", "0..3..5"),
         (SPACE, "--seeds", "x"),
         (SPACE, "--seeds", f"0..{2**64 + 1}"),
-        (SPACE, "--seeds", "0..3", "--swim-defect", "NONESUCH"),
-        (SPACE, "--seeds", "0..3", "--swim-profile", "nonesuch"),
+        (SPACE, "--seeds", "0..3", "--bug", "NONESUCH"),
+        (SPACE, "--seeds", "0..3", "--option", "swim.profile=nonesuch"),
         ("missing.toml", "--seeds", "0..3"),
     ],
 )

@@ -12,7 +12,7 @@ from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
 from simharness.contracts.checks import Finding, RunTrace, agree, check
 from simharness.core.errors import InputError
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.sweep.resumable import rows as resumed
 from simharness.sweep.row_file import Row, RowFile
@@ -207,8 +207,8 @@ def test_what_a_check_prints_is_no_part_of_the_json(simharness: Terminal) -> Non
 
 def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
     """Else the summary would name a defect that no run had."""
-    said = simharness("sweep", "raft_under_faults", "--seed", "0", "--swim-defect", "ONE_STEP_REFUTE")
-    assert (said.code, "no scenario here has a swim peer" in said.err) == (2, True)
+    said = simharness("sweep", "raft_under_faults", "--seed", "0", "--bug", "ONE_STEP_REFUTE")
+    assert (said.code, "no scenario here has a swim or stage peer" in said.err) == (2, True)
 
 
 @pytest.mark.parametrize(

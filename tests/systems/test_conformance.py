@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.properties.conformance import HostKindConformance
-from simharness.registry import BUILT_IN, Kinds
+from simharness.registry import Kinds
 from simharness.systems.echo.host import Echo
 from simharness.systems.echo.kind import KIND as ECHO
 from simharness.systems.parity_stub.kind import KIND as PARITY_STUB
@@ -35,11 +35,10 @@ class TestParityStub(HostKindConformance):
 def test_tags_are_unique_and_every_target_exists() -> None:
     """Each registered name resolves to a kind with that tag."""
     kinds = Kinds()
-    for name in BUILT_IN:
+    for name in kinds.names():
         kind = kinds.get(name)
         assert kind is not None
         assert kind.kind_tag == name
-    assert set(kinds.names()) >= set(BUILT_IN)
     assert kinds.get("no_such_kind") is None
 
 

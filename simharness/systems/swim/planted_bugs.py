@@ -3,35 +3,10 @@
 from collections.abc import Mapping
 from typing import Final
 
-from simharness.properties.planted_bugs import Found, PlantedBug, search_with_property, with_file
-from simharness.properties.registry import property_named
-from simharness.properties.session_options import Options
+from simharness.properties.machine import property_named
+from simharness.properties.planted_bugs import PlantedBug
 from simharness.systems.swim.config import Defect
 from simharness.systems.swim.faulty import description
-
-
-class SwimBug(PlantedBug, frozen=True, kw_only=True):
-    """One planted bug, and the limits for the shrunk scenario."""
-
-    most_mutations: int
-    most_peers: int
-
-    def search(self, budget: int) -> Found:
-        """Run the property with the bug switched on, and shrink its failure."""
-        (expected,) = self.found_by
-        options = Options(swim_defects=(self.name,), twice=expected == "nondeterminism")
-        runs, failure = search_with_property(property_named(self.searched_with), options, budget)
-        if failure is None:
-            return Found(runs=runs)
-        size, peers, problems = len(failure.scenario.mutations), len(failure.scenario.peers), list[str]()
-        if failure.kind.rpartition(":")[2] != expected:
-            problems.append(f"{self.name} was found by {failure.kind}, not by {expected}")
-        if size > self.most_mutations or peers > self.most_peers:
-            allowed = f"{self.most_mutations} mutations and {self.most_peers} peers"
-            problems.append(f"{self.name} shrank to {size} mutations and {peers} peers; {allowed} are allowed")
-        found = Found(runs=runs, by=failure.kind, size=size, scenario=failure.toml(), problems=tuple(problems))
-        return with_file(found, {"defects": []}, failure.digest)
-
 
 _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
     "REFUTE_STALE_CLAIM": ("gossip_flap", "self_incarnation_bounded", 0, 4),
@@ -63,15 +38,15 @@ _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
 """Bug -> the property, its assertion that must fail, and the most mutations and peers of the shrunk scenario."""
 
 BUGS: Final = tuple(
-    SwimBug(
+    PlantedBug(
         name=defect.value,
         breaks=description(defect),
         searched_with=searched_with,
         found_by=(assertion,),
         budget=property_named(searched_with).budget,
-        most_mutations=most_mutations,
-        most_peers=most_peers,
+        max_faults=max_faults,
+        max_peers=max_peers,
     )
     for defect in Defect
-    for searched_with, assertion, most_mutations, most_peers in (_FOUND_BY[defect],)
+    for searched_with, assertion, max_faults, max_peers in (_FOUND_BY[defect],)
 )

@@ -14,7 +14,7 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.errors import EngineAbort
 from simharness.core.units import NS_PER_MS
 from simharness.properties.planted_bugs import Found, PlantedBug, with_file
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.shrink.shrinker import Shrinker
 from simharness.simulation import simulate
@@ -59,7 +59,7 @@ class TrainingBug(PlantedBug, frozen=True, kw_only=True):
             if by is not None:
                 small = smallest(scenario, by)
                 found = Found(runs=runs, by=by, size=len(small.mutations), scenario=emit(small))
-                return with_file(found, {"defects": []})
+                return with_file(found)
         return Found(runs=runs)
 
 

@@ -341,4 +341,4 @@ def test_checking_a_swim_peer_imports_no_node_code() -> None:
         "print(sorted(name for name in sys.modules if name.startswith('simharness.systems.')))"
     )
     found = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.strip()
-    assert found == "['simharness.systems.swim', 'simharness.systems.swim.config', 'simharness.systems.swim.kind']"
+    assert found == str([f"simharness.systems.swim{module}" for module in ("", ".config", ".kind", ".system")])

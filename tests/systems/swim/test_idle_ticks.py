@@ -2,9 +2,9 @@
 
 import pytest
 
-from simharness.properties.registry import property_named
+from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import examples_of_machine
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.simulation import simulate
 from simharness.systems.swim.node import SwimNode
 

@@ -342,7 +342,6 @@ def test_guards_end_the_run() -> None:
 
 def test_swim_needs_no_numpy(tmp_path: Path) -> None:
     """Ruling K4, architecture 1: neither checking nor running a SWIM scenario imports numpy or the training system."""
-    pytest.importorskip("simharness.systems.parity_stub")  # another process needs it
     code = (
         "import sys\nfrom simharness.cli.main import main\n"
         f"main(['check', {str(ROOT / 'scenarios/smoke/mesh3.toml')!r}])\n"

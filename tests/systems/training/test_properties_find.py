@@ -5,11 +5,11 @@ from typing import Any
 import msgspec
 import pytest
 
+from simharness.properties.machine import property_named
 from simharness.properties.number_strategies import ints
 from simharness.properties.planted_bugs import Found, with_file
 from simharness.properties.profiles import FIX
-from simharness.properties.registry import property_named
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.shrink.shrinker import Shrinker
 from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job, training_jobs, workers_named
 from tests.properties.running import explore
@@ -35,7 +35,7 @@ def test_a_defect_is_found_and_its_file_replays(base: Any, strategy: str, defect
     assert error is not None
     failure = error.failure
     assert failure.kind == caught_by
-    found = with_file(Found(runs=1, by=caught_by, scenario=failure.toml()), {"defects": []}, failure.digest)
+    found = with_file(Found(runs=1, by=caught_by, scenario=failure.toml()), failure.digest)
     assert found.problems == ()
     kept = tuple([one for one in failure.scenario.assertions if one.__struct_config__.tag == caught_by])
     small = Shrinker(msgspec.structs.replace(failure.scenario, assertions=kept), KINDS, most_runs=40).run()

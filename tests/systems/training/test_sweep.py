@@ -134,22 +134,22 @@ def test_the_command_counts_and_goes_on(tmp_path: Path, capsys: pytest.CaptureFi
 @pytest.mark.parametrize(
     "options",
     [
-        ("training",),
-        ("training", "--seed", "1", "--seeds", "1..2"),
-        ("training", "--seed", "1", "--trace"),
-        ("training", "--seed", "1", "--strategy", "star"),
-        ("training", "--seed", "1", "--max-workers", "13"),
-        ("training", "--seed", "1", "--shrink"),
-        ("training", "--seed", "1", "--swim-defect", "ONE_STEP_REFUTE"),
-        ("training", "--seed", "1", "--swim-profile", "production"),
-        ("training", "--seed", "1", "--strategy", "ps", "--policy", "own", "--trace", "--out", "x"),
-        ("training", "--seed", "1", "--strategy", "ps", "--policy", "own", "--trace", "--jobs", "2"),
-        ("gossip_flap", "--seed", "1", "--strategy", "ring"),
+        ("training", "sweep"),
+        ("training", "sweep", "--seed", "1", "--seeds", "1..2"),
+        ("training", "sweep", "--seed", "1", "--trace"),
+        ("training", "sweep", "--seed", "1", "--strategy", "star"),
+        ("training", "sweep", "--seed", "1", "--max-workers", "13"),
+        ("training", "sweep", "--seed", "1", "--shrink"),
+        ("training", "sweep", "--seed", "1", "--bug", "ONE_STEP_REFUTE"),
+        ("training", "sweep", "--seed", "1", "--option", "swim.profile=production"),
+        ("training", "sweep", "--seed", "1", "--strategy", "ps", "--policy", "own", "--trace", "--out", "x"),
+        ("training", "sweep", "--seed", "1", "--strategy", "ps", "--policy", "own", "--trace", "--jobs", "2"),
+        ("sweep", "gossip_flap", "--seed", "1", "--strategy", "ring"),
     ],
 )
 def test_wrong_options(options: tuple[str, ...]) -> None:
     """What would do nothing, or is no name, is bad input."""
-    assert main(["sweep", *options]) == 2
+    assert main(options) == 2
 
 
 def faked(strategy: str, **fields: Any) -> Row:

@@ -36,7 +36,7 @@ def _one(args: argparse.Namespace, causes: CauseLog | None = None) -> tuple[Task
     if args.shape in (None, "both"):
         rule = "is required: --shape slurm or --shape kubeflow"
         raise InputError(file="(command line)", field="--shape", rule=rule)
-    defects = choose_defects(args.defect, DEFECT_NAMES)
+    defects = choose_defects(args.bug, DEFECT_NAMES)
     task = Task(first=args.seed, last=args.seed + 1, shapes=(args.shape,), defects=defects)
     return task, run_seed(args.seed, args.shape, defects=task.switched_off, keep=True, causes=causes)
 
@@ -98,7 +98,7 @@ def _is_minimised(data: bytes) -> bool:
 
 def _replay_line(place: Path, defects: Sequence[str]) -> str:
     """Return the command that shows how a minimised file fails: its scenario has no defect, and passes under `run`."""
-    words = [word for name in defects for word in ("--defect", name)]
+    words = [word for name in defects for word in ("--bug", name)]
     return shlex.join(["simharness", "supervisor", "replay", "--from", str(place), *words])
 
 
@@ -126,7 +126,7 @@ def replay(args: argparse.Namespace) -> int:
 def _replay_file(args: argparse.Namespace) -> int:
     """Run the schedule of a file twice, with the defects of the command line on besides its own; fail if it fails."""
     config, seed = _config(args.source)
-    defects = tuple(dict.fromkeys([*config.get("defects", ()), *choose_defects(args.defect, DEFECT_NAMES)]))
+    defects = tuple(dict.fromkeys([*config.get("defects", ()), *choose_defects(args.bug, DEFECT_NAMES)]))
     given: dict[str, Any] = {
         "given": {name: value for name, value in config.items() if name in FIELDS},
         "schedule": None if config.get("schedule") is None else read(config["schedule"]),

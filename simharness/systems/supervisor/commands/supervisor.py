@@ -71,7 +71,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_defects(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--defect", metavar="NAME", action="append", default=[], help="switch a rule off, repeatable")
+    parser.add_argument("--bug", metavar="NAME", action="append", default=[], help="switch a rule off, repeatable")
 
 
 def run(args: argparse.Namespace) -> int:
@@ -94,7 +94,7 @@ def _batch(args: argparse.Namespace) -> int:
         raise InputError(file="(command line)", field="--common", rule=rule)
     of_a_run = ("twice", "jobs", "out", "shard", "stop_at_first")
     if args.merge:
-        refuse_with(args, "--merge", "trace", "shape", "defect", *of_a_run)
+        refuse_with(args, "--merge", "trace", "shape", "bug", *of_a_run)
         return _report(args, *merged([Path(name) for name in args.merge]))
     if args.trace:
         refuse_with(args, "--trace", "seeds", "coverage", "common", *of_a_run)
@@ -125,7 +125,7 @@ def _task(args: argparse.Namespace) -> Task:
         last=last,
         shapes=SHAPES if args.shape in (None, "both") else (args.shape,),
         twice=args.twice,
-        defects=choose_defects(args.defect, DEFECT_NAMES),
+        defects=choose_defects(args.bug, DEFECT_NAMES),
         index=index,
         shards=shards,
     )
@@ -176,7 +176,7 @@ def _show_breach(task: Task, breach: Breach) -> None:
     run_seed(breach.seed, breach.shape, defects=task.switched_off, causes=causes)
     for line in last_lines(causes.lines):
         print(f"    {line}")
-    options = f"--seed {breach.seed} --shape {breach.shape}" + "".join([f" --defect {name}" for name in task.defects])
+    options = f"--seed {breach.seed} --shape {breach.shape}" + "".join([f" --bug {name}" for name in task.defects])
     print(f"    simharness supervisor batch {options} --trace")
     print(f"    simharness supervisor minimise {options}")
 

@@ -21,7 +21,7 @@ from simharness.systems.supervisor.world.batch import DEFECT_NAMES, Task
 def run(args: argparse.Namespace) -> int:
     """Run the seeds that the row file does not hold yet."""
     first, last = chosen_seeds(args)
-    task = Task(first=first, last=last, defects=choose_defects(args.defect, DEFECT_NAMES))
+    task = Task(first=first, last=last, defects=choose_defects(args.bug, DEFECT_NAMES))
     worlds = Worlds(None if args.shape == "both" else args.shape, task.switched_off)
     check_writable(SWEEPS.joinpath("x.toml"))
     formatting.print_defects(() if args.json else task.defects)

@@ -16,7 +16,8 @@ from simharness.core.rng import Root
 from simharness.core.units import NS_PER_MS
 from simharness.live.check import check
 from simharness.live.run import run_live
-from simharness.runner import defects_of, run_to_bundle
+from simharness.overrides import bugs_switched_on
+from simharness.runner import run_to_bundle
 from simharness.scenario.loader import Loaded, load
 from simharness.systems.swim.calibration.compare import Comparison, Verdict
 from simharness.systems.swim.calibration.distances import median
@@ -124,7 +125,7 @@ def run_both_ways(
     return BothWays(
         name=planned.name,
         seeds=tuple(planned.places),
-        defects=defects_of(planned.scenario),
+        defects=bugs_switched_on(planned.scenario),
         comparison=against_live(planned.name, simulated, live, planned.scenario, tolerance),
         simulated=tuple(simulated),
         live=tuple(live),

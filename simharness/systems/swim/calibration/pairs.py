@@ -11,7 +11,8 @@ from simharness.contracts.host import KindRegistry
 from simharness.core.errors import InputError
 from simharness.core.units import U64_MAX
 from simharness.engine.engine import Engine
-from simharness.runner import Drive, defects_of, run_to_bundle
+from simharness.overrides import bugs_switched_on
+from simharness.runner import Drive, run_to_bundle
 from simharness.scenario.loader import Loaded
 from simharness.systems.swim.calibration.compare import Comparison, against_figures
 from simharness.systems.swim.calibration.corpus import Reference, Tolerances, tolerances_for
@@ -103,7 +104,7 @@ def _checked_defects(loaded: Loaded, reference: Reference) -> tuple[str, ...]:
     if profile is None:
         rule = f"{reference.engine_variant!r} is no profile; choose from {', '.join(PROFILES)}"
         raise InputError(file=reference.run_id, field="engine_variant", rule=rule)
-    defects = defects_of(loaded.scenario)
+    defects = bugs_switched_on(loaded.scenario)
     if defects != tuple(sorted(profile.defects)):
         rule = (
             f"{reference.run_id} ran the profile {reference.engine_variant}; this scenario switches on "

@@ -3,7 +3,8 @@
 from typing import Final
 
 from simharness.cli.commands import WRITTEN
-from simharness.cli.parser import Command, CommandParser
+from simharness.cli.parser import CommandParser
+from simharness.system import Command
 
 _FOLDER: Final = "simharness.systems.swim.commands"
 _COMMANDS: Final = {

@@ -18,7 +18,7 @@ from simharness.contracts.scenario import Scenario
 from simharness.core.choices import choose
 from simharness.core.errors import InputError
 from simharness.core.units import NS_PER_S
-from simharness.properties.session_options import KINDS
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.simulation import Run, simulate
 from simharness.sweep.resumable import rows

@@ -84,7 +84,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
     scenarios.add_argument("names", nargs="*", metavar="NAME", help=_SCENARIO)
     scenarios.add_argument(
-        "--defect", metavar="NAME", action="append", default=[], help="switch it on and guards off, repeatable"
+        "--bug", metavar="NAME", action="append", default=[], help="switch it on and guards off, repeatable"
     )
 
     add_seed_options(sweep)
@@ -119,7 +119,7 @@ def run(args: argparse.Namespace) -> int:
 def _scenarios(args: argparse.Namespace) -> int:
     """Run files, each under its own strategy; say of one that fails when it broke, of one that is stopped when, where and why."""
     require_numpy()
-    kinds, defects = Kinds(), choose_defects(args.defect, DEFECTS)
+    kinds, defects = Kinds(), choose_defects(args.bug, DEFECTS)
     files = _with_defects(files_of(args.names, kinds), defects, named=bool(args.names))
     if not args.json:
         formatting.print_defects(defects)
@@ -152,9 +152,9 @@ def _with_defects(files: Sequence[File], defects: Sequence[str], *, named: bool)
             kept.append(file)
         elif named:
             rule = f"{file.shown} is of strategy {strategy!r}, which has no code for {foreign[0]}"
-            raise InputError(file=COMMAND_LINE, field="--defect", rule=rule)
+            raise InputError(file=COMMAND_LINE, field="--bug", rule=rule)
     if not kept:
-        raise InputError(file=COMMAND_LINE, field="--defect", rule="no strategy has all of these")
+        raise InputError(file=COMMAND_LINE, field="--bug", rule="no strategy has all of these")
     return kept
 
 

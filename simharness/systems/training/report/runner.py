@@ -11,8 +11,8 @@ from simharness.contracts.host import KindRegistry
 from simharness.contracts.records import SnapshotRecord
 from simharness.contracts.scenario import Scenario
 from simharness.core.errors import InputError
+from simharness.overrides import bugs_switched_on
 from simharness.properties.scenario_header import Header, header_of
-from simharness.runner import defects_of
 from simharness.scenario.build import Reconfigure
 from simharness.scenario.loader import Loaded
 from simharness.simulation import evaluate, simulate
@@ -89,7 +89,7 @@ def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None
         model=facts.config["model"],
         workers=len(facts.workers),
         seed=scenario.seed,
-        defects=defects_of(scenario),
+        defects=bugs_switched_on(scenario),
         digest=digest,
         verdicts=tuple(map(_judged, verdicts)),
         steps=steps,

@@ -23,16 +23,14 @@ def test_a_clean_batch_exits_with_0_and_an_uncovered_one_with_3(simharness: Term
 
 def test_a_violation_says_so_first_and_names_its_replay(simharness: Terminal) -> None:
     """The defects come first, then the verdict, then invariant, place, last steps and both commands."""
-    said = simharness("supervisor", "batch", "--seed", "0", "--shape", "slurm", "--defect", "ungated_start", *ONE_JOB)
+    said = simharness("supervisor", "batch", "--seed", "0", "--shape", "slurm", "--bug", "ungated_start", *ONE_JOB)
     assert said.code == 1
     lines = said.out.splitlines()
     assert lines[0] == "defects switched on: UNGATED_START"
     assert lines[1].startswith("violation")
     assert lines[2].startswith("invariant 4: ")
-    assert "    simharness supervisor minimise --seed 0 --shape slurm --defect UNGATED_START" in lines
-    traced = simharness(
-        "supervisor", "batch", "--seed", "0", "--shape", "slurm", "--trace", "--defect", "UNGATED_START"
-    )
+    assert "    simharness supervisor minimise --seed 0 --shape slurm --bug UNGATED_START" in lines
+    traced = simharness("supervisor", "batch", "--seed", "0", "--shape", "slurm", "--trace", "--bug", "UNGATED_START")
     assert traced.code == 1
     *_, cause, violation, _ = traced.out.splitlines()
     assert cause.endswith("1/1/1 is created")
@@ -56,7 +54,7 @@ def test_a_trace_names_causes(simharness: Terminal) -> None:
 def test_a_failing_seed_shrinks_to_a_file(simharness: Terminal, tmp_path: Path) -> None:
     """The minimised schedule is short, and the file has no defect in it; its header names the one that found it."""
     out = str(tmp_path / "small.toml")
-    argv = ("--seed", "0", "--shape", "slurm", "--defect", "UNGATED_START", "--out", out, "--json")
+    argv = ("--seed", "0", "--shape", "slurm", "--bug", "UNGATED_START", "--out", out, "--json")
     said = simharness("supervisor", "minimise", *argv)
     assert said.code == 0
     assert 0 < said.json["size"] <= 12 < said.json["before"]
@@ -75,7 +73,7 @@ def test_the_line_that_minimise_prints_shows_the_failure(simharness: Terminal) -
         "0",
         "--shape",
         "slurm",
-        "--defect",
+        "--bug",
         "ungated_start",
         "--out",
         "a/b.toml",
@@ -83,7 +81,7 @@ def test_the_line_that_minimise_prints_shows_the_failure(simharness: Terminal) -
     said = simharness(*argv)
     assert said.code == 0
     (line,) = [line.split()[2:] for line in said.out.splitlines() if line.startswith("replay ")]
-    assert line == ["supervisor", "replay", "--from", "a/b.toml", "--defect", "UNGATED_START"]
+    assert line == ["supervisor", "replay", "--from", "a/b.toml", "--bug", "UNGATED_START"]
     said = simharness(*line)
     assert (said.code, said.out.splitlines()[0]) == (1, "defects switched on: UNGATED_START")
     assert said.out.splitlines()[2].startswith("invariant 4: ")
@@ -101,7 +99,7 @@ def test_minimise_destroys_nothing(simharness: Terminal, monkeypatch: pytest.Mon
     Path("link").symlink_to("notes")
     Path("folder").mkdir()
     before = simharness.tree()
-    argv = ("--seed", "0", "--shape", "slurm", "--defect", "ungated_start", "--out", out)
+    argv = ("--seed", "0", "--shape", "slurm", "--bug", "ungated_start", "--out", out)
     said = simharness("supervisor", "minimise", *argv)
     assert (said.code, said.err.splitlines()[0]) == (2, f"file: {out}")
     assert (simharness.tree(), Path("link").is_symlink()) == (before, True)
@@ -173,7 +171,7 @@ def test_shards_add_up_and_a_stopped_batch_goes_on(simharness: Terminal, tmp_pat
         ("batch", "--seed", "1", "--seeds", "0..2"),
         ("batch", "--seeds", "2..1"),
         ("batch", "--seed", "1", "--shape", "pbs"),
-        ("batch", "--seed", "1", "--defect", "nothing"),
+        ("batch", "--seed", "1", "--bug", "nothing"),
         ("batch", "--seed", "1", "--shard", "2/2"),
         ("minimise", "--seed", "1"),
         ("minimise", "--seed", "1", "--shape", "slurm"),

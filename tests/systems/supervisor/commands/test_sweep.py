@@ -12,7 +12,7 @@ SWEEP = ("supervisor", "sweep")
 def test_a_file_of_other_defects_is_refused(simharness: Terminal) -> None:
     words = (*SWEEP, "--seeds", "0..2", "--out", "rows", "--json")
     assert simharness(*words).json == {"runs": 2, "invariant": None}
-    assert simharness(*words, "--defect", "LOCAL_CHOICE").code == 2
+    assert simharness(*words, "--bug", "LOCAL_CHOICE").code == 2
 
 
 def test_each_second_world_is_large() -> None:
@@ -33,7 +33,7 @@ def test_rows_on_a_cluster_are_those_of_one_process(simharness: Terminal) -> Non
 @pytest.mark.slow
 def test_a_failing_seed_is_minimised_and_replays(simharness: Terminal) -> None:
     """The result is the same on two processes, and from the row file."""
-    bug = ("--defect", "OPEN_DURING_REQUEUE", "--json")
+    bug = ("--bug", "OPEN_DURING_REQUEUE", "--json")
     found = simharness(*SWEEP, "--seeds", "1000..2000", "--jobs", "2", "--out", "rows", *bug)
     assert found.code == 1
     assert simharness(*SWEEP, "--seeds", "1000..2000", "--jobs", "1", "--out", "rows", *bug).json == found.json

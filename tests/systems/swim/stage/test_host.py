@@ -20,7 +20,7 @@ from simharness.contracts.mutations import WorkerExit
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, ScenarioError
 from simharness.properties.conformance import HostKindConformance, Step
-from simharness.registry import BUILT_IN, Kinds
+from simharness.registry import Kinds
 from simharness.systems.swim.stage.kind import KIND
 from tests.systems.swim.stage.stage_runs import (
     LIFE,
@@ -79,7 +79,7 @@ def events(actions: list[Action]) -> list[dict[str, Any]]:
 def test_trait_conformance() -> None:
     """The tag is "stage" and no other registered kind has it; a worker exit may reach it."""
     kinds = Kinds()
-    found = [kinds.get(name) for name in BUILT_IN]
+    found = [kinds.get(name) for name in kinds.names()]
     assert [kind.kind_tag for kind in found if kind is not None].count("stage") == 1
     assert KIND.kind_tag == TestStage().build().kind_tag == "stage"
     assert "worker_exit" in KIND.accepts

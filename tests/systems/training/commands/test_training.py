@@ -28,7 +28,7 @@ def test_scenarios(simharness: Terminal) -> None:
     assert heading == "1 to 6: the invariants, + Pass, X Fail, ? Inconclusive, - not asked"
     assert line.split()[:4] == ["Pass", "clean_own", "ring", "++++++"]
     assert said.err.splitlines() == [OWN], "who waits in a pipe sees what runs"
-    said = simharness("training", "scenarios", "--defect", "unweighted_mean", SERVER, "--defect", "UNWEIGHTED_MEAN")
+    said = simharness("training", "scenarios", "--bug", "unweighted_mean", SERVER, "--bug", "UNWEIGHTED_MEAN")
     assert said.code == 1
     assert said.out.splitlines()[0] == "defects switched on: UNWEIGHTED_MEAN"
     assert "broke at step 2, 0.0" in said.out
@@ -37,7 +37,7 @@ def test_scenarios(simharness: Terminal) -> None:
 
 def test_scenarios_as_json(simharness: Terminal) -> None:
     """The document's form; null where nothing broke."""
-    said = simharness("training", "scenarios", OWN, "--defect", "UNWEIGHTED_MEAN", "--json")
+    said = simharness("training", "scenarios", OWN, "--bug", "UNWEIGHTED_MEAN", "--json")
     assert said.code == 1
     assert shape(said.json) == documented("training")
     said = simharness("training", "scenarios", SERVER, "--json")
@@ -53,12 +53,12 @@ def test_scenarios_as_json(simharness: Terminal) -> None:
         (("scenarios",), "scenarios/training is no directory here: go to where it is, or name scenario files"),
         (("scenarios", MESH), f"file: {MESH}\nfield: peers\nrule: is no training job"),
         (
-            ("scenarios", OWN, "--defect", "NOPE"),
-            "field: --defect\nrule: unknown defect 'NOPE'; choose from UNWEIGHTED",
+            ("scenarios", OWN, "--bug", "NOPE"),
+            "field: --bug\nrule: unknown bug 'NOPE'; choose from UNWEIGHTED",
         ),
         (
-            ("scenarios", OWN, "--defect", "dup_push"),
-            f"--defect\nrule: {OWN} is of strategy 'ring', which has no code for DUP",
+            ("scenarios", OWN, "--bug", "dup_push"),
+            f"--bug\nrule: {OWN} is of strategy 'ring', which has no code for DUP",
         ),
         (("scenarios", OWN, "--out", "x"), "usage: simharness training scenarios"),
         (("scenarios", "--from", "x", OWN), "usage: simharness training scenarios"),
@@ -96,7 +96,7 @@ def test_an_own_file_needs_no_header(simharness: Terminal) -> None:
 def test_a_bare_name(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where the scenarios are, their bare names will do; options and names come in any order."""
     monkeypatch.chdir(ROOT)
-    said = simharness("training", "--json", "scenarios", "--defect", "UNWEIGHTED_MEAN", "clean_own")
+    said = simharness("training", "--json", "scenarios", "--bug", "UNWEIGHTED_MEAN", "clean_own")
     assert (said.code, said.json["runs"][0]["name"]) == (1, "clean_own")
     said = simharness("training", "scenarios", "clean")
     assert "scenarios/training, which are clean_five, clean_five_ps, clean_own" in said.err

@@ -1,0 +1,149 @@
+"""`--bug NAME` and `--option SYSTEM.NAME=VALUE`: set a field of `kind_config` in every peer of a system (ruling K1)."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from simharness import registry
+from simharness.contracts.scenario import Scenario
+from simharness.core.choices import choose
+from simharness.core.code_reference import load_reference
+from simharness.core.errors import InputError
+from simharness.system import Option
+
+BUG: Final = "bug"
+"""The option of a system that switches its planted bugs on."""
+_COMMAND_LINE: Final = "(command line)"
+
+
+class _Setting(NamedTuple):
+    """One value for one option."""
+
+    name: str
+    option: Option
+    value: str
+
+
+class Overrides(NamedTuple):
+    """The planted bugs and options of a command line. Build it with `parse`."""
+
+    bugs: tuple[str, ...] = ()
+    options: tuple[str, ...] = ()
+    """Each as `SYSTEM.NAME=VALUE`."""
+    settings: tuple[tuple[_Setting, ...], ...] = ()
+    """What each bug and each option sets. Several systems may have a bug of the same name."""
+
+    @classmethod
+    def parse(cls, bugs: Iterable[str] = (), options: Iterable[str] = ()) -> "Overrides":
+        """Look up the names. Those of bugs may be in any case.
+
+        Raises:
+            InputError: If a name or a value is unknown, or a field that is no list gets two values.
+        """
+        by_bug = {settings[0].value: settings for settings in map(_settings_of_bug, bugs)}
+        by_option = {text: (_setting_of_option(text),) for text in options}
+        settings = (*by_bug.values(), *by_option.values())
+        values: dict[str, str] = {}
+        for name, option, value in (setting for group in settings for setting in group):
+            if not option.is_list and values.setdefault(name, value) != value:
+                rule = f"{name} takes one value, not both {values[name]} and {value}"
+                raise InputError(file=_COMMAND_LINE, field="--bug" if value in by_bug else "--option", rule=rule)
+        return cls(tuple(by_bug), tuple(by_option), settings)
+
+    def words(self, option_flag: str = "--option") -> list[str]:
+        """Return the command-line options that give the same overrides."""
+        return [f"{option_flag}={text}" for text in self.options] + [f"--bug={name}" for name in self.bugs]
+
+    def reconfigure(self, kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return a peer's `kind_config` with the values in it. What is malformed is left to the kind's validation."""
+        for group in self.settings:
+            for _, option, value in group:
+                table, field = _locate(option, kind, config)
+                if table is None:
+                    continue
+                if not option.is_list:
+                    config = _replaced(config, option.fields[kind], value)
+                elif isinstance(listed := table.get(field, []), list) and value not in listed:
+                    config = _replaced(config, option.fields[kind], [*listed, value])
+        return config
+
+    def refuse_if_unused(self, scenarios: Iterable[Scenario]) -> None:
+        """Refuse a bug or an option that applies to no peer. Else a run would pass that never had the bug.
+
+        Raises:
+            InputError: If there is one.
+        """
+        if not self.settings:
+            return
+        peers = [peer for scenario in scenarios for peer in scenario.peers]
+        for index, group in enumerate(self.settings):
+            if all(_locate(option, peer.kind, peer.kind_config)[0] is None for _, option, _ in group for peer in peers):
+                kinds = " or ".join([kind for setting in group for kind in setting.option.fields])
+                rule = f"no scenario here has a {kinds} peer to which {group[0].value} applies"
+                raise InputError(file=_COMMAND_LINE, field="--bug" if index < len(self.bugs) else "--option", rule=rule)
+
+
+def bugs_switched_on(scenario: Scenario) -> tuple[str, ...]:
+    """Return the planted bugs that any peer has switched on, sorted."""
+    options = {kind: _bug_option(kind) for kind in dict.fromkeys([peer.kind for peer in scenario.peers])}
+    names: list[str] = []
+    for peer in scenario.peers:
+        table, field = _locate(options[peer.kind], peer.kind, peer.kind_config)
+        if table is not None and (value := table.get(field)):
+            names += [value] if isinstance(value, str) else value
+    return tuple(sorted(set(names)))
+
+
+def without_bugs(kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a peer's `kind_config` with its planted bugs switched off."""
+    option = _bug_option(kind)
+    return config if _locate(option, kind, config)[0] is None else _replaced(config, option.fields[kind], None)
+
+
+def _bug_option(kind: str) -> Option:
+    system = registry.system_with("kinds", kind)
+    return system.options[BUG] if system is not None and BUG in system.options else Option({}, ())
+
+
+def _locate(option: Option, kind: str, config: Mapping[str, Any]) -> tuple[Mapping[str, Any] | None, str]:
+    """Return the table that holds the option's field, and the field's name. The table is None if the peer has none."""
+    if kind not in option.fields:
+        return None, ""
+    *path, field = option.fields[kind].split(".")
+    table: Any = config
+    for name in path:
+        table = table.get(name) if isinstance(table, Mapping) else None
+    return table if isinstance(table, Mapping) else None, field
+
+
+def _replaced(table: Mapping[str, Any], path: str, value: object) -> dict[str, Any]:
+    """Return a copy of a table with a value at a dotted path. None removes the field."""
+    name, _, rest = path.partition(".")
+    if rest:
+        return {**table, name: _replaced(table[name], rest, value)}
+    return {key: item for key, item in table.items() if key != name} if value is None else {**table, name: value}
+
+
+def _options() -> dict[str, Option]:
+    """Return the options of all systems, by `SYSTEM.NAME`."""
+    systems = registry.systems()
+    return {f"{owner}.{name}": option for owner, system in systems.items() for name, option in system.options.items()}
+
+
+def _choices(option: Option) -> Sequence[str]:
+    return [*map(str, load_reference(option.choices))] if isinstance(option.choices, str) else option.choices
+
+
+def _settings_of_bug(bug: str) -> tuple[_Setting, ...]:
+    options = [(name, option) for name, option in _options().items() if name.endswith(f".{BUG}")]
+    known = [_Setting(name, option, value) for name, option in options for value in _choices(option)]
+    matching = tuple([setting for setting in known if setting.value.upper() == bug.upper()])
+    if not matching:
+        choose(bug, [setting.value for setting in known], what="bug", field="--bug")
+    return matching
+
+
+def _setting_of_option(text: str) -> _Setting:
+    name, _, value = text.partition("=")
+    options = _options()
+    option = options[choose(name, options, what="option", field="--option")]
+    return _Setting(name, option, choose(value, _choices(option), what=name, field="--option"))

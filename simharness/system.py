@@ -1,0 +1,63 @@
+"""`System`: everything that a package adds to simharness, behind one entry point.
+
+This module imports nothing large. A declaration names its code as `module:attribute`, and each part is imported on first use.
+"""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import NamedTuple
+
+
+class Command(NamedTuple):
+    """A command of the command line.
+
+    Attributes:
+        module: The module that has `add_options(parser)` and `run(args) -> int`. A module without `run` has subcommands: its
+            `add_options` calls `parser.add_commands`.
+        summary: One line for `--help`.
+        exit_codes: What the exit codes mean, for `--help`.
+    """
+
+    module: str
+    summary: str
+    exit_codes: str = "0 done, 2 bad input"
+
+
+class Option(NamedTuple):
+    """A field of `kind_config` that the command line can set in all peers: `--option SYSTEM.NAME=VALUE`.
+
+    Attributes:
+        fields: The field of each kind. `node.profile` is a field of the table `node`; a peer without that table is left alone.
+        choices: The valid values, or `module:attribute` of an iterable of them.
+        is_list: Whether the field is a list. Then a value is appended, and the option may be repeated.
+    """
+
+    fields: Mapping[str, str]
+    choices: tuple[str, ...] | str
+    is_list: bool = False
+
+
+class System(NamedTuple):
+    """What a package adds. Name it in the entry-point group `simharness.systems`; the entry point's name is the system's name.
+
+    Attributes:
+        kinds: Host kinds by their name in scenario files.
+        checks: Classes of assertions by their name in scenario files.
+        properties: Subclasses of `SimulationMachine` by their name in `simharness sweep`.
+        bugs: A sequence of `PlantedBug`, which `simharness bugs` searches for.
+        options: Options by name. The option `bug` switches planted bugs on; `--bug NAME` is its short form.
+        commands: Commands of `simharness` by name.
+
+    Example:
+        SYSTEM = sim.System(
+            kinds={"lease": "lease.host:KIND"},
+            options={"bug": sim.Option({"lease": "bugs"}, choices=("never_expires",), is_list=True)},
+        )
+    """
+
+    kinds: Mapping[str, str] = MappingProxyType({})
+    checks: Mapping[str, str] = MappingProxyType({})
+    properties: Mapping[str, str] = MappingProxyType({})
+    bugs: str | None = None
+    options: Mapping[str, Option] = MappingProxyType({})
+    commands: Mapping[str, Command] = MappingProxyType({})

@@ -1,0 +1,20 @@
+"""What Raft adds to the harness."""
+
+from typing import Final
+
+from simharness.registry import LIBRARY
+from simharness.system import Option, System
+
+SYSTEM: Final = System(
+    kinds={
+        "raft": "simharness.systems.raft.kind:KIND_SERVER",
+        "raft_client": "simharness.systems.raft.kind:KIND_CLIENT",
+    },
+    properties={
+        "raft_under_faults": f"{LIBRARY}/test_raft.py:RaftUnderFaults",
+    },
+    bugs="simharness.systems.raft.planted_bugs:BUGS",
+    options={
+        "bug": Option({"raft": "planted_bug", "raft_client": "planted_bug"}, "simharness.systems.raft.faulty:FAULTY")
+    },
+)

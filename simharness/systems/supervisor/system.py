@@ -1,0 +1,24 @@
+"""What the job supervisor adds to the harness."""
+
+from typing import Final
+
+from simharness.system import Command, Option, System
+
+SYSTEM: Final = System(
+    kinds={"supervisor": "simharness.systems.supervisor.host:KIND"},
+    checks={
+        "supervisor_invariants_hold": "simharness.systems.supervisor.checks:SupervisorInvariantsHold",
+        "supervisor_settles_within": "simharness.systems.supervisor.checks:SupervisorSettlesWithin",
+    },
+    bugs="simharness.systems.supervisor.planted_bugs:BUGS",
+    options={
+        "bug": Option({"supervisor": "defects"}, "simharness.systems.supervisor.config:SupervisorDefect", is_list=True)
+    },
+    commands={
+        "supervisor": Command(
+            "simharness.systems.supervisor.commands.supervisor",
+            "run the job supervisor's world by the seed: batches, replays, minimised failures",
+            "0 clean, or equal, 1 a violation, or a difference, 2 bad input, 3 a counter of --coverage stayed zero",
+        )
+    },
+)

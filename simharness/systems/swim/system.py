@@ -1,0 +1,68 @@
+"""What SWIM adds to the harness."""
+
+from typing import Final
+
+from simharness.registry import LIBRARY
+from simharness.system import Command, Option, System
+
+SYSTEM: Final = System(
+    kinds={"stage": "simharness.systems.swim.stage.kind:KIND", "swim": "simharness.systems.swim.kind:KIND"},
+    checks={
+        "all_alive_at": "simharness.systems.swim.assertions:AllAliveAt",
+        "all_alive_throughout": "simharness.systems.swim.assertions:AllAliveThroughout",
+        "convergence_after": "simharness.systems.swim.assertions:ConvergenceAfter",
+        "dead_peer_resurrects_within": "simharness.systems.swim.assertions:DeadPeerResurrectsWithin",
+        "name_resolves_within": "simharness.systems.swim.assertions:NameResolvesWithin",
+        "no_dead_when_probes_ok": "simharness.systems.swim.assertions:NoDeadWhenProbesOk",
+        "no_flap_while_probes_ok": "simharness.systems.swim.assertions:NoFlapWhileProbesOk",
+        "peer_detected_dead_within": "simharness.systems.swim.assertions:PeerDetectedDeadWithin",
+        "self_incarnation_bounded": "simharness.systems.swim.assertions:SelfIncarnationBounded",
+        "worker_alive_throughout": "simharness.systems.swim.assertions:WorkerAliveThroughout",
+    },
+    properties={
+        "asymmetric_loss": f"{LIBRARY}/test_battery.py:AsymmetricLoss",
+        "convergence": f"{LIBRARY}/test_clusters.py:Convergence",
+        "death_during_pauses": f"{LIBRARY}/test_operations.py:DeathDuringPauses",
+        "death_during_restarts": f"{LIBRARY}/test_operations.py:DeathDuringRestarts",
+        "demand_served": f"{LIBRARY}/test_probes.py:DemandServed",
+        "detection_time": f"{LIBRARY}/test_failure_detection.py:DetectionTime",
+        "gossip_flap": f"{LIBRARY}/test_flap.py:GossipFlap",
+        "gossip_flap_healthy": f"{LIBRARY}/test_flap.py:GossipFlapHealthy",
+        "gossip_ends": f"{LIBRARY}/test_operations.py:GossipEnds",
+        "healthy_cluster": f"{LIBRARY}/test_probes.py:HealthyCluster",
+        "kill_detect": f"{LIBRARY}/test_failure_detection.py:KillDetect",
+        "mesh_under_faults": f"{LIBRARY}/test_clusters.py:MeshUnderFaults",
+        "mesh_under_short_faults": f"{LIBRARY}/test_clusters.py:MeshUnderShortFaults",
+        "message_size": f"{LIBRARY}/test_clusters.py:MessageSize",
+        "names_in_operation": f"{LIBRARY}/test_operations.py:NamesInOperation",
+        "names_survive": f"{LIBRARY}/test_recovery.py:NamesSurvive",
+        "outage_after_loss": f"{LIBRARY}/test_operations.py:OutageAfterLoss",
+        "outage_of_one": f"{LIBRARY}/test_operations.py:OutageOfOne",
+        "outage_settles": f"{LIBRARY}/test_operations.py:OutageSettles",
+        "short_faults": f"{LIBRARY}/test_operations.py:ShortFaults",
+        "partition_heal": f"{LIBRARY}/test_recovery.py:PartitionHeal",
+        "pause_excused": f"{LIBRARY}/test_recovery.py:PauseExcused",
+        "probes_join": f"{LIBRARY}/test_probes.py:ProbesJoin",
+        "relay_conn_drop": f"{LIBRARY}/test_battery.py:RelayConnDrop",
+        "relay_hol": f"{LIBRARY}/test_relay_hol.py:RelayHol",
+        "restart_rejoin": f"{LIBRARY}/test_recovery.py:RestartRejoin",
+        "rolling_upgrade": f"{LIBRARY}/test_operations.py:RollingUpgrade",
+        "rumours_settled": f"{LIBRARY}/test_recovery.py:RumoursSettled",
+        "stage_death": f"{LIBRARY}/test_stage_death.py:StageDeath",
+        "suspicion_timers": f"{LIBRARY}/test_probes.py:SuspicionTimers",
+    },
+    bugs="simharness.systems.swim.planted_bugs:BUGS",
+    options={
+        "bug": Option(
+            {"swim": "defects", "stage": "node.defects"}, "simharness.systems.swim.config:Defect", is_list=True
+        ),
+        "profile": Option({"swim": "profile", "stage": "node.profile"}, "simharness.systems.swim.config:PROFILES"),
+    },
+    commands={
+        "swim": Command(
+            "simharness.systems.swim.commands.swim",
+            "SWIM: comparison with captured runs, production's archives and tables",
+            "those of the command below it, 2 bad input",
+        )
+    },
+)

@@ -1,0 +1,42 @@
+"""What data-parallel training adds to the harness."""
+
+from typing import Final
+
+from simharness.registry import LIBRARY
+from simharness.system import Command, Option, System
+
+SYSTEM: Final = System(
+    kinds={
+        "train_hub": "simharness.systems.training.kind:KIND_HUB",
+        "train_worker": "simharness.systems.training.kind:KIND_WORKER",
+    },
+    checks={
+        "train_update_matches_reference": "simharness.systems.training.assertions:TrainUpdateMatchesReference",
+        "train_replicas_identical": "simharness.systems.training.assertions:TrainReplicasIdentical",
+        "train_sample_accounting": "simharness.systems.training.assertions:TrainSampleAccounting",
+        "train_step_order": "simharness.systems.training.assertions:TrainStepOrder",
+        "train_weights": "simharness.systems.training.assertions:TrainWeights",
+        "train_provenance": "simharness.systems.training.assertions:TrainProvenance",
+        "train_progress": "simharness.systems.training.assertions:TrainProgress",
+    },
+    properties={
+        "ring_under_faults": f"{LIBRARY}/training/test_jobs.py:RingUnderFaults",
+        "server_under_faults": f"{LIBRARY}/training/test_jobs.py:ServerUnderFaults",
+    },
+    bugs="simharness.systems.training.planted_bugs:BUGS",
+    options={
+        "bug": Option(
+            {"train_hub": "defects", "train_worker": "defects"},
+            "simharness.systems.training.config:TrainingDefect",
+            is_list=True,
+        )
+    },
+    commands={
+        "training": Command(
+            "simharness.systems.training.commands.training",
+            "data-parallel training: report, fault scenarios, sweep, benchmarks, cross-check",
+            "0 all Pass, 1 a Fail, 2 bad input, 3 nothing worse than Inconclusive, 4 engine abort; "
+            "crosscheck: 1 not within tolerance",
+        )
+    },
+)
