@@ -15,6 +15,7 @@ from simharness.properties.topologies import _MeshOptions
 ROOT = Path(__file__).parent.parent
 
 _PROJECT = """
+import msgspec
 import simharness as sim
 
 class Host:
@@ -33,6 +34,8 @@ class Mine(sim.Kind):
     kind_tag = "mine"
     codec = JSON.codec
     accepts = (*sim.Kind.accepts, sim.PEER_SLOW)
+    class Config(msgspec.Struct):
+        quorum: int = 2
     def new(self, context: sim.HostContext) -> sim.Host:
         return Host(context)
 

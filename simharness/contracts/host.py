@@ -254,6 +254,9 @@ class Kind(ABC):
             codec = LeaseCodec()
             accepts = (*sim.Kind.accepts, sim.PEER_SLOW)
 
+            class Config(msgspec.Struct):
+                lease_ns: int = 500_000_000
+
             def new(self, context: sim.HostContext) -> sim.Host:
                 return LeaseHost(context)
 
@@ -264,6 +267,12 @@ class Kind(ABC):
     """The name in scenarios and bundles: `module:attribute` of the instance, or the name that an entry point gives it."""
     codec: Codec
     """Turns messages into bytes and back."""
+    Config: type[msgspec.Struct] | None = None
+    """The fields of `kind_config`, with their types and defaults. The loader reports every unknown key and wrong value.
+
+    `context.config` is a dictionary of all fields, without those that are None. Bound an integer with `Annotated[int,
+    msgspec.Meta(ge=1, le=9)]`. If `Config` is None, `validate` alone checks the table.
+    """
     initial_state: str = "ready"
     """The state of a peer whose table in the scenario names none."""
     ticks: bool = True
@@ -296,9 +305,10 @@ class Kind(ABC):
         """Build one host."""
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check a `kind_config` and fill in its defaults. By default every table is valid.
+        """Check the rules that `Config` cannot express, and return the resolved `kind_config`. By default there are none.
 
-        It must be pure and fast to import, because `simharness check` calls it.
+        With a `Config`, `config` has its fields, and the default in place of each missing or wrong value. Without one, it is
+        the table as written. The method must be pure and fast to import, because `simharness check` calls it.
         """
         del facts
         return Validated(dict(config))

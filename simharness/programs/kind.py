@@ -3,10 +3,12 @@
 import os
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
-from typing import Any, Final
+from typing import Annotated, Any, Final, Literal
 from weakref import WeakKeyDictionary
+
+import msgspec
 
 from simharness.contracts.disk import Disk  # noqa: TC001  # the types of a run are loaded anyway
 from simharness.contracts.host import Complaint, Host, HostContext, Kind, PeerFacts, Validated
@@ -17,46 +19,44 @@ from simharness.programs.module_search import missing_module, packages_imported_
 from simharness.programs.packets import Addresses, PacketCodec
 from simharness.programs.peer_files import PeerFiles
 from simharness.programs.template_process import TemplateKey, warm_template
-from simharness.scenario.kind_config import ConfigReader
 
-_FIELDS: Final = (
-    "entry",
-    "args",
-    "env",
-    "preload",
-    "writable",
-    "thread_order",
-    "power_loss",
-    "turn_seconds",
-    "decoder",
-    "tolerate",
-)
 _NAME: Final = r"[^\W\d]\w*(\.[^\W\d]\w*)*"
 _ENTRY: Final = re.compile(rf"(?P<module>{_NAME})(:{_NAME})?")
 _MODULE: Final = re.compile(_NAME)
 _TOLERATED: Final = re.compile(rf"({_NAME}|never awaited)( at .+:\d+( \(unread\))?)?|exit (status|signal) -?\d+")
 _SEARCHED: Final = "in the working directory or on the Python path"
-_ORDERS: Final = ("first", "drawn")
 _PLATFORMS: Final = ("linux", "darwin")
 
 
+class ProgramConfig(msgspec.Struct):
+    """The `kind_config` of a program."""
+
+    entry: str = ""
+    """`module:function`, or `module` to run it like `python -m`. It is required."""
+    args: list[str] = []
+    """The elements of `sys.argv` after the first."""
+    env: dict[str, str] = {}
+    """Environment variables."""
+    preload: list[str] = []
+    """Modules that are imported once for all peers. Installed modules that the program imports at its top are always included."""
+    writable: list[str] = []
+    """Real files and directories that the program may change."""
+    thread_order: Literal["first", "drawn"] = "first"
+    """Which thread runs next: the one that has waited longest, or a random one."""
+    power_loss: bool = False
+    """Whether a kill loses file content that was not synced."""
+    decoder: str = ""
+    """`module:function` that describes data of the program in the picture of a run. It returns None for data of another format."""
+    tolerate: list[str] = []
+    """Failures that do not fail the run, such as `ConnectionError` with its subclasses, or `exit status 3`."""
+    turn_seconds: Annotated[int, msgspec.Meta(ge=1, le=3600)] = 60
+    """How long the program may compute in real time without waiting."""
+
+
 class ProgramKind(Kind):
-    """Runs Python programs. `kind_config` has these fields, with defaults in brackets.
+    """Runs Python programs."""
 
-    - `entry`: `module:function`, or `module` to run it like `python -m`;
-    - `args`: the elements of `sys.argv` after the first (none);
-    - `env`: environment variables (none);
-    - `preload`: modules that are imported once for all peers (none). Installed modules that the program imports at the top of its
-    modules are always included;
-    - `writable`: real files and directories that the program may change (none);
-    - `thread_order`: which thread runs next. `first` is the one that has waited longest, `drawn` a random one (`first`);
-    - `power_loss`: whether a kill loses file content that was not synced (false);
-    - `turn_seconds`: how long the program may compute in real time without waiting (60);
-    - `decoder`: `module:function` that describes data of the program in the picture of a run. It returns None for data of another
-    format (none);
-    - `tolerate`: failures that do not fail the run, such as `ConnectionError` with its subclasses, or `exit status 3` (none).
-    """
-
+    Config = ProgramConfig
     kind_tag = PROGRAM_KIND
     table = PROGRAM_KIND
     codec = PacketCodec()
@@ -84,43 +84,14 @@ class ProgramKind(Kind):
         self._files: WeakKeyDictionary[Disk, PeerFiles] = WeakKeyDictionary()
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Validate and resolve a `kind_config`, without importing the program."""
+        """Check the names and paths in a `kind_config`, without importing the program."""
         if sys.platform not in _PLATFORMS:
             rule = f"programs run on Linux and macOS only, not on {sys.platform}. Use a Linux container or a virtual machine"
             return Validated({}, (Complaint("kind", rule),))
-        reader = ConfigReader(config, known=_FIELDS)
-        entry = config.get("entry")
-        if not isinstance(entry, str) or not (match := _ENTRY.fullmatch(entry)):
-            reader.complain("entry", "must name a function, as in `my_app.node:main`, or a module")
-        elif (missing := missing_module(match["module"])) is not None:
-            reader.complain("entry", f"there is no module {missing!r} {_SEARCHED}")
-        decoder = config.get("decoder", "")
-        if decoder != "" and not (isinstance(decoder, str) and ":" in decoder and _ENTRY.fullmatch(decoder)):
-            reader.complain("decoder", "must name a function, as in `my_app.node:describe`")
-        args = reader.texts("args")
-        preload = reader.texts("preload")
-        env = reader.text_table("env")
-        for index, name in enumerate(preload):
-            if not _MODULE.fullmatch(name):
-                reader.complain(f"preload[{index}]", "must be the name of a module")
-            elif (missing := missing_module(name)) is not None:
-                reader.complain(f"preload[{index}]", f"there is no module {missing!r} {_SEARCHED}")
-        order = reader.choice("thread_order", _ORDERS)
+        complaints = [Complaint(f"kind_config.{field}", rule) for field, rule in _mistakes(config)]
         if facts.initial_state != "ready":
-            reader.complaints.append(Complaint("initial_state", 'a program starts "ready"'))
-        resolved = {
-            "entry": entry,
-            "args": args,
-            "env": env,
-            "preload": preload,
-            "writable": _existing_paths(reader, "writable"),
-            "thread_order": order,
-            "power_loss": reader.boolean("power_loss", default=False),
-            "decoder": decoder,
-            "tolerate": _tolerated(reader),
-            "turn_seconds": reader.integer("turn_seconds", 60, low=1, high=3600),
-        }
-        return Validated(resolved, tuple(reader.complaints))
+            complaints.append(Complaint("initial_state", 'a program starts "ready"'))
+        return Validated(dict(config), tuple(complaints))
 
     def new(self, context: HostContext) -> Host:
         """Build the host of one process. The process starts with `start`."""
@@ -135,22 +106,33 @@ class ProgramKind(Kind):
         return ProgramHost(context, template, files, addresses, self.breakpoints.get(context.host_id))
 
 
-def _tolerated(reader: ConfigReader) -> list[str]:
-    names = reader.texts("tolerate")
-    for index, name in enumerate(names):
+def _wrong_code_names(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield (field, rule) for each module or function that is named wrongly."""
+    if not (match := _ENTRY.fullmatch(config["entry"])):
+        yield "entry", "must name a function, as in `my_app.node:main`, or a module"
+    elif (missing := missing_module(match["module"])) is not None:
+        yield "entry", f"there is no module {missing!r} {_SEARCHED}"
+    decoder = config["decoder"]
+    if decoder and not (":" in decoder and _ENTRY.fullmatch(decoder)):
+        yield "decoder", "must name a function, as in `my_app.node:describe`"
+    for index, name in enumerate(config["preload"]):
+        if not _MODULE.fullmatch(name):
+            yield f"preload[{index}]", "must be the name of a module"
+        elif (missing := missing_module(name)) is not None:
+            yield f"preload[{index}]", f"there is no module {missing!r} {_SEARCHED}"
+
+
+def _mistakes(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield (field, rule) for each name or path that is wrong."""
+    yield from _wrong_code_names(config)
+    for index, path in enumerate(config["writable"]):
+        # The path must exist, because Landlock grants rights to files, not to names.
+        if not os.path.exists(path):  # noqa: PTH110  # it raises no error for any text
+            yield f"writable[{index}]", f"there is no file or directory {path!r}. Create it before the run"
+    for index, name in enumerate(config["tolerate"]):
         if not _TOLERATED.fullmatch(name):
             examples = "`ConnectionError`, `KeyError at app.py:15`, `exit status 3` or `deadlock`"
-            reader.complain(f"tolerate[{index}]", f"must name a failure, as in {examples}")
-    return names
-
-
-def _existing_paths(reader: ConfigReader, field: str) -> list[str]:
-    """Read a list of paths. They must exist, because Landlock grants rights to files, not to names."""
-    paths = reader.texts(field)
-    for index, path in enumerate(paths):
-        if not os.path.exists(path):  # noqa: PTH110  # it raises no error for any text
-            reader.complain(f"{field}[{index}]", f"there is no file or directory {path!r}. Create it before the run")
-    return paths
+            yield f"tolerate[{index}]", f"must name a failure, as in {examples}"
 
 
 def _template_key(context: HostContext) -> TemplateKey:

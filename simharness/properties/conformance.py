@@ -34,6 +34,7 @@ from simharness.contracts.scenario import PeerDecl
 from simharness.core import canonical_json
 from simharness.core.rng import Root
 from simharness.disk.crash import CrashDisk
+from simharness.scenario.kind_config import resolve_config
 
 Step = tuple[int, HostMessage | None]
 """(nanoseconds since the step before, what reaches `recv`, or None for a tick)."""
@@ -89,7 +90,7 @@ class HostKindConformance:
         """Build the host under test from its validated configuration."""
         peers = []
         for peer_id in self.peer_ids:
-            validated = self.kind.validate(self.kind_config, self._facts(peer_id))
+            validated = resolve_config(self.kind, self.kind_config, self._facts(peer_id))
             assert validated.complaints == (), validated.complaints
             state = self.initial_state
             peers.append(
@@ -143,8 +144,8 @@ class HostKindConformance:
     def test_validation_is_idempotent(self) -> None:
         """Validating a resolved configuration changes nothing, so an emitted scenario loads to the same value (§8.4)."""
         facts = self._facts(self.peer_ids[0])
-        resolved = self.kind.validate(self.kind_config, facts).config
-        again = self.kind.validate(resolved, facts)
+        resolved = resolve_config(self.kind, self.kind_config, facts).config
+        again = resolve_config(self.kind, resolved, facts)
         assert again.complaints == ()
         assert again.config == resolved
 

@@ -17,6 +17,7 @@ from simharness.core.units import NS_PER_MS
 from simharness.properties.number_strategies import Number, ints, seeds, value_of
 from simharness.properties.session_options import with_session_options
 from simharness.registry import KINDS
+from simharness.scenario.kind_config import resolve_config
 
 Config = Mapping[str, Any] | st.SearchStrategy[Mapping[str, Any]]
 """A raw `kind_config` for every peer, or a strategy of one."""
@@ -245,7 +246,7 @@ def resolved_peer(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> PeerD
     Raises:
         ScenarioError: If the kind refuses it. The error lists every mistake.
     """
-    config, complaints = kind.validate(with_session_options(kind.kind_tag, raw), facts)
+    config, complaints = resolve_config(kind, with_session_options(kind.kind_tag, raw), facts)
     if complaints:
         place = facts.peer_ids.index(facts.id)
         raise ScenarioError(Problem("(strategy)", f"peers[{place}].{item.field}", item.rule) for item in complaints)

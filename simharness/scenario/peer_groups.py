@@ -9,6 +9,7 @@ from simharness.contracts.scenario import PeerDecl
 from simharness.core.errors import InputError
 from simharness.core.safe_repr import describe_exception, shown
 from simharness.scenario.error_text import first_line
+from simharness.scenario.kind_config import resolve_config
 from simharness.scenario.merged_tables import ARRAYS, SCALARS, TABLES, Document
 from simharness.scenario.schema import Complain
 from simharness.scenario.toml_file import SourceFile
@@ -38,7 +39,7 @@ def find(kinds: KindRegistry, name: str) -> Kind | InputError | None:
 def ask(kind: Kind, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
     """Return the kind's validation of a peer's configuration. An exception in its code becomes a reported mistake."""
     try:
-        answer: object = kind.validate(config, facts)
+        answer: object = resolve_config(kind, config, facts)
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001  # `sys.exit()` included: kinds are third-party code

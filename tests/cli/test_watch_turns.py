@@ -16,8 +16,6 @@ from simharness.systems.echo.kind import KIND as ECHO
 
 class Boom(Kind):
     kind_tag, codec = "boom", ECHO.codec
-    def validate(self, config, facts):
-        return ECHO.validate({"targets": []}, facts)
     def new(self, context):
         raise ValueError("the third wheel")
 
@@ -44,7 +42,7 @@ def test_a_turn_says_that_it_runs_and_why_it_broke_off(simharness: Terminal) -> 
     assert said.code == 0
     assert said.out.startswith("running      x.toml\n")
     assert "1 aborted: host-raised" in said.out
-    assert "ValueError: the third wheel (boom.py, line 10)" in said.out
+    assert "ValueError: the third wheel (boom.py, line 8)" in said.out
     turn = orjson.loads(simharness("watch", "x.toml", "--json").out)
     assert turn["verdicts"] == {"engine": "aborted: host-raised"}
     assert "the third wheel" in turn["trouble"]

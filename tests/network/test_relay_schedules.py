@@ -26,6 +26,7 @@ from simharness.contracts.records import EventRecord, MutationRecord
 from simharness.contracts.scenario import PeerDecl, Scenario
 from simharness.engine.engine import Engine
 from simharness.network.link_network import LinkNetwork
+from simharness.scenario.kind_config import resolve_config
 from simharness.systems.echo.kind import EchoKind
 from tests.engine.scripted import disks_of
 from tests.network import generate
@@ -118,7 +119,7 @@ def declared(rng: Random) -> Scenario:
     for peer, size in zip("abcd", (10, 14, 19, 25), strict=True):
         facts = PeerFacts(id=peer, initial_state="ready", tick_period_ns=40, peer_ids=tuple("abcd"))
         config = {"targets": targets[peer], "payload_bytes": size, "answers": rng.random() < 0.5}
-        resolved, complaints = ECHO.validate(config, facts)
+        resolved, complaints = resolve_config(ECHO, config, facts)
         assert not complaints
         peers.append(PeerDecl(id=peer, kind="echo", initial_state="ready", kind_config=resolved))
     times = sorted(rng.randrange(DURATION_NS) for _ in range(rng.randint(2, 9)))

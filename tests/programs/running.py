@@ -13,6 +13,7 @@ from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.programs.kind import KIND
 from simharness.registry import Kinds
 from simharness.runner import engine_for
+from simharness.scenario.kind_config import resolve_config
 
 MS = 1_000_000
 S = 1_000_000_000
@@ -60,7 +61,7 @@ def scenario_of(
     """Return a scenario in which every peer runs the same program."""
     full = entry if "." in entry else f"tests.programs.apps.{entry}"
     facts = PeerFacts(id=peers[0], initial_state="ready", tick_period_ns=0, peer_ids=peers)
-    resolved, complaints = KIND.validate({"entry": full, **config}, facts)
+    resolved, complaints = resolve_config(KIND, {"entry": full, **config}, facts)
     assert not complaints, complaints
     return Scenario(
         name="program",

@@ -14,6 +14,7 @@ from simharness.core.tagged_values import untagged
 from simharness.programs.kind import KIND
 from simharness.properties.failures import of_verdicts
 from simharness.scenario.emit import emit
+from simharness.scenario.kind_config import resolve_config
 from tests.cli.support import Terminal
 from tests.programs.apps import failing, locking
 from tests.programs.running import Ran, S, run, scenario_of
@@ -166,7 +167,7 @@ def test_tolerate(program: str, tolerate: str, failed: list[str], tolerated: lis
 def test_tolerate_takes_only_names_of_failures() -> None:
     """A text that can match no failure is a mistake in the scenario."""
     facts = PeerFacts(id="a", initial_state="ready", tick_period_ns=0, peer_ids=("a",))
-    (complaint,) = KIND.validate({"entry": "json", "tolerate": ["OSError", "status 3"]}, facts).complaints
+    (complaint,) = resolve_config(KIND, {"entry": "json", "tolerate": ["OSError", "status 3"]}, facts).complaints
     assert complaint.field == "kind_config.tolerate[1]"
 
 

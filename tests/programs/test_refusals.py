@@ -5,6 +5,7 @@ import pytest
 from simharness.contracts.host import PeerFacts
 from simharness.core.errors import EngineAbort, InputError
 from simharness.programs.kind import KIND
+from simharness.scenario.kind_config import resolve_config
 from tests.programs.running import run
 
 
@@ -60,13 +61,13 @@ def test_a_program_that_cannot_be_loaded_is_refused(entry: str, message: str) ->
     ("config", "field", "rule"),
     [
         ({}, "entry", "must name a function"),
-        ({"entry": 3}, "entry", "must name a function"),
+        ({"entry": 3}, "entry", "must be a string, not an integer"),
         ({"entry": "a b"}, "entry", "must name a function"),
         ({"entry": "tests.programs.nothing:main"}, "entry", "there is no module 'tests.programs.nothing'"),
         ({"entry": "no_package.at_all"}, "entry", "there is no module 'no_package'"),
-        ({"entry": "json.tool", "args": "x"}, "args", "must be a list of texts"),
-        ({"entry": "json.tool", "env": {"A": 1}}, "env", "must be a table whose values are texts"),
-        ({"entry": "json.tool", "thread_order": "any"}, "thread_order", "must be one of first, drawn"),
+        ({"entry": "json.tool", "args": "x"}, "args", "must be an array, not a string"),
+        ({"entry": "json.tool", "env": {"A": 1}}, "env.A", "must be a string, not an integer"),
+        ({"entry": "json.tool", "thread_order": "any"}, "thread_order", "unknown value; known: first, drawn"),
         ({"entry": "json.tool", "preload": ["a-b"]}, "preload[0]", "must be the name of a module"),
         ({"entry": "json.tool", "preload": ["no_such_module"]}, "preload[0]", "there is no module 'no_such_module'"),
         ({"entry": "json.tool", "writable": ["/no/such/place"]}, "writable[0]", "there is no file or directory"),
@@ -77,7 +78,7 @@ def test_a_program_that_cannot_be_loaded_is_refused(entry: str, message: str) ->
 )
 def test_a_wrong_configuration_is_refused(config: dict[str, object], field: str, rule: str) -> None:
     facts = PeerFacts(id="a", initial_state="ready", tick_period_ns=0, peer_ids=("a",))
-    (complaint,) = KIND.validate(config, facts).complaints
+    (complaint,) = resolve_config(KIND, config, facts).complaints
     assert complaint.field == f"kind_config.{field}"
     assert complaint.rule.startswith(rule)
 
@@ -86,6 +87,6 @@ def test_other_platforms_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """One error says where programs run, whatever else is wrong."""
     monkeypatch.setattr("sys.platform", "win32")
     facts = PeerFacts(id="a", initial_state="ready", tick_period_ns=0, peer_ids=("a",))
-    (complaint,) = KIND.validate({}, facts).complaints
+    (complaint,) = resolve_config(KIND, {}, facts).complaints
     assert complaint.field == "kind"
     assert complaint.rule.startswith("programs run on Linux and macOS only, not on win32")

@@ -30,6 +30,7 @@ from simharness.core.errors import EngineAbort, InputError, ScenarioError
 from simharness.properties.scenario_strategies import scenarios
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
+from simharness.scenario.kind_config import resolve_config
 from simharness.scenario.loader import load, loads
 from simharness.shrink import passes as smaller
 from simharness.shrink.origin import Candidate, Origin
@@ -297,7 +298,7 @@ class Fragile(Kind):
 
     def validate(self, config: Any, facts: Any) -> Any:
         """Check as echo does."""
-        return self._echo.validate(config, facts)
+        return resolve_config(self._echo, config, facts)
 
     def new(self, context: Any) -> Any:
         """Build an echo that cannot hear."""

@@ -3,6 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+import msgspec
+
 from simharness.contracts.host import (
     Action,
     App,
@@ -20,7 +22,7 @@ from simharness.contracts.host import (
     Wire,
 )
 from simharness.core import canonical_json
-from simharness.scenario.kind_config import ConfigReader
+from simharness.scenario.kind_config import undeclared_peers
 
 _TAG: Final = "parity::Bytes"
 
@@ -88,19 +90,23 @@ class ParityHost:
 
 
 class ParityKind(Kind):
-    """`kind_config`: `peers`, the list of peers that the host sends to. The host itself is skipped."""
+    """Hosts that send their tick numbers."""
 
     kind_tag = "parity_stub"
     codec = ParityCodec()
     event_kinds = ("app_recv", "send_failed_recv", "tick_record", "timer_recv")
 
+    class Config(msgspec.Struct):
+        """`peers` are those that the host sends to, all unless given. The host itself is skipped."""
+
+        peers: list[str] | None = None
+
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check and resolve a `kind_config`."""
-        reader = ConfigReader(config, known=("peers",))
-        peers = reader.peers("peers", facts.peer_ids)
+        """Check the peers and the initial state."""
+        complaints = undeclared_peers(config, "peers", facts)
         if facts.initial_state != "ready":
-            reader.complaints.append(Complaint("initial_state", 'a parity stub starts "ready"'))
-        return Validated({**peers}, tuple(reader.complaints))
+            complaints.append(Complaint("initial_state", 'a parity stub starts "ready"'))
+        return Validated(dict(config), tuple(complaints))
 
     def new(self, context: HostContext) -> Host:
         """Build one instance."""

@@ -1,14 +1,13 @@
 """The kinds `raft`, a server of the key-value store, and `raft_client`. All peers of a scenario form one cluster."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
 from simharness.contracts.host import Complaint, GroupComplaint, HostContext, Kind, PeerFacts, Validated, Wire
 from simharness.contracts.scenario import PeerDecl
 from simharness.core.units import NS_PER_MS
-from simharness.scenario.kind_config import ConfigReader
 from simharness.systems.raft.client import Client
 from simharness.systems.raft.faulty import FAULTY
 from simharness.systems.raft.host import RaftHost
@@ -20,15 +19,26 @@ SERVER: Final = "raft"
 CLIENT: Final = "raft_client"
 STATE: Final = "ready"
 
-_MAX: Final = 1 << 40
-_DEFAULTS: Final[Mapping[str, int]] = {
-    "election_timeout_ns": 300 * NS_PER_MS,
-    "heartbeat_ns": 100 * NS_PER_MS,
-    "snapshot_every": 10,
-    "keys": 2,
-    "timeout_ns": 1_000 * NS_PER_MS,
-    "pause_ns": 200 * NS_PER_MS,
-}
+_Positive = Annotated[int, msgspec.Meta(ge=1, le=1 << 40)]
+
+
+class RaftConfig(msgspec.Struct):
+    """The table `[raft]` of a scenario. It configures all servers and clients."""
+
+    election_timeout_ns: _Positive = 300 * NS_PER_MS
+    """A server waits one to two of these for its leader."""
+    heartbeat_ns: _Positive = 100 * NS_PER_MS
+    """How often a leader sends to its followers."""
+    snapshot_every: _Positive = 10
+    """The number of entries between two snapshots."""
+    keys: _Positive = 2
+    """How many keys the clients use."""
+    timeout_ns: _Positive = 1_000 * NS_PER_MS
+    """How long a client waits for the end of an operation."""
+    pause_ns: _Positive = 200 * NS_PER_MS
+    """The longest pause of a client between two operations."""
+    planted_bug: str = ""
+    """The name of a planted bug, or "" for none."""
 
 
 class RaftCodec:
@@ -59,19 +69,9 @@ class RaftCodec:
 
 
 class RaftKind(Kind):
-    """One of the two kinds. The table `[raft]` of a scenario configures all servers and clients.
+    """One of the two kinds."""
 
-    | field | meaning |
-    |---|---|
-    | `election_timeout_ns` | a server waits one to two of these for its leader |
-    | `heartbeat_ns` | how often a leader sends to its followers |
-    | `snapshot_every` | entries between two snapshots |
-    | `planted_bug` | a name of `planted_bugs`, or "" |
-    | `keys` | how many keys the clients use |
-    | `timeout_ns` | how long a client waits for the end of an operation |
-    | `pause_ns` | the longest pause of a client between two operations |
-    """
-
+    Config = RaftConfig
     table = "raft"
     codec = RaftCodec()
 
@@ -79,17 +79,13 @@ class RaftKind(Kind):
         self.kind_tag, self.event_kinds = kind_tag, event_kinds
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check and resolve a `kind_config`."""
-        reader = ConfigReader(config, known=(*_DEFAULTS, "planted_bug"))
-        resolved: dict[str, Any] = {
-            name: reader.integer(name, default, low=1, high=_MAX) for name, default in _DEFAULTS.items()
-        }
-        resolved["planted_bug"] = bug = config.get("planted_bug", "")
-        if bug not in ("", *FAULTY):
-            reader.complain("planted_bug", f'must be "" or one of {", ".join(FAULTY)}')
+        """Check the name of the planted bug and the initial state."""
+        complaints = []
+        if config["planted_bug"] not in ("", *FAULTY):
+            complaints.append(Complaint("kind_config.planted_bug", f'must be "" or one of {", ".join(FAULTY)}'))
         if facts.initial_state != STATE:
-            reader.complaints.append(Complaint("initial_state", f'must be "{STATE}"'))
-        return Validated(resolved, tuple(reader.complaints))
+            complaints.append(Complaint("initial_state", f'must be "{STATE}"'))
+        return Validated(dict(config), tuple(complaints))
 
     def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupComplaint]:
         """Refuse clients without a server."""

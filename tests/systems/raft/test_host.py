@@ -13,6 +13,7 @@ from simharness.core.rng import Root
 from simharness.disk.crash import CrashDisk
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
+from simharness.scenario.kind_config import resolve_config
 from simharness.scenario.loader import loads
 from simharness.systems.raft.kind import KIND_CLIENT, KIND_SERVER
 from simharness.systems.raft.messages import (
@@ -58,7 +59,7 @@ class TestClient(HostKindConformance):
     def build(self, seed: int = 0) -> Any:
         """A client cannot do without servers: the other peers are some."""
         facts = PeerFacts(id="a", initial_state="ready", tick_period_ns=1, peer_ids=self.peer_ids)
-        config = self.kind.validate({}, facts).config
+        config = resolve_config(self.kind, {}, facts).config
         kinds = ("raft_client", "raft", "raft")
         peers = [
             PeerDecl(id=peer, kind=kind, initial_state="ready", kind_config=config)

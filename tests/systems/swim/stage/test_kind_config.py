@@ -22,11 +22,12 @@ def problems(peer: dict[str, Any]) -> list[tuple[str, str]]:
 @pytest.mark.parametrize("field", ["name", "address"])
 @pytest.mark.parametrize("value", ["", 7, None])
 def test_name_and_address_are_required(field: str, value: Any) -> None:
-    """§8.2: missing, empty or no text: the error is the kind's own."""
+    """§8.2: missing, empty or no text: one error."""
     peer = stage("s", **{field: value})
     if value is None:
         del peer["kind_config"][field]
-    assert problems(peer) == [(f"{BASE}.{field}", "must be a non-empty string")]
+    rule = "must be a string, not an integer" if value == 7 else "must be a non-empty string"
+    assert problems(peer) == [(f"{BASE}.{field}", rule)]
 
 
 def test_a_stage_starts_cold() -> None:
@@ -35,9 +36,9 @@ def test_a_stage_starts_cold() -> None:
 
 
 def test_unknown_fields_are_refused() -> None:
-    """A typo is named, with what there is."""
+    """A typo is named, with the field that was meant."""
     [(field, rule)] = problems(stage("s", adress="x"))
-    assert (field, rule) == (f"{BASE}.adress", "unknown field; this kind knows: name, address, node, subprocess")
+    assert (field, rule) == (f"{BASE}.adress", "unknown field; write address")
 
 
 def test_odd_text_is_accepted() -> None:
