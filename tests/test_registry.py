@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.contracts.records import ENGINE_EVENTS
+from simharness.contracts.records import CALL_INTERRUPTED, ENGINE_EVENTS
 from simharness.registry import BUILT_IN, GROUP, Kinds
 from simharness.systems.echo.kind import KIND as ECHO
 from simharness.systems.parity_stub.kind import KIND as PARITY_STUB
@@ -78,7 +78,7 @@ def test_what_a_kind_says_it_records_is_what_its_code_makes() -> None:
 
 def test_what_the_engine_records_is_listed_too() -> None:
     """Ruling C10: engine, network and mutations."""
-    assert set(ENGINE_EVENTS) == recorded(
+    assert set(ENGINE_EVENTS) == {CALL_INTERRUPTED} | recorded(
         *("engine/engine.py", "engine/host_runtime.py", "network/network_events.py"),
         *("contracts/message_events.py", "contracts/records.py"),
     )

@@ -134,7 +134,8 @@ class Recorder:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
-        """Store the id of the running test."""
+        """Store the id of the running test. An earlier test may have started another session, as a sweep does."""
+        session_options.start(self._session)
         self._session.test_id, self._session.options, self._observer.known = item.nodeid, self._options, None
 
     @pytest.hookimpl(tryfirst=True, specname="pytest_runtest_call")

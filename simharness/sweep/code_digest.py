@@ -31,7 +31,7 @@ def code_digest(outputs: Collection[int]) -> str:
     versions: dict[str, bytes] = {}
     for root in dict.fromkeys(Path(entry).resolve() for entry in (".", *sys.path, str(_PACKAGE))):
         is_installed = root.name in ("site-packages", "dist-packages")
-        if not is_installed and root.is_relative_to(_STANDARD_LIBRARY):
+        if not is_installed and (root.is_relative_to(_STANDARD_LIBRARY) or root == Path(sys.prefix, "bin").resolve()):
             continue
         for path in _sources(root):
             with suppress(OSError):

@@ -217,7 +217,7 @@ def test_properties_conclude(name: str) -> None:
 def test_the_deployed_profile_flaps(tmp_path: Path) -> None:
     """P1: with the deployed profile `gossip_flap` fails; the text alone replays it, by the file and by the search."""
     test = tmp_path / "test_flap.py"
-    test.write_text(LIBRARY.joinpath("test_flap.py").read_text().partition("TestGossipFlapHealthy")[0])
+    test.write_text(LIBRARY.joinpath("test_flap.py").read_text().partition("class GossipFlapHealthy")[0])
     tmp_path.joinpath("pytest.ini").write_text("[pytest]\n")
     done = run_pytest(tmp_path, "-q", "--swim-profile=deployed", "--hypothesis-seed=1", "test_flap.py")
     assert done.returncode == 1, done.stdout
@@ -229,9 +229,7 @@ def test_the_deployed_profile_flaps(tmp_path: Path) -> None:
     assert any(line.startswith("pytest ") and "--hypothesis-seed=1" in line for line in lines)
     (file,) = tmp_path.glob(".simharness/failures/*/scenario.toml")
     scenario = load(file, KINDS).scenario
-    assert (
-        len(scenario.peers) <= 3
-    )  # the space has at least four; the failure is shrunk as a file, which may have fewer
+    assert len(scenario.peers) == 4  # the fewest that the space draws
     assert scenario.mutations == ()
     failed = [verdict.kind for verdict in simulate(scenario, KINDS).verdicts if verdict.outcome == "Fail"]
     assert "no_flap_while_probes_ok" in failed or "self_incarnation_bounded" in failed

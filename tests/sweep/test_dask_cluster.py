@@ -13,10 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.cli.main import main
 from simharness.core.errors import InputError
 from simharness.sweep import dask_cluster
-from tests.cli.support import HOLDS, Terminal, command, environment
+from tests.cli.support import HOLDS, Terminal, command, environment, run_process
 from tests.sweep.test_process_pool import kills_its_worker
 from tests.sweep.test_sweep_of_a_property import write
 
@@ -82,7 +81,7 @@ def test_a_lost_worker_changes_no_row(simharness: Terminal, cluster: Cluster) ->
     address, (_, *workers) = cluster
     file = simharness.write("x.toml", HOLDS)
     argv = ("sweep", file, "--seeds", "0..400")
-    assert main([*argv, "--jobs", "1", "--out", "local.ndjson"]) == 0
+    assert run_process(simharness.directory, *argv, "--jobs", "1", "--out", "local.ndjson").returncode == 0
     sweep = subprocess.Popen(
         [sys.executable, "-m", "simharness", *argv, "--dask", address, "--out", "cluster.ndjson"],
         cwd=simharness.directory,

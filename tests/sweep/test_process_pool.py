@@ -153,6 +153,7 @@ name = "odd"
 seed = 0
 duration_ns = 1_000
 peers = [{ id = "a", kind = "odd:KIND" }]
+assertions = [{ kind = "event_count", event_kind = "Wrong", max = 0 }]
 """
 _FORKS = "os.fork() or time.sleep(99)"
 

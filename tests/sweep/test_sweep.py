@@ -192,7 +192,7 @@ def test_killed_and_taken_up(tmp_path: Path) -> None:
     process.wait()
     hard.write_bytes(hard.read_bytes() + b'{"space":"dem')
     for file in (calm, hard):
-        assert sweep(SPACE, "--seeds", "0..24", "--jobs", "1", "--out", str(file)) in (0, 3)
+        assert subprocess.run([*words[:-3], "1", "--out", str(file)], cwd=ROOT, check=False).returncode in (0, 3)
     assert hard.read_bytes() == calm.read_bytes()
 
 
