@@ -115,15 +115,19 @@ def test_the_last_worker_with_samples_leaves(strategy: str, killed: bool) -> Non
     assert [event["why"] for _, event in events(played, "TrainPause")] == ["no_samples"]
 
 
-@pytest.mark.parametrize(("back_ms", "preserve_state"), [(LEAVE_MS + 1, False), (300, True), (300, False)])
+@pytest.mark.parametrize(("back_ms", "preserve_state"), [(LEAVE_MS - 1, False), (LEAVE_MS + 1, False), (300, True), (300, False)])
 def test_a_rollback_after_a_worker_has_left(back_ms: int, preserve_state: bool) -> None:
-    """A return that finds the worker alive changes nothing, so the hub cannot count on its state when all others are lost."""
+    """A return before the signal changes nothing, so the hub cannot count on the worker's state when all others are lost.
+
+    A return while the worker leaves waits for its end (ruling M8).
+    """
     signal = ProcessSignal(at_ns=LEAVE_MS * NS_PER_MS, peer="w1")
     back = PeerResurrect(at_ns=back_ms * NS_PER_MS, peer="w1", preserve_state=preserve_state)
+    faults = sorted((signal, back), key=lambda fault: fault.at_ns)
     kills = [PeerKill(at_ns=350 * NS_PER_MS, peer=peer) for peer in ("w0", "w2")]
     returns = [PeerResurrect(at_ns=360 * NS_PER_MS, peer=peer) for peer in ("w0", "w2")]
-    played = run({"strategy": "ring", "checkpoint_every": 1000}, signal, back, *kills, *returns, more=())
-    assert len(events(played, "TrainRollback")) == (back_ms < 300)
+    played = run({"strategy": "ring", "checkpoint_every": 1000}, *faults, *kills, *returns, more=())
+    assert len(events(played, "TrainRollback")) == (back_ms < LEAVE_MS)
 
 
 @pytest.mark.parametrize("strategy", ["ring", "ps"])
