@@ -9,7 +9,7 @@ from typing import get_args
 import pytest
 
 from simharness import registry
-from simharness.contracts.records import ENGINE_EVENTS
+from simharness.contracts.records import CALL_INTERRUPTED, ENGINE_EVENTS
 from simharness.core.code_reference import load_reference
 from simharness.properties.machine import property_named
 from simharness.systems.echo.kind import KIND as ECHO
@@ -79,7 +79,7 @@ def test_what_a_kind_says_it_records_is_what_its_code_makes() -> None:
 
 def test_what_the_engine_records_is_listed_too() -> None:
     """Ruling C10: engine, network and mutations."""
-    assert set(ENGINE_EVENTS) == recorded(
+    assert set(ENGINE_EVENTS) == {CALL_INTERRUPTED} | recorded(
         *("engine/engine.py", "engine/host_runtime.py", "network/network_events.py"),
         *("contracts/message_events.py", "contracts/records.py"),
     )
