@@ -1,0 +1,24 @@
+import simharness as sim
+from turnstile.checks import WithinCapacity
+from turnstile.host import CAPACITY
+
+
+class NeverOverfull(sim.SimulationMachine):
+    """No room holds more visitors than it may."""
+
+    scenarios = sim.meshes("turnstile", peers=2)
+    faults = sim.swarm(sim.PEER_PAUSE)
+    assertions = (WithinCapacity(capacity=CAPACITY),)
+    max_duration_ms = 1_000
+    budget = 5
+
+
+BUGS = (
+    sim.PlantedBug(
+        name="off_by_one",
+        breaks="a full room admits one more visitor",
+        searched_with="never_overfull",
+        found_by=("within_capacity",),
+        budget=5,
+    ),
+)

@@ -1,0 +1,13 @@
+import simharness as sim
+
+SYSTEM = sim.System(
+    kinds={"turnstile": "turnstile.host:KIND"},
+    checks={"within_capacity": "turnstile.checks:WithinCapacity"},
+    properties={"never_overfull": "turnstile.properties:NeverOverfull"},
+    bugs="turnstile.properties:BUGS",
+    options={
+        "bug": sim.Option({"turnstile": "bugs"}, choices=("off_by_one",), is_list=True),
+        "crowd": sim.Option({"turnstile": "crowd"}, choices=("small", "large")),
+    },
+    commands={"turnstile": sim.Command("turnstile.command", "print the capacity of a room")},
+)
