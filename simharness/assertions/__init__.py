@@ -1,1 +1,1 @@
-"""The assertion evaluator (§10): one checker for each kind of assertion, for finished bundles and for running simulations."""
+"""The assertion evaluator (§10): the protocol of checkers and the generic assertions, for bundles and running simulations."""

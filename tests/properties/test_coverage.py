@@ -294,7 +294,7 @@ def test_many_examples_without_a_verdict_are_mentioned(decided, inconclusive, me
     ledger.counters = +ledger.counters
     ledger.counters["precondition:event_count"] = 100
     text = (
-        f"{inconclusive} of {decided + inconclusive} verdicts of my.checks:one_holder are Inconclusive: the check found"
+        f"{inconclusive} of {decided + inconclusive} verdicts of my.checks:one_holder are Inconclusive: the run had no"
     )
     lines = often_inconclusive([summary_of("lock", ledger, ())])
     assert [line.startswith(f"lock: {text}") for line in lines] == [True] * mentioned
