@@ -3,11 +3,11 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness import registry
 from simharness.contracts.scenario import Scenario
 from simharness.core.choices import choose
 from simharness.core.code_reference import load_reference
 from simharness.core.errors import InputError
+from simharness.registry import system_with, systems
 from simharness.system import Option
 
 BUG: Final = "bug"
@@ -100,7 +100,7 @@ def without_bugs(kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _bug_option(kind: str) -> Option:
-    system = registry.system_with("kinds", kind)
+    system = system_with("kinds", kind)
     return system.options[BUG] if system is not None and BUG in system.options else Option({}, ())
 
 
@@ -125,8 +125,7 @@ def _replaced(table: Mapping[str, Any], path: str, value: object) -> dict[str, A
 
 def _options() -> dict[str, Option]:
     """Return the options of all systems, by `SYSTEM.NAME`."""
-    systems = registry.systems()
-    return {f"{owner}.{name}": option for owner, system in systems.items() for name, option in system.options.items()}
+    return {f"{owner}.{name}": option for owner, system in systems().items() for name, option in system.options.items()}
 
 
 def _choices(option: Option) -> Sequence[str]:

@@ -3,7 +3,6 @@
 import sys
 from collections.abc import Sequence
 
-from simharness import registry
 from simharness.cli.commands import COMMANDS
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, PASSED
 from simharness.cli.parser import CommandParser, WrongUsageError, cannot_be_loaded
@@ -12,6 +11,7 @@ from simharness.core.errors import EngineAbort, InputError, RefusedError
 from simharness.core.safe_repr import printable
 from simharness.core.signals import ended_by_signals
 from simharness.core.version import VERSION
+from simharness.registry import names, system_with
 from simharness.system import Command
 
 
@@ -24,8 +24,8 @@ def parser(words: Sequence[str] = ()) -> CommandParser:
     if first is not None:
         root.add_commands({words[0]: first})
     else:
-        names = [*COMMANDS, *registry.names("commands")]
-        root.add_commands({name: command for name in names if (command := _command(name)) is not None})
+        known = [*COMMANDS, *names("commands")]
+        root.add_commands({name: command for name in known if (command := _command(name)) is not None})
     return root
 
 
@@ -33,7 +33,7 @@ def _command(name: str) -> Command | None:
     """Return the command of a name. A system cannot replace one of the harness."""
     if name in COMMANDS:
         return COMMANDS[name]
-    system = registry.system_with("commands", name)
+    system = system_with("commands", name)
     return None if system is None else system.commands[name]
 
 

@@ -116,7 +116,9 @@ def test_the_last_worker_with_samples_leaves(strategy: str, killed: bool) -> Non
     assert [event["why"] for _, event in events(played, "TrainPause")] == ["no_samples"]
 
 
-@pytest.mark.parametrize(("back_ms", "preserve_state"), [(LEAVE_MS - 1, False), (LEAVE_MS + 1, False), (300, True), (300, False)])
+@pytest.mark.parametrize(
+    ("back_ms", "preserve_state"), [(LEAVE_MS - 1, False), (LEAVE_MS + 1, False), (300, True), (300, False)]
+)
 def test_a_rollback_after_a_worker_has_left(back_ms: int, preserve_state: bool) -> None:
     """A return before the signal changes nothing, so the hub cannot count on the worker's state when all others are lost.
 
