@@ -55,7 +55,7 @@ class Convergence(sim.SpaceMachine):
     budget = 30
 
 
-MOST_BYTES = 4_096
+MAX_BYTES = 4_096
 _TEXT_BYTES = 120
 
 
@@ -87,8 +87,8 @@ class MessageSize(sim.SpaceMachine):
         },
         build=_talkative,
         assertions=(
-            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MOST_BYTES),
-            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MOST_BYTES),
+            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
+            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
         ),
     )
     budget = 30

@@ -17,7 +17,7 @@ from simharness.registry import KINDS
 from simharness.simulation import simulate
 from simharness.systems.swim.strategies import RELAY, behind, swim_cluster
 
-MOST_BYTES: Final = 4_096
+MAX_BYTES: Final = 4_096
 DEEPEST_BYTES: Final = 65_536
 
 
@@ -57,8 +57,8 @@ class RelayHol(sim.SpaceMachine):
         },
         build=_talkative,
         assertions=(
-            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MOST_BYTES),
-            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MOST_BYTES),
+            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
+            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
             RelayQueueDepthBounded(relay=RELAY, max_bytes=DEEPEST_BYTES),
             sim.EventCount(event_kind="SwimProbeTimedOut", max=0),
             sim.EventCount(event_kind="SwimTransition", max=0),

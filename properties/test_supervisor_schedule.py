@@ -27,15 +27,15 @@ from simharness.systems.supervisor.world.world import World
 BUDGET = 100
 STEPS = 40
 SEED: Final = 0
-_MOST_SUPERVISORS: Final = 2
+_MAX_SUPERVISORS: Final = 2
 _MOVES_S: Final = (1, 5, 16, 21, 36, 60, 180)
 _FREEZES_S: Final = (20, 60, 180)
 _FAULTS: Final = ("reply_lost", "late", "dropped", "refused", "crash", "fails", "reply_late")
-_MOST_CALLS: Final = 12
+_MAX_CALLS: Final = 12
 _OBJECTS: Final = 4
 
-_supervisors = st.integers(0, _MOST_SUPERVISORS - 1)
-_calls = st.integers(1, _MOST_CALLS)
+_supervisors = st.integers(0, _MAX_SUPERVISORS - 1)
+_calls = st.integers(1, _MAX_CALLS)
 
 
 class ScheduleMachine(RuleBasedStateMachine):
@@ -52,7 +52,7 @@ class ScheduleMachine(RuleBasedStateMachine):
     @initialize(
         shape=st.sampled_from(SHAPES),
         store=st.sampled_from(("memory", "file")),
-        supervisors=st.integers(1, _MOST_SUPERVISORS),
+        supervisors=st.integers(1, _MAX_SUPERVISORS),
         shared=st.booleans(),
         manual=st.booleans(),
         hold=st.booleans(),
@@ -93,7 +93,7 @@ class ScheduleMachine(RuleBasedStateMachine):
         """A supervisor performs some calls without faults, unless it sleeps."""
         self._go_on(f"sup{i}", calls)
 
-    @rule(i=_supervisors, calls=st.integers(0, _MOST_CALLS), mode=st.sampled_from(_FAULTS))
+    @rule(i=_supervisors, calls=st.integers(0, _MAX_CALLS), mode=st.sampled_from(_FAULTS))
     def run_fault(self, i: int, calls: int, mode: str) -> None:
         """A supervisor performs some calls, and a fault affects the next one."""
         pid = f"sup{i}"
@@ -115,7 +115,7 @@ class ScheduleMachine(RuleBasedStateMachine):
         """Time passes; trainers that are due publish."""
         self.play(Entry(seconds * NS_PER_S, "idle"))
         for pid in [pid for pid in self.going.by_pid if pid.startswith("trainer")]:
-            for _ in range(_MOST_CALLS):
+            for _ in range(_MAX_CALLS):
                 if not self._ready(pid):
                     break
                 self.play(Entry(0, "run", pid))

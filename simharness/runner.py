@@ -66,7 +66,7 @@ def engine_for(
         wanted_events |= {one.after.event for one in scenario.triggered}
     engine: Callable[..., Engine] = Engine
     if trace is not None:
-        engine = partial(CallTracingEngine if trace.most_messages is None else MessageTracingEngine, trace)
+        engine = partial(CallTracingEngine if trace.max_messages is None else MessageTracingEngine, trace)
     return engine(
         scenario,
         network=LinkNetwork(scenario, root, splits_delays=observer is not None),
@@ -121,12 +121,12 @@ def run_to_bundle(
     keep_partial: bool = False,
     observer: DeliveryObserver | None = None,
     limits: Limits = RUNAWAY,
-    most_messages: int = 0,
+    max_messages: int = 0,
     inspect: Callable[[Bundle, Sequence[Verdict]], object] | None = None,
 ) -> Result:
     """Run a loaded scenario, write its bundle at `out`, judge it.
 
-    The bundle has the messages of the run if there are at most `most_messages` of them.
+    The bundle has the messages of the run if there are at most `max_messages` of them.
 
     `inspect` is called with the complete bundle before it is renamed to `out`, because another run may replace `out` at any time.
 
@@ -146,7 +146,7 @@ def run_to_bundle(
             inspect(bundle, verdicts)
 
     with BundleWriter(out, scenario_toml=emit(scenario), facts=facts, keep_partial=keep_partial) as writer:
-        trace = CallTrace(most_messages) if most_messages else None
+        trace = CallTrace(max_messages) if max_messages else None
         ids = [peer.id for peer in scenario.peers]
         writer.messages = lambda: (
             None if trace is None or trace.is_too_long else message_lines(read_messages(trace.messages, scenario), ids)

@@ -13,7 +13,7 @@ import pytest
 
 from simharness.bundle.event_encoding import encode_line
 from simharness.contracts.host import Kind
-from simharness.core.limits import MOST_MESSAGES, Limits
+from simharness.core.limits import MAX_MESSAGES, Limits
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
@@ -81,7 +81,7 @@ def scenario_bundle(tmp_path_factory: pytest.TempPathFactory) -> Path:
     root.joinpath("mine.toml").write_text(block(GUIDE, "test", "scenario").text, encoding="utf-8")
     kinds = Kinds()
     result = run_to_bundle(
-        load(root.joinpath("mine.toml"), kinds), root.joinpath("bundle"), kinds, most_messages=MOST_MESSAGES
+        load(root.joinpath("mine.toml"), kinds), root.joinpath("bundle"), kinds, max_messages=MAX_MESSAGES
     )
     assert [verdict.outcome for verdict in result.verdicts] == ["Pass"]
     return result.bundle

@@ -16,7 +16,7 @@ from simharness.core.safe_repr import describe_exception, shown
 from simharness.core.side_effects import side_effects_limited
 from simharness.scenario.named_check import load_check
 
-_MOST_EVIDENCE = 32
+_MAX_EVIDENCE = 32
 
 
 class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None):
@@ -74,7 +74,7 @@ class _FunctionChecker(Checker):
         del cut
         judged, broken = self._found()
         if broken:
-            marks = [EvidenceRef(line.at_ns, "", line.number) for line in broken[:_MOST_EVIDENCE]]
+            marks = [EvidenceRef(line.at_ns, "", line.number) for line in broken[:_MAX_EVIDENCE]]
             self.conclude("Fail", *(marks or [whole_stream(end_ns)]))
         else:
             self.conclude("Pass" if judged else "Inconclusive")

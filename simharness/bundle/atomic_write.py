@@ -30,7 +30,7 @@ def is_hidden(name: str) -> bool:
     return _HIDDEN.fullmatch(name) is not None
 
 
-class Aside:
+class TempPath:
     """A temporary directory, or an empty temporary file, beside `final`. Only this writer uses it, until `close`.
 
     Raises:
@@ -78,7 +78,7 @@ class Aside:
 @contextmanager
 def aside(final: Path, *, directory: bool = True) -> Iterator[Path]:
     """Yield a temporary path beside `final`; remove it at the end if it still exists."""
-    held = Aside(final, directory=directory)
+    held = TempPath(final, directory=directory)
     try:
         yield held.path
     finally:

@@ -7,7 +7,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from simharness.bundle.atomic_write import Aside
+from simharness.bundle.atomic_write import TempPath
 from simharness.bundle.event_encoding import encode_line
 from simharness.bundle.external_sort import DEFAULT_LIMIT, LineFile
 from simharness.bundle.manifest import RunFacts, manifest, sha256_hex
@@ -59,7 +59,7 @@ class BundleWriter:
         self._scenario = scenario_toml.encode()
         with structured_io(final):
             check_replaceable(final)
-            self._aside = Aside(final)
+            self._aside = TempPath(final)
             self._partial = self._aside.path
             try:
                 self._partial.joinpath(SNAPSHOTS).mkdir()

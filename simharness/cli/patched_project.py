@@ -36,7 +36,7 @@ _REPLAY: Final = re.compile(r"## Replay\s+(?:PYTHONHASHSEED=(?P<hash_seed>\d+) )
 _TESTS_FAILED: Final = (1, 2)
 """Exit codes of pytest if a test fails, or a test module cannot be imported."""
 _SLOWER: Final = 10
-_LEAST_LIMIT_S: Final = 60
+_MIN_LIMIT_S: Final = 60
 """The tests may take a minute, and ten times as long as without a patch. Then they count as failed."""
 
 
@@ -137,7 +137,7 @@ def _check_project(patches: Sequence[Path], tests: Sequence[str]) -> int:
         raise InputError(file="(tests)", field="pytest", rule=f"cannot run the tests: {tested.detail}")
     if tested.failed:
         raise InputError(file="(tests)", field=tested.detail, rule="fails without a patch; the tests must pass")
-    return _LEAST_LIMIT_S + _SLOWER * tested.seconds
+    return _MIN_LIMIT_S + _SLOWER * tested.seconds
 
 
 @contextmanager

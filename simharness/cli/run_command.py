@@ -22,7 +22,7 @@ from simharness.contracts.scenario import Scenario
 from simharness.contracts.termination import Termination
 from simharness.core import canonical_json
 from simharness.core.errors import EngineAbort, InputError, Problem, ScenarioError
-from simharness.core.limits import BUDGET_RULES, MOST_MESSAGES, RUNAWAY, Limits
+from simharness.core.limits import BUDGET_RULES, MAX_MESSAGES, RUNAWAY, Limits
 from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.engine.engine import Engine
 from simharness.overrides import Overrides, bugs_switched_on
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
 
 _RUNS: Final = Path(".simharness", "runs")
 _PROGRAMS: Final = Path(".simharness", "programs")
-_MOST_DISPATCHES: Final = 10_000
+_MAX_DISPATCHES: Final = 10_000
 """The longest run whose page `run` writes by itself. A page takes three times as long as its run: here about half a second."""
-_MOST_NOTES: Final = 3
+_MAX_NOTES: Final = 3
 _WORST_FIRST: Final = (ABORTED, FAILED, INCONCLUSIVE, PASSED)
 
 
@@ -88,15 +88,15 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--messages",
         type=argument_types.unsigned,
-        default=MOST_MESSAGES,
+        default=MAX_MESSAGES,
         metavar="N",
-        help=f"write the messages into the bundle if there are at most N ({MOST_MESSAGES}); 0 for never",
+        help=f"write the messages into the bundle if there are at most N ({MAX_MESSAGES}); 0 for never",
     )
     parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of a run that was aborted")
     parser.add_argument(
         "--page",
         action=argparse.BooleanOptionalAction,
-        help=f"after a failure, write its page, or only name the command for it (write it up to {_MOST_DISPATCHES} dispatches)",
+        help=f"after a failure, write its page, or only name the command for it (write it up to {_MAX_DISPATCHES} dispatches)",
     )
     argument_types.add_overrides(parser)
 
@@ -248,7 +248,7 @@ def _run_one(
             keep_partial=args.keep_partial,
             observer=waits,
             limits=Limits(args.max_dispatches, args.max_pending),
-            most_messages=args.messages,
+            max_messages=args.messages,
         )
     except EngineAbort as abort:
         complain(abort)
@@ -292,7 +292,7 @@ def _show_page(
     """
     if args.json or args.debug is not None:
         return
-    if not (dispatches <= _MOST_DISPATCHES if args.page is None else args.page):
+    if not (dispatches <= _MAX_DISPATCHES if args.page is None else args.page):
         print(f"view         {shlex.join(('simharness', 'view', printable(again[1])))}")
         return
     from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here
@@ -305,9 +305,9 @@ def _show_page(
 
 
 def _print_result(result: Result, quotes: Mapping[str, str], note: str | None) -> None:
-    for text in (*([] if note is None else [note]), *result.not_applied[:_MOST_NOTES]):
+    for text in (*([] if note is None else [note]), *result.not_applied[:_MAX_NOTES]):
         print(f"note         {text}")
-    if more := result.not_applied[_MOST_NOTES:]:
+    if more := result.not_applied[_MAX_NOTES:]:
         print(f"note         and {len(more)} more that were not applied")
     if result.interrupted_calls and any(verdict.outcome == "Fail" for verdict in result.verdicts):
         print(f"note         {interrupted_call_note(*result.interrupted_calls[0])}")

@@ -30,7 +30,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--out", metavar="FILE", help="where to write the result (.simharness/shrunk/<name>)")
     parser.add_argument("--seed", type=argument_types.unsigned, help="use this seed instead of the file's")
     parser.add_argument(
-        "--most-runs", type=argument_types.count, default=5_000, metavar="N", help="candidate runs at most (5000)"
+        "--max-runs", type=argument_types.count, default=5_000, metavar="N", help="candidate runs at most (5000)"
     )
 
 
@@ -43,7 +43,7 @@ def run(args: argparse.Namespace) -> int:
     try:
         with progress.bar("shrinking", hidden=args.json) as show:
             shrinker = Shrinker(
-                scenario, kinds, most_runs=args.most_runs, progress=lambda now: show(now.runs, _describe(now))
+                scenario, kinds, max_runs=args.max_runs, progress=lambda now: show(now.runs, _describe(now))
             )
             interrupted = None
             try:

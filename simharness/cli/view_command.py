@@ -25,7 +25,7 @@ from simharness.view.causes_section import name_faults
 from simharness.view.compare_page import compare_runs
 from simharness.view.live_story import read_live_run
 from simharness.view.run_page import draw_run
-from simharness.view.run_story import RunStory, record_run
+from simharness.view.run_story import RunView, record_run
 from simharness.view.time_axis import seconds
 from simharness.view.trace_exports import chrome_trace, shiviz_log
 
@@ -137,7 +137,7 @@ def _within(start_ns: int | None, end_ns: int | None, last_ns: int) -> tuple[int
     return start_ns, None if end_ns is None else min(end_ns, last_ns)
 
 
-def _check_peers(wanted: Sequence[str], stories: Sequence[RunStory]) -> None:
+def _check_peers(wanted: Sequence[str], stories: Sequence[RunView]) -> None:
     known = dict.fromkeys(peer.id for story in stories for peer in story.trace.scenario.peers)
     for peer in wanted:
         if peer not in known:
@@ -145,7 +145,7 @@ def _check_peers(wanted: Sequence[str], stories: Sequence[RunStory]) -> None:
             raise InputError(file="(command line)", field="--peer", rule=rule)
 
 
-def _story(target: str, kinds: Kinds) -> RunStory:
+def _story(target: str, kinds: Kinds) -> RunView:
     """Run a scenario file, or the scenario of a bundle.
 
     Raises:

@@ -11,7 +11,7 @@ from simharness.core.safe_repr import shown
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.view.run_page import draw_run
-from simharness.view.run_story import RunStory
+from simharness.view.run_story import RunView
 from simharness.view.trace_exports import SHIVIZ_PATTERN
 
 _VIEWS: Final = Path(".simharness", "views")
@@ -35,7 +35,7 @@ def page_path(out: str | None, target: str, *others: str) -> Path:
     return path
 
 
-def write_failure_page(path: Path, tell: Callable[[], RunStory], kinds: Kinds) -> str:
+def write_failure_page(path: Path, tell: Callable[[], RunView], kinds: Kinds) -> str:
     """Write the page of a failed run, which `tell` returns. Return the path, or why the page was not written."""
     try:
         _check_page(path)

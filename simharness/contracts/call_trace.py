@@ -62,11 +62,11 @@ class CallTrace:
     """The calls and messages of a run, in order.
 
     Args:
-        most_messages: Note no calls, and at most so many messages; a run with more has an empty trace. None: note everything.
+        max_messages: Note no calls, and at most so many messages; a run with more has an empty trace. None: note everything.
     """
 
-    def __init__(self, most_messages: int | None = None) -> None:
-        self.most_messages = most_messages
+    def __init__(self, max_messages: int | None = None) -> None:
+        self.max_messages = max_messages
         self.is_too_long = False
         """Whether the run had more messages."""
         self.calls: list[Call] = []

@@ -9,7 +9,7 @@ from simharness.core.safe_repr import shown
 from simharness.core.units import U64_MAX
 
 _PLAIN: Final = frozenset({str, bool, type(None)})
-_LEAST: Final = -(2**63)
+_MIN_INTEGER: Final = -(2**63)
 
 
 def compact(value: Any) -> bytes:
@@ -63,7 +63,7 @@ def unwritable(value: Any) -> str | None:
     if kind in _PLAIN:
         return None
     if kind is int:
-        return None if _LEAST <= value <= U64_MAX else f"integer {shown(value)} does not fit 64 bits"
+        return None if _MIN_INTEGER <= value <= U64_MAX else f"integer {shown(value)} does not fit 64 bits"
     if kind is dict or isinstance(value, Mapping):
         for key, item in value.items():
             if type(key) is not str:

@@ -12,7 +12,7 @@ class Limits(NamedTuple):
     """Entries in the queue at one time."""
 
 
-MOST_MESSAGES: Final = 20_000
+MAX_MESSAGES: Final = 20_000
 """The most messages that a bundle holds, if its command has no other limit."""
 BUDGET_RULES: Final = ("dispatch-budget", "pending-budget")
 """The rules of the aborts at these limits."""

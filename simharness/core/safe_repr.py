@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from traceback import FrameSummary
 
 _LONGEST: Final = 200
-_MOST_ITEMS: Final = 8
+_MAX_ITEMS: Final = 8
 _DEEPEST: Final = 4
 _LARGEST_BITS: Final = 256
 _HARNESS: Final = __file__.removesuffix("core/safe_repr.py")
@@ -51,14 +51,14 @@ def _contents(value: Any, deep: int) -> str:
         pairs = [
             f"{shown(key, deep=deep)}: {shown(item, deep=deep)}"
             for place, (key, item) in enumerate(value.items())
-            if place < _MOST_ITEMS
+            if place < _MAX_ITEMS
         ]
-        return "{" + ", ".join(pairs) + (", ..." if len(value) > _MOST_ITEMS else "") + "}"
+        return "{" + ", ".join(pairs) + (", ..." if len(value) > _MAX_ITEMS else "") + "}"
     if isinstance(value, set | frozenset):
         items = sorted(shown(item, deep=deep) for item in value)
     else:
-        items = [shown(item, deep=deep) for item in value[: _MOST_ITEMS + 1]]
-    text = ", ".join(items[:_MOST_ITEMS]) + (", ..." if len(items) > _MOST_ITEMS else "")
+        items = [shown(item, deep=deep) for item in value[: _MAX_ITEMS + 1]]
+    text = ", ".join(items[:_MAX_ITEMS]) + (", ..." if len(items) > _MAX_ITEMS else "")
     opening, closing = _BRACKETS[type(value)]
     return f"{opening}{text}{',' if type(value) is tuple and len(value) == 1 else ''}{closing}"
 

@@ -43,7 +43,7 @@ from simharness.core.garbage_collection import rare_collections
 from simharness.core.rng import Root
 from simharness.core.side_effects import side_effects_limited
 from simharness.engine.disk_faults import DiskFaults
-from simharness.engine.host_runtime import HostCalls, host_raised
+from simharness.engine.host_runtime import HostRuntime, host_raised
 from simharness.engine.peer_state import NEVER, PeerState, Tick
 from simharness.engine.queue import (
     DELIVER,
@@ -80,7 +80,7 @@ def _envelope_of(mutation: WorkerExit | ProcessExit | ProcessSignal) -> HostMess
             return TerminationRequested()
 
 
-class Engine(HostCalls):
+class Engine(HostRuntime):
     """One run of one scenario.
 
     Drive it with `run()`, or step by step: `run_until(t)` stops before the first entry at `t`, `inject` adds a mutation or a
@@ -310,7 +310,7 @@ class Engine(HostCalls):
         evaluator = self._evaluator if self._early else None
         now_ns, dispatches = self._now_ns, self._dispatches
         # The dispatch at which the run is aborted if the clock has not advanced by then (ruling E20).
-        most, look_at = self._max_same_instant + 1, self._next_look()
+        most, look_at = self._max_same_instant + 1, self._next_limit_check()
         stop_at = self._before_this_instant + most
         first_tick = ticks[0] if ticks else None
         entry: Entry = ()
@@ -340,7 +340,7 @@ class Engine(HostCalls):
             self._dispatches = dispatches = dispatches + 1
             if dispatches >= stop_at or dispatches == look_at:
                 self._abort_if_over_limits(entry if tick is None else tick.entry())
-                look_at = self._next_look()
+                look_at = self._next_limit_check()
             if operation == DELIVER:
                 if not lost or entry[6].message_id not in lost:
                     self._deliver(entry)
@@ -369,7 +369,7 @@ class Engine(HostCalls):
             elif operation == TIMER:
                 slot = entry[3]
                 if slot.instance == entry[4]:
-                    self._hear(slot, TimerFired(entry[5]), entry)
+                    self._deliver_envelope(slot, TimerFired(entry[5]), entry)
             elif operation == NOTICE:
                 self._fire_notice(entry[3], entry[4])
             elif operation == FAILED:
@@ -399,7 +399,7 @@ class Engine(HostCalls):
             self._current = slot
             self._perform(slot, slot.host.last_events(self._now_ns, is_killed=is_killed))
 
-    def _next_look(self) -> int:
+    def _next_limit_check(self) -> int:
         """Return the dispatch before which the limits are checked next. It does not depend on how the caller drives the run."""
         budget = NEVER if self._max_dispatches is None else self._max_dispatches
         return budget if self._max_pending is None else min(budget, (self._dispatches | _LOOK_MASK) + 1)
@@ -411,12 +411,12 @@ class Engine(HostCalls):
         elif self._dispatches == self._max_dispatches:
             rule, detail = (
                 "dispatch-budget",
-                f"{self._max_dispatches} dispatches used up{self._crowd('max-dispatches')}",
+                f"{self._max_dispatches} dispatches used up{self._queue_summary('max-dispatches')}",
             )
         elif self._max_pending is not None and len(self._heap) + len(self._ticks) > self._max_pending:
             rule, detail = (
                 "pending-budget",
-                f"over {self._max_pending} entries are queued{self._crowd('max-pending')}",
+                f"over {self._max_pending} entries are queued{self._queue_summary('max-pending')}",
             )
         else:
             return
@@ -424,7 +424,7 @@ class Engine(HostCalls):
         host_id = None if suspect is None else suspect.id
         raise EngineAbort(rule=rule, detail=detail, host_id=host_id, at_ns=self._now_ns)
 
-    def _crowd(self, option: str) -> str:
+    def _queue_summary(self, option: str) -> str:
         """Return the most frequent messages in the queue, which cause the flood, and the option that raises the limit."""
         attribute = option.replace("-", "_")
         hint = f"; --{option} raises the limit, in a property `{attribute}`"
@@ -482,13 +482,13 @@ class Engine(HostCalls):
             case WorkerExit() | ProcessExit() | ProcessSignal():
                 slot.ended = slot.ended or not slot.dead
                 envelope = _envelope_of(mutation)
-                self._hear(slot, envelope, (now_ns, 0, MUTATE, slot, slot.instance, envelope))
+                self._deliver_envelope(slot, envelope, (now_ns, 0, MUTATE, slot, slot.instance, envelope))
             case PeerPause(duration_ns=duration_ns, last_sender_first=order):
-                if not (slot.dead or slot.deaf) and now_ns + duration_ns > max(now_ns, slot.paused_until_ns):
+                if not (slot.dead or slot.recv_halted) and now_ns + duration_ns > max(now_ns, slot.paused_until_ns):
                     self._pause(slot, now_ns + duration_ns, last_sender_first=bool(order))
             case PeerSlow(factor_x100=factor_x100, duration_ns=duration_ns):
                 slot.slow(now_ns + duration_ns, factor_x100)
-                self._tell_pace(slot)
+                self._notify_slowdown(slot)
                 heappush(self._heap, (now_ns + duration_ns, next(self._wake_seq), WAKE, slot))
             case ClockOffset(offset_ns=offset_ns):
                 slot.set_clock(slot.clock.set_off(now_ns, offset_ns))

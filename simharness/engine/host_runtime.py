@@ -98,7 +98,7 @@ class _SteadyClock:
         self._stopped_ns, self._read = self.read(), None
 
 
-class HostCalls:
+class HostRuntime:
     """Holds the peers, the queue and the records of a run. `Engine` is the subclass that takes entries from the queue."""
 
     def __init__(
@@ -200,7 +200,7 @@ class HostCalls:
         source, wire, sent_at_ns = entry[4], entry[5], entry[7]
         now_ns = self._now_ns  # later than its arrival if a pause held the message
         if now_ns < slot.no_calls_before_ns:
-            if slot.dead or slot.deaf:
+            if slot.dead or slot.recv_halted:
                 self._drop_on_delivery(source, slot.id, "host_killed" if slot.dead else "host_halted", sent_at_ns)
             else:
                 self._hold(slot, entry)
@@ -242,13 +242,13 @@ class HostCalls:
         if slot.instance == instance:
             if self._now_ns >= slot.no_calls_before_ns:
                 self._engine_event(slot.id, {"kind": "SendFailed", "from": slot.id, "to": to, "reason": reason})
-            self._hear(slot, SendFailed(to, reason), entry)
+            self._deliver_envelope(slot, SendFailed(to, reason), entry)
 
-    def _hear(self, slot: PeerState, envelope: HostMessage, entry: Entry) -> None:
+    def _deliver_envelope(self, slot: PeerState, envelope: HostMessage, entry: Entry) -> None:
         """Deliver an envelope to its host, now or after its pause. A dead host, or one that stopped receiving, never gets it."""
         if self._now_ns >= slot.no_calls_before_ns:
             self._receive(slot, envelope)
-        elif not (slot.dead or slot.deaf):
+        elif not (slot.dead or slot.recv_halted):
             self._hold(slot, entry)
 
     # --- pauses and slowness (ruling K2) ---------------------------------------------------------------------------
@@ -272,7 +272,7 @@ class HostCalls:
             held, slot.held = slot.held, []
             for entry in _last_sender_first(held) if slot.last_sender_first else held:
                 self._release(entry)
-            self._tell_pace(slot)
+            self._notify_slowdown(slot)
 
     def _release(self, entry: Entry) -> None:
         """Dispatch an entry that a pause has delayed. The only mutation among them is `worker_exit`."""
@@ -288,14 +288,14 @@ class HostCalls:
             self._current = slot
             self._perform(slot, entry[5], in_recv=entry[6])
         elif slot.instance == entry[4]:
-            self._hear(slot, TimerFired(entry[5]) if operation == TIMER else entry[5], entry)
+            self._deliver_envelope(slot, TimerFired(entry[5]) if operation == TIMER else entry[5], entry)
 
     def _start(self, slot: PeerState) -> None:
         """Make the first call of an instance."""
         self._current = slot
         self._perform(slot, slot.host.start(self._now_ns), in_recv=False)  # type: ignore[attr-defined]  # `slot.starts`
 
-    def _tell_pace(self, slot: PeerState) -> None:
+    def _notify_slowdown(self, slot: PeerState) -> None:
         """Notify a host when its slowdown factor changes, if it is running."""
         factor_x100 = slot.factor_x100(self._now_ns)
         if factor_x100 != slot.told_x100 and self._now_ns >= slot.no_calls_before_ns:
@@ -325,12 +325,12 @@ class HostCalls:
             elif kind is ScheduleTimer:
                 self._schedule(slot, action)  # type: ignore[arg-type]
             elif kind is Halt:
-                self._halt(slot, deaf=in_recv and slot.ticked)
+                self._halt(slot, recv_halted=in_recv and slot.ticked)
             else:
                 self._abort("unknown-action", f"{shown(action)} is not an action of §4.6", slot)
 
-    def _halt(self, slot: PeerState, *, deaf: bool) -> None:
-        slot.halt(deaf=deaf)
+    def _halt(self, slot: PeerState, *, recv_halted: bool) -> None:
+        slot.halt(recv_halted=recv_halted)
         if slot.restarts_at_halt:
             slot.restarts_at_halt = False
             self._mutate_later(PeerResurrect(at_ns=self._now_ns, peer=slot.id))
@@ -422,7 +422,7 @@ class HostCalls:
         target = self._slots.get(send.to)
         if target is None or self._dial is None:
             return True  # `_send` reports an unknown target
-        generation, is_gone = slot.life + target.life, target.dead or target.deaf
+        generation, is_gone = slot.life + target.life, target.dead or target.recv_halted
         dial = self._dial(slot.id, target.id, self._now_ns, generation=generation, is_gone=is_gone)
         if dial is None:
             return True

@@ -58,7 +58,7 @@ class PeerState:
         self.instance = 0
         self.dead = False
         self.halted = False  # no ticks: `Halt` came from `tick` or from `recv`
-        self.deaf = False  # no `recv` either: `Halt` came from `recv` (ruling E5)
+        self.recv_halted = False  # no `recv` either: `Halt` came from `recv` (ruling E5)
         self.ended = False  # a fault has ended the process, or told it to end
         self.restarts_at_halt = False  # a resurrect came while the process was still ending
         self.no_ticks_before_ns = self.no_calls_before_ns = self.paused_until_ns = 0
@@ -139,10 +139,10 @@ class PeerState:
         self.disk.power_cut(kept_ppm=kept_ppm)
         self._update_call_times()
 
-    def halt(self, *, deaf: bool) -> None:
-        """Stop the ticks; with `deaf`, stop `recv` too (ruling E5)."""
+    def halt(self, *, recv_halted: bool) -> None:
+        """Stop the ticks; with `recv_halted`, stop `recv` too (ruling E5)."""
         self.halted = True
-        self.deaf = self.deaf or deaf
+        self.recv_halted = self.recv_halted or recv_halted
         self._update_call_times()
 
     def pause(self, until_ns: int, *, last_sender_first: bool) -> None:
@@ -156,7 +156,7 @@ class PeerState:
         A closed instance is never used again, nor is one that was told to end.
         """
         self.life += 1
-        self.dead = self.halted = self.deaf = False
+        self.dead = self.halted = self.recv_halted = False
         self._update_call_times()
         rebuilt = not preserve_state or self.closed or self.ended or self.kind.always_rebuilt
         self.ended = self.restarts_at_halt = False
@@ -170,7 +170,7 @@ class PeerState:
 
     def _update_call_times(self) -> None:
         self.may_skip = False
-        self.no_calls_before_ns = NEVER if self.dead or self.deaf else self.paused_until_ns
+        self.no_calls_before_ns = NEVER if self.dead or self.recv_halted else self.paused_until_ns
         self.no_ticks_before_ns = NEVER if self.halted else self.no_calls_before_ns
 
     def slow(self, until_ns: int, factor_x100: int) -> None:

@@ -53,7 +53,7 @@ class MessageTracingEngine(Engine):
             else:
                 message.lost = outcome.reason
                 outcome = None
-        if self._trace.most_messages is not None and len(self._trace.messages) > self._trace.most_messages:
+        if self._trace.max_messages is not None and len(self._trace.messages) > self._trace.max_messages:
             self._trace.messages, self._trace.is_too_long = [], True
             self._on_their_way.clear()
         return sent
@@ -115,10 +115,10 @@ class CallTracingEngine(MessageTracingEngine):
         self._timers[slot.id, slot.instance, timer.token] = self._call
         super()._schedule(slot, timer)
 
-    def _hear(self, slot: PeerState, envelope: HostMessage, entry: Entry) -> None:
+    def _deliver_envelope(self, slot: PeerState, envelope: HostMessage, entry: Entry) -> None:
         if isinstance(envelope, TimerFired):
             self._cause = self._timers.get((slot.id, slot.instance, envelope.token))
         try:
-            super()._hear(slot, envelope, entry)
+            super()._deliver_envelope(slot, envelope, entry)
         finally:
             self._cause = None

@@ -92,7 +92,7 @@ class PeerProcess(Vertex):
             self.at(first_ns, self._tick, first_ns)
         for slowing in self._slowings:
             for at_ns in (slowing.at_ns, slowing.at_ns + slowing.duration_ns):
-                self.at(at_ns, self._tell_pace, max(at_ns, born_ns))
+                self.at(at_ns, self._notify_slowdown, max(at_ns, born_ns))
         for at_ns in self._snapshots:
             self.at(at_ns, self._take_snapshots, at_ns)
 
@@ -119,7 +119,7 @@ class PeerProcess(Vertex):
         if not (self.ended(now_ns) or self._deaf):
             self.perform(self._host.recv(message, now_ns), now_ns, in_recv=True)
 
-    def _tell_pace(self, due_ns: int) -> None:
+    def _notify_slowdown(self, due_ns: int) -> None:
         """Notify the host when its slowdown factor changes. If several factors apply, the last one counts (K2, M4)."""
         now_ns = self.moment(due_ns)
         factors = [item.factor_x100 for item in self._slowings if item.at_ns <= now_ns < item.at_ns + item.duration_ns]

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from simharness.contracts.call_trace import Message
 from simharness.contracts.host import Kind, Wire
-from simharness.core.limits import MOST_MESSAGES
+from simharness.core.limits import MAX_MESSAGES
 from simharness.live.channel import Event, Seen
 from simharness.live.datagrams import unframe
 
@@ -30,7 +30,7 @@ class Traffic:
     @property
     def is_too_long(self) -> bool:
         """Whether there are more messages than a bundle takes."""
-        return len(self._sent) > MOST_MESSAGES
+        return len(self._sent) > MAX_MESSAGES
 
     def messages(self, events: Iterable[Event], kinds: Mapping[str, Kind], end_ns: int) -> Iterator[Message]:
         """Yield the messages in the order of sending. `events` tell which were lost; `kinds` are the kinds of the peers."""

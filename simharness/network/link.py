@@ -23,7 +23,7 @@ _DRAWS: Final = 3
 _UNSPIKED: Final = 100
 
 
-class Leg:
+class Link:
     """A directed edge between two vertices. It is created on first use, by a message or a mutation.
 
     Random draws are lazy: a leg whose policy needs no random values only counts its draws. It makes the skipped draws when a value

@@ -49,7 +49,7 @@ from simharness.core.rng import Root, Stream
 from simharness.core.units import PPM
 from simharness.network.connections import Connections, Way
 from simharness.network.in_flight import Cuts, Inbox, InFlight
-from simharness.network.link import Leg
+from simharness.network.link import Link
 from simharness.network.network_events import relay_dequeue, relay_drop, relay_enqueue
 from simharness.network.relay import Relay, Slot
 
@@ -65,7 +65,7 @@ class Relayed:
 
     __slots__ = ("inbound", "outbound", "relay")
 
-    def __init__(self, inbound: Leg, relay: Relay, outbound: Leg) -> None:
+    def __init__(self, inbound: Link, relay: Relay, outbound: Link) -> None:
         self.inbound, self.relay, self.outbound = inbound, relay, outbound
 
 
@@ -83,8 +83,8 @@ class LinkNetwork:
         self._topology = Topology(scenario)
         self._root = root or Root(scenario.seed)
         self._relays = {decl.id: Relay(decl) for decl in scenario.relays}
-        self._routes: dict[str, dict[str, Leg | Relayed]] = {peer.id: {} for peer in scenario.peers}
-        self._relay_legs: dict[tuple[str, str], Leg] = {}
+        self._routes: dict[str, dict[str, Link | Relayed]] = {peer.id: {} for peer in scenario.peers}
+        self._relay_legs: dict[tuple[str, str], Link] = {}
         self._inboxes = {peer.id: Inbox() for peer in scenario.peers}
         self._cuts = Cuts()
         self._partitioned = False
@@ -185,7 +185,7 @@ class LinkNetwork:
         target: str,
         byte_len: int,
         sent_at_ns: int,
-        legs: tuple[tuple[Leg, int], ...],
+        legs: tuple[tuple[Link, int], ...],
         tag: str,
     ) -> Arrive:
         """Decide by a random draw whether a message is duplicated; if so, send the copy at once (ruling N24).
@@ -234,34 +234,34 @@ class LinkNetwork:
 
     # --- routes and legs -------------------------------------------------------------------------------------------
 
-    def _open(self, source: str, target: str) -> Leg | Relayed | None:
+    def _open(self, source: str, target: str) -> Link | Relayed | None:
         """Resolve and store the route of a host pair on first use."""
         if source == target or target not in self._inboxes:
             return None
         found = self._topology.route(source, target)
         if found is None:
             return None
-        route: Leg | Relayed
+        route: Link | Relayed
         if isinstance(found, Direct):
-            route = Leg(source, target, found.policy, self._root, from_host=True, splits_delays=self._splits_delays)
+            route = Link(source, target, found.policy, self._root, from_host=True, splits_delays=self._splits_delays)
         else:
             relay = self._relays[found.relay]
             route = Relayed(self._relay_leg(source, relay.id), relay, self._relay_leg(relay.id, target))
         self._routes[source][target] = route
         return route
 
-    def _relay_leg(self, source: str, target: str) -> Leg:
+    def _relay_leg(self, source: str, target: str) -> Link:
         leg = self._relay_legs.get((source, target))
         if leg is None:
             policy = self._topology.leg(source, target)
             assert policy is not None, "a route has both its legs"
-            leg = Leg(
+            leg = Link(
                 source, target, policy, self._root, from_host=source in self._inboxes, splits_delays=self._splits_delays
             )
             self._relay_legs[source, target] = leg
         return leg
 
-    def _named(self, mutation: LinkMutation) -> list[Leg]:
+    def _named(self, mutation: LinkMutation) -> list[Link]:
         """Return the legs that a mutation names; a relayed pair means both its legs (ruling N17)."""
         legs = []
         for source, target in [name for ref in mutation.links for name in self._topology.legs_named(ref)]:
@@ -269,16 +269,16 @@ class LinkNetwork:
                 legs.append(self._relay_leg(source, target))
             else:
                 leg = self._routes[source].get(target) or self._open(source, target)
-                assert isinstance(leg, Leg), "a leg between hosts is their direct route"
+                assert isinstance(leg, Link), "a leg between hosts is their direct route"
                 legs.append(leg)
         return legs
 
-    def _touching(self, vertex: str) -> list[Leg]:
+    def _touching(self, vertex: str) -> list[Link]:
         """Return every leg in use that starts or ends at the vertex, sorted (§7.3)."""
         legs = [leg for pair, leg in self._relay_legs.items() if vertex in pair]
         routes = [*self._routes.get(vertex, {}).values()]
         routes += [row[vertex] for row in self._routes.values() if vertex in row]
-        legs += [route for route in routes if isinstance(route, Leg)]
+        legs += [route for route in routes if isinstance(route, Link)]
         return sorted(legs, key=lambda leg: (leg.source, leg.target))
 
     # --- mutations (§5.5) ------------------------------------------------------------------------------------------

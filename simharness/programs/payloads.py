@@ -20,11 +20,11 @@ _HTTP: Final = re.compile(rb"([A-Z]+ \S+ HTTP/1\.[01]|HTTP/1\.[01] \d{3}[^\r\n]*
 _WORDS: Final = re.compile(rb"[ -~]{4,}")
 _COMPRESSED: Final = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda", b"\x1f\x8b")
 """The first bytes of zlib and gzip (RFC 1950, RFC 1952)."""
-_MOST_UNPACKED: Final = 1 << 24
+_MAX_UNPACKED: Final = 1 << 24
 _LONGEST: Final = 40
 _DEEPEST: Final = 4
-_MOST_ITEMS: Final = 3
-_MOST_FIELDS: Final = 12
+_MAX_ITEMS: Final = 3
+_MAX_FIELDS: Final = 12
 _LENGTHS: Final = (struct.Struct(">I"), struct.Struct("<I"), struct.Struct(">H"), struct.Struct("<H"))
 
 
@@ -104,7 +104,7 @@ def _compressed(data: bytes) -> str | None:
     if not data.startswith(_COMPRESSED):
         return None
     try:
-        return describe_payload(zlib.decompressobj(47).decompress(data, _MOST_UNPACKED), DECODERS)
+        return describe_payload(zlib.decompressobj(47).decompress(data, _MAX_UNPACKED), DECODERS)
     except zlib.error:
         return None
 
@@ -184,7 +184,7 @@ def _result(name: str, argument: Any, taken: list[Any]) -> Any:
     if name.endswith("GLOBAL"):
         return _Object(taken[1:] or [argument.rpartition(" ")[2]])
     if taken and isinstance(taken[0], _Object):
-        return _Object([*taken[0], *taken[1:]][: _MOST_ITEMS + 1])
+        return _Object([*taken[0], *taken[1:]][: _MAX_ITEMS + 1])
     return _Object(taken) if taken else argument
 
 
@@ -198,8 +198,8 @@ def _fields(value: Any) -> str:
 
 def _pairs_of(value: Any) -> Sequence[tuple[Any, Any]] | None:
     if isinstance(value, _Pairs):
-        return list(zip(value[::2], value[1::2], strict=True))[:_MOST_FIELDS]
-    return list(value.items())[:_MOST_FIELDS] if isinstance(value, dict) else None
+        return list(zip(value[::2], value[1::2], strict=True))[:_MAX_FIELDS]
+    return list(value.items())[:_MAX_FIELDS] if isinstance(value, dict) else None
 
 
 def _words(value: Any, deep: int) -> str:
@@ -214,9 +214,9 @@ def _words(value: Any, deep: int) -> str:
     if pairs is not None:
         return "{" + ", ".join(f"{_words(key, deep + 1)}: {_words(item, deep + 1)}" for key, item in pairs) + "}"
     if isinstance(value, _Object):
-        arguments = ", ".join(_words(item, deep + 1) for item in value[1 : _MOST_ITEMS + 1])
+        arguments = ", ".join(_words(item, deep + 1) for item in value[1 : _MAX_ITEMS + 1])
         return f"{_words(value[0], deep + 1)}({arguments})"
-    few = len(value) <= _MOST_ITEMS
+    few = len(value) <= _MAX_ITEMS
     shortened = value if few else (value[0], value[-1])
     items = [_words(item, deep + 1) for item in shortened]
     if not few:

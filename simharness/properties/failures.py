@@ -23,7 +23,7 @@ from simharness.simulation import in_bundle_order
 
 VIEW: Final = "view.html"
 """The name of the page in the folder of a failure."""
-_MOST_LINES: Final = 6
+_MAX_LINES: Final = 6
 """The most evidence lines in the text of a failure."""
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped at its limit; `simharness shrink` on this file continues it"
 _KNOWN: Final = "known:    found earlier; it runs first until it passes. To forget it, remove {}"
@@ -205,7 +205,7 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
         return None
     about = ", ".join(f"{key}={value}" for key, value in failed.parameters.items() if key != "kind")
     headline = f"{failed.kind}({about}) is Fail at {milliseconds(failed.failed_at_ns)} in {fields['property_name']}"
-    shown = failed.evidence_near_failure(_MOST_LINES)
+    shown = failed.evidence_near_failure(_MAX_LINES)
     report = program_report((record.host_id, record.event) for record in records if isinstance(record, EventRecord))
     return Failure(
         kind=failed.kind,

@@ -16,7 +16,7 @@ from simharness.core.limits import BUDGET_RULES, RUNAWAY, Limits
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, of_verdicts
-from simharness.properties.session_options import Ledger
+from simharness.properties.session_options import PropertyStats
 from simharness.properties.vacuity import Goals, add_goals, goals_of_run
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
@@ -122,7 +122,7 @@ def aborted(abort: EngineAbort, scenario: Scenario, *, test_id: str, limits: Lim
     )
 
 
-def add_to_ledger(ledger: Ledger, seed: int, result: ExampleResult) -> None:
+def add_to_ledger(ledger: PropertyStats, seed: int, result: ExampleResult) -> None:
     """Add one run to the ledger of its property: a row for each verdict, the outcomes, the counters."""
     for verdict in result.verdicts:
         ledger.outcomes[verdict.outcome] += 1

@@ -39,9 +39,9 @@ from simharness.properties.judge_run import Example, ExampleResult, add_to_ledge
 from simharness.properties.origins import MachineOrigin
 from simharness.properties.profiles import DEFAULT_BUDGET
 from simharness.properties.shrink_failure import shrink_failure
-from simharness.properties.stepwise_run import DrivenRun
+from simharness.properties.stepwise_run import Simulation
 from simharness.properties.vacuity import Goals, goals_of_faults
-from simharness.properties.validate_property import slip_in
+from simharness.properties.validate_property import first_error
 from simharness.scenario.emit import emit
 from simharness.shrink.origin import Choices, Origin
 from simharness.simulation import Run
@@ -49,13 +49,13 @@ from simharness.simulation import Run
 _FAULTS_AT_ONCE: Final = 2
 """Faults between two steps of time: enough to make them overlap, and few enough that time advances."""
 
-_MOST_AIMED: Final = 2
+_MAX_AIMED: Final = 2
 """Rules that add faults after events, in one example. With more of them, a system never gets far enough to show a rare bug."""
 
 _SPACINGS: Final = st.sampled_from((2, 4, 8, 16, 1_000))
 """`max_duration_ms` divided by the shortest time between faults. After few faults a system still works, and many overlap."""
 
-_FEWEST_STEPS: Final = 8
+_MIN_STEPS: Final = 8
 """The fewest steps of time in one example. Faults come between them."""
 
 _UNTIL_OTHERS: Final = st.just(0)
@@ -150,7 +150,7 @@ class SimulationMachine(RuleBasedStateMachine):
     name: ClassVar[str] = ""
     """The property's name in reports; made from the class name if empty."""
 
-    run: DrivenRun
+    run: Simulation
 
     def __init_subclass__(cls) -> None:
         """Set the name and the Hypothesis settings of the class, and keep only the fault rules that it can use.
@@ -159,7 +159,7 @@ class SimulationMachine(RuleBasedStateMachine):
             TypeError: If an attribute is misspelt or has a wrong type (`validate_property`).
         """
         super().__init_subclass__()
-        slip = slip_in(cls, SimulationMachine)
+        slip = first_error(cls, SimulationMachine)
         if slip is not None:
             raise TypeError(f"{cls.__module__}.{cls.__qualname__}: {slip}")
         if "name" not in cls.__dict__:
@@ -211,7 +211,7 @@ class SimulationMachine(RuleBasedStateMachine):
         self._spacing_ns = self._last_ns // spacing
         delays = self._delays if needs_observer(enabled) or self.quiet_ms else None
         kinds, exposed = self._session.kinds, self.faults.peers
-        self.run = DrivenRun(base.scenario, kinds, self.assertions, delays, self._limits, exposed)
+        self.run = Simulation(base.scenario, kinds, self.assertions, delays, self._limits, exposed)
         self._goals = goals_of_faults(self.faults, self.run.fault_state)
         self._only_aimed = only_aimed and any(aimable(kind, self.run.fault_state) for kind in enabled)
         self._next_fault_ns = 0 if self._only_aimed else self._spacing_ns
@@ -221,7 +221,7 @@ class SimulationMachine(RuleBasedStateMachine):
     def advance(self, ms: int) -> None:
         """Let time pass."""
         self._faults_now = 0
-        step_ns = min(ms * NS_PER_MS, self._last_ns // _FEWEST_STEPS)
+        step_ns = min(ms * NS_PER_MS, self._last_ns // _MIN_STEPS)
         self._guarded(lambda: self._advance(min(self.now_ns + step_ns, self._last_ns)))
         if self._only_aimed and self.now_ns >= self._last_ns // 4 and not self.run.event_counts:
             self._only_aimed = False  # else hosts that record nothing would have no fault in half of the examples
@@ -250,7 +250,7 @@ class SimulationMachine(RuleBasedStateMachine):
     def _aimable(self) -> tuple[str, ...]:
         """The fault kinds that an event may trigger now."""
         events = self.faults.events
-        if events is None or not (events or self.run.event_counts) or self._aimed >= _MOST_AIMED:
+        if events is None or not (events or self.run.event_counts) or self._aimed >= _MAX_AIMED:
             return ()
         return tuple([kind for kind in self._enabled if self.may(kind) and aimable(kind, self.run.fault_state)])
 
@@ -318,7 +318,7 @@ class SimulationMachine(RuleBasedStateMachine):
     def _end_example(self) -> None:
         if not self._concluded and sys.exc_info()[1] is self._outer_error and hasattr(self, "run"):
             if self.quiet_ms:
-                self._guarded(lambda: self.run.calm_down(self.quiet_ms * NS_PER_MS))
+                self._guarded(lambda: self.run.heal_all(self.quiet_ms * NS_PER_MS))
             self._conclude(in_time=True)
 
     def _guarded(self, step: Callable[[], object]) -> None:

@@ -42,7 +42,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         return words + self.overrides.words("--sim-option")
 
 
-class Ledger:
+class PropertyStats:
     """The results of one property: examples, verdicts, counters, and the latest failure of each kind."""
 
     def __init__(self) -> None:
@@ -72,7 +72,7 @@ class Ledger:
 class Observer:
     """Is notified of the progress of a property. This one does nothing."""
 
-    def searching(self, name: str, budget: int, ledger: Ledger) -> None:
+    def searching(self, name: str, budget: int, ledger: PropertyStats) -> None:
         """Handle the end of one example."""
 
     def failed(self, failure: Any) -> None:
@@ -94,17 +94,17 @@ class Session:
         self.observer = Observer()
         self.test_id = ""
         """Node id of the running test, if pytest runs it."""
-        self._ledgers: dict[str, dict[str, Ledger]] = {}
+        self._ledgers: dict[str, dict[str, PropertyStats]] = {}
 
-    def ledger(self, name: str) -> Ledger:
+    def ledger(self, name: str) -> PropertyStats:
         """Return the ledger of a property in the running test."""
-        return self._ledgers.setdefault(self.test_id, {}).setdefault(name, Ledger())
+        return self._ledgers.setdefault(self.test_id, {}).setdefault(name, PropertyStats())
 
-    def open_ledgers(self) -> dict[str, Ledger]:
+    def open_ledgers(self) -> dict[str, PropertyStats]:
         """Return the ledgers of the running test, by property name."""
         return self._ledgers.get(self.test_id, {})
 
-    def close_test(self) -> dict[str, Ledger]:
+    def close_test(self) -> dict[str, PropertyStats]:
         """Remove and return the ledgers of the running test, by property name."""
         return self._ledgers.pop(self.test_id, {})
 

@@ -19,8 +19,8 @@ from simharness.shrink.origin import Origin
 from simharness.shrink.shrinker import Progress, Shrinker
 from simharness.simulation import simulate
 
-MOST_RUNS: Final = 1_000
-MOST_DISPATCHES: Final = 2_000_000
+MAX_RUNS: Final = 1_000
+MAX_TOTAL_DISPATCHES: Final = 2_000_000
 """The limits of one shrink. Two million dispatches take about half a minute."""
 _RERUNS: Final = 4
 """How often a scenario is run twice, to see a difference that appears in some runs only."""
@@ -51,8 +51,8 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
             failure.scenario,
             kinds,
             origin=origin,
-            most_runs=MOST_RUNS,
-            most_dispatches=MOST_DISPATCHES,
+            max_runs=MAX_RUNS,
+            max_total_dispatches=MAX_TOTAL_DISPATCHES,
             limits=limits,
             differs=differs if failure.kind == "nondeterminism" else None,
             progress=update,

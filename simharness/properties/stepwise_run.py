@@ -26,7 +26,7 @@ from simharness.runner import engine_for, kinds_of
 from simharness.simulation import Run
 
 
-class DrivenRun:
+class Simulation:
     """One running engine. At the caller's time `now_ns`, all entries before it are dispatched, and none at it.
 
     Args:
@@ -133,7 +133,7 @@ class DrivenRun:
                 return verdict
         return None
 
-    def calm_down(self, quiet_ns: int) -> None:
+    def heal_all(self, quiet_ns: int) -> None:
         """End every fault, wait for the timed ones, then advance by `quiet_ns`, with a snapshot every second and at the end."""
         self.triggered = self._engine.forget_triggered()
         self.advance(max(self.now_ns, self._engine.triggered_until_ns + 1))

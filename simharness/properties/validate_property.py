@@ -19,15 +19,17 @@ _NEAR_PERCENT: Final = 80
 """Attributes that are at least this similar to a known name count as misspelt: the share of letters in the same order."""
 
 
-def slip_in(machine: type, base: type) -> str | None:
+def first_error(machine: type, base: type) -> str | None:
     """Return the first mistake in the attributes of a subclass of the machine class `base`, or None."""
-    return next((found for slips in (_strangers(machine, base), _misformed(machine)) for found in slips), None)
+    return next(
+        (found for slips in (_unknown_attributes(machine, base), _type_errors(machine)) for found in slips), None
+    )
 
 
 # --- names ----------------------------------------------------------------------------------------------------------
 
 
-def _strangers(machine: type, base: type) -> Iterator[str]:
+def _unknown_attributes(machine: type, base: type) -> Iterator[str]:
     """Yield a line for every public attribute that has no effect.
 
     A user may define methods, strategies and annotated attributes, unless their name is similar to that of a known attribute. A
@@ -70,7 +72,7 @@ def _likeness_percent(one: str, other: str) -> int:
 # --- values ---------------------------------------------------------------------------------------------------------
 
 
-def _misformed(machine: type) -> Iterator[str]:
+def _type_errors(machine: type) -> Iterator[str]:
     """Yield a line for every attribute whose value has a wrong type. Computed attributes are not checked."""
     for name, (fits, wanted) in _FORMS.items():
         value = getattr(machine, name, None)

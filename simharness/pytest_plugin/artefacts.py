@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from simharness.bundle.atomic_write import Aside
+from simharness.bundle.atomic_write import TempPath
 from simharness.bundle.output_paths import put_file, structured_io
 from simharness.contracts.scenario import faults_of
 from simharness.core.errors import EngineAbort, InputError, RefusedError
-from simharness.core.limits import MOST_MESSAGES
+from simharness.core.limits import MAX_MESSAGES
 from simharness.properties.failures import VIEW, Failure, folder, folder_name, look_lines, replay_lines
 from simharness.properties.session_options import Session
 from simharness.runner import run_to_bundle
@@ -56,7 +56,7 @@ def write_failure(failure: Failure, session: Session, *, with_bundle: bool = Tru
                 session.kinds,
                 keep_partial=True,
                 limits=failure.limits,
-                most_messages=MOST_MESSAGES,
+                max_messages=MAX_MESSAGES,
             )
         except EngineAbort:
             assert failure.kind == "engine_abort" or not failure.shown_by_file, "a run that ended once ends again"
@@ -73,7 +73,7 @@ def put_folder(final: Path, files: Mapping[str, bytes], fill: Callable[[Path], o
     """
     with structured_io(final):
         _check_report(final)
-        partial = Aside(final)
+        partial = TempPath(final)
         try:
             for file, content in files.items():
                 partial.path.joinpath(file).write_bytes(content)

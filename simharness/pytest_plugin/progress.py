@@ -15,13 +15,13 @@ from simharness.contracts.scenario import Scenario, faults_of
 from simharness.core.safe_repr import without_controls
 from simharness.core.units import NS_PER_S
 from simharness.properties.failures import Failure, folder
-from simharness.properties.session_options import Ledger, Observer, Session
+from simharness.properties.session_options import Observer, PropertyStats, Session
 from simharness.pytest_plugin import artefacts
 
 if TYPE_CHECKING:
     from simharness.pytest_plugin.known_failures import KnownFailure
 
-_MOST_EVENTS: Final = 4
+_MAX_EVENTS: Final = 4
 _CLEAR: Final = "\r\x1b[K"
 
 
@@ -38,10 +38,10 @@ class TerminalObserver(Observer):
         self._clock = Progress(auto_refresh=False)
         self._shrink = self._clock.add_task("", total=100)
 
-    def searching(self, name: str, budget: int, ledger: Ledger) -> None:
+    def searching(self, name: str, budget: int, ledger: PropertyStats) -> None:
         """Show how many examples ran, and the rarest events that they reached."""
         events = sorted((count, event) for event, count in ledger.counters.items() if event.startswith("event:"))
-        rare = ", ".join(f"{event.removeprefix('event:')} {count}" for count, event in events[:_MOST_EVENTS])
+        rare = ", ".join(f"{event.removeprefix('event:')} {count}" for count, event in events[:_MAX_EVENTS])
         self._status(
             f"{name}: {ledger.examples} of {budget} examples, {ledger.virtual_ns // NS_PER_S} s of virtual time; {rare}"
         )

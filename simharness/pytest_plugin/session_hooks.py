@@ -242,7 +242,7 @@ class Recorder:
             setattr(report, session_state.REPORTED, msgspec.to_builtins(found))
         return report
 
-    def _write(self, name: str, ledger: session_options.Ledger) -> Iterator[tuple[str, str]]:
+    def _write(self, name: str, ledger: session_options.PropertyStats) -> Iterator[tuple[str, str]]:
         """Write failures and rows; yield a report section for each failure, and for the first file that cannot be written."""
         session = self._session
         try:

@@ -11,12 +11,12 @@ from rich.table import Table
 
 from simharness.assertions.typo_hint import remark
 from simharness.properties.coverage import DECIDED, INCONCLUSIVE
-from simharness.properties.session_options import Ledger
+from simharness.properties.session_options import PropertyStats
 
 _REMARKABLE_PERCENT: Final = 10
 """A higher share of Inconclusive verdicts is mentioned below the table."""
 _EVENT: Final = "event:"
-_LEAST_WIDTH: Final = 110
+_MIN_WIDTH: Final = 110
 _OUTCOMES: Final = ("Pass", "Fail", "Inconclusive")
 
 
@@ -35,7 +35,9 @@ class PropertySummary(msgspec.Struct, kw_only=True):
     left_out: str = ""
 
 
-def summary_of(name: str, ledger: Ledger, requires: Sequence[str], unused: Collection[str] = ()) -> PropertySummary:
+def summary_of(
+    name: str, ledger: PropertyStats, requires: Sequence[str], unused: Collection[str] = ()
+) -> PropertySummary:
     """Return the summary of a ledger, without the counters that are `unused`."""
     return PropertySummary(
         name=name,
@@ -50,7 +52,7 @@ def summary_of(name: str, ledger: Ledger, requires: Sequence[str], unused: Colle
     )
 
 
-def _remarks(ledger: Ledger) -> dict[str, str]:
+def _remarks(ledger: PropertyStats) -> dict[str, str]:
     occurred = [name.removeprefix(_EVENT) for name in ledger.counters if name.startswith(_EVENT)]
     return {
         name: remark(name, (*known, *occurred), complete=complete)
@@ -146,7 +148,7 @@ def table(summaries: Sequence[PropertySummary], *, width: int, colour: bool) -> 
         counts = (str(item.outcomes.get(outcome, 0)) for outcome in _OUTCOMES)
         style = "red" if item.failed else None
         grid.add_row(item.name, str(item.examples), str(item.reruns), *counts, faults or "none", style=style)
-    console = Console(width=max(width, _LEAST_WIDTH), force_terminal=colour, no_color=not colour, highlight=False)
+    console = Console(width=max(width, _MIN_WIDTH), force_terminal=colour, no_color=not colour, highlight=False)
     with console.capture() as capture:
         console.print(grid)
     return capture.get()

@@ -17,7 +17,7 @@ from simharness.scenario.toml_file import SourceFile
 ARRAYS: Final = ("peers", "relays", "meshes", "links", "mutations", "snapshots", "assertions")
 TABLES: Final = ("default_tick", "default_link", "shrink", "base")
 SCALARS: Final = ("name", "seed", "duration_ns", "early_terminate_on_all_assertions_resolved")
-_MOST_PROBLEMS: Final = 1_000
+_MAX_PROBLEMS: Final = 1_000
 """The most mistakes that are reported. The text of one may be much longer than the mistake."""
 _KNOWN: Final = SCALARS + TABLES + ARRAYS
 
@@ -117,8 +117,8 @@ class Document:
             ScenarioError: If there are too many.
         """
         self.problems[problem] = None
-        if len(self.problems) > _MOST_PROBLEMS:
-            rest = Problem(self.entry, "(root)", f"more than {_MOST_PROBLEMS} mistakes; these are the first")
+        if len(self.problems) > _MAX_PROBLEMS:
+            rest = Problem(self.entry, "(root)", f"more than {_MAX_PROBLEMS} mistakes; these are the first")
             raise ScenarioError([rest, *self.problems])
 
     def at_leaf(self, field: str, rule: str) -> None:

@@ -80,8 +80,8 @@ class Explanation(NamedTuple):
 class _Subsets:
     """Runs of a failing scenario with some of its faults, under several seeds."""
 
-    def __init__(self, scenario: Scenario, most_runs: int, fails: Callable[[Scenario], bool]) -> None:
-        self._scenario, self._fails, self._runs_left = scenario, fails, most_runs
+    def __init__(self, scenario: Scenario, max_runs: int, fails: Callable[[Scenario], bool]) -> None:
+        self._scenario, self._fails, self._runs_left = scenario, fails, max_runs
         self._seeds = [(scenario.seed + number) % 2**64 for number in range(SEEDS)]
         self._known: dict[tuple[frozenset[Cause], int], bool] = {}
 
@@ -122,14 +122,14 @@ class _Subsets:
 
 
 def explain(
-    scenario: Scenario, kinds: KindRegistry, most_runs: int, progress: Callable[[str], None] = lambda _: None
+    scenario: Scenario, kinds: KindRegistry, max_runs: int, progress: Callable[[str], None] = lambda _: None
 ) -> Explanation:
     """Explain the first failure of a scenario.
 
     Args:
         scenario: A scenario that fails.
         kinds: The host kinds.
-        most_runs: The most runs with fewer faults.
+        max_runs: The most runs with fewer faults.
         progress: Takes a description of the next run.
 
     Raises:
@@ -151,7 +151,7 @@ def explain(
         progress(f"runs with new random numbers from {at_ns // NS_PER_MS} ms on")
         return sum(_fails_redrawn(failing, kinds, failure.signature, at_ns, draw) for draw in range(REDRAWN_RUNS))
 
-    subsets, causes = _Subsets(failing, most_runs, fails), tuple(causes_of(failing))
+    subsets, causes = _Subsets(failing, max_runs, fails), tuple(causes_of(failing))
     smallest = subsets.smallest(causes)
     is_complete = not subsets.is_spent
     others = [cause for cause in causes if cause not in smallest]

@@ -107,8 +107,8 @@ class Shrinker:
         scenario: A scenario with at least one failing assertion, or whose run is aborted.
         kinds: The host kinds.
         origin: The property that drew the scenario. None for a file.
-        most_runs: Stop after this many candidate runs.
-        most_dispatches: Stop after this many dispatches in all candidate runs. Those of expensive kinds count several times.
+        max_runs: Stop after this many candidate runs.
+        max_total_dispatches: Stop after this many dispatches in all candidate runs. Those of expensive kinds count several times.
         limits: The limits after which a candidate run is aborted.
         differs: Tells whether two runs of a scenario differ. If given, this is the failure, and not an assertion.
         progress: Called after every candidate run.
@@ -123,14 +123,14 @@ class Shrinker:
         kinds: KindRegistry,
         *,
         origin: Origin | None = None,
-        most_runs: int = 5_000,
-        most_dispatches: int = 1 << 62,
+        max_runs: int = 5_000,
+        max_total_dispatches: int = 1 << 62,
         limits: Limits = RUNAWAY,
         differs: Callable[[Scenario], bool] | None = None,
         progress: Callable[[Progress], None] | None = None,
     ) -> None:
         self._kinds, self._limits, self._differs, self._progress = kinds, limits, differs, progress
-        self._most_runs, self._most_dispatches = most_runs, most_dispatches
+        self._max_runs, self._max_total_dispatches = max_runs, max_total_dispatches
         self._runs = self._dispatches = 0
         self._cost = max(kind.dispatch_cost for kind in kinds_of(scenario, kinds).values())
         self._known: dict[str, Reproduction | None] = {}
@@ -301,12 +301,12 @@ class Shrinker:
     def _reproduce(self, scenario: Scenario) -> Reproduction | None:
         """Run the file of a candidate; return its failure if that is the same one."""
         text = emit(scenario)
-        if text not in self._known and self._runs < max(2, self._most_runs):  # the first two runs find the failure
+        if text not in self._known and self._runs < max(2, self._max_runs):  # the first two runs find the failure
             self._known[text] = None
             with suppress(RefusedError):  # the file is invalid, or a check cannot judge its run
                 self._known[text] = self._first_failure(loads(text, self._kinds))
             if self._progress is not None:
-                used = max(self._runs * 100 // self._most_runs, self._dispatches * 100 // self._most_dispatches)
+                used = max(self._runs * 100 // self._max_runs, self._dispatches * 100 // self._max_total_dispatches)
                 self._progress(Progress(self._runs, self._written, min(used, 100)))
         failure, wanted = self._known.get(text), self.failure
         if failure is None or failure.signature.error != wanted.signature.error:
@@ -332,8 +332,8 @@ class Shrinker:
     @property
     def _runs_left(self) -> int:
         """How many more runs the limits allow, if they take as many dispatches as those before."""
-        by_dispatches = (self._most_dispatches - self._dispatches) * self._runs // max(1, self._dispatches)
-        return max(0, min(self._most_runs - _RUNS_TO_TRIM - self._runs, by_dispatches))
+        by_dispatches = (self._max_total_dispatches - self._dispatches) * self._runs // max(1, self._dispatches)
+        return max(0, min(self._max_runs - _RUNS_TO_TRIM - self._runs, by_dispatches))
 
 
 def _topic(assertion: Assertion) -> tuple[object, ...]:

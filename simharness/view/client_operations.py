@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from simharness.assertions.histories.operations import EVENT, Operation, read_operations
-from simharness.view.run_story import RunStory, text
+from simharness.view.run_story import RunView, text
 from simharness.view.time_axis import TimeAxis, seconds, svg
 from simharness.view.window import Window
 
@@ -14,7 +14,7 @@ _ROW: Final = 26
 _CHAR: Final = 6
 
 
-def operation_rows(story: RunStory, window: Window, *, width: int) -> str:
+def operation_rows(story: RunView, window: Window, *, width: int) -> str:
     """Return the picture of the operations around the first contradiction, or of the window; empty without operations."""
     lines = story.trace.lines
     try:

@@ -12,7 +12,7 @@ from simharness.view import page_frame
 from simharness.view.event_states import states_of
 from simharness.view.lanes import describe, lanes
 from simharness.view.run_page import DETAILS, SCRIPT, STYLE, WIDTH, summarise
-from simharness.view.run_story import Fault, RunStory, describe_event, faults_of, text
+from simharness.view.run_story import Fault, RunView, describe_event, faults_of, text
 from simharness.view.sampled_states import sample_states
 from simharness.view.state_rows import Palette
 from simharness.view.time_axis import seconds
@@ -29,13 +29,13 @@ class Step(NamedTuple):
     shown: Line | Message
 
 
-def first_difference(one: RunStory, two: RunStory) -> tuple[Step | None, Step | None] | None:
+def first_difference(one: RunView, two: RunView) -> tuple[Step | None, Step | None] | None:
     """Return the first step in which two runs differ; None on the side of a run that has ended, or if there is no difference."""
     pairs = zip_longest(_steps(one), _steps(two))
     return next((pair for pair in pairs if None in pair or pair[0][:2] != pair[1][:2]), None)
 
 
-def _steps(story: RunStory) -> list[Step]:
+def _steps(story: RunView) -> list[Step]:
     steps = [
         Step(line.at_ns, (line.host, line.event), line)
         for line in story.trace.lines
@@ -50,7 +50,7 @@ def _steps(story: RunStory) -> list[Step]:
 
 def compare_runs(
     names: Sequence[str],
-    stories: Sequence[RunStory],
+    stories: Sequence[RunView],
     kinds: KindRegistry,
     *,
     start_ns: int | None = None,
@@ -100,7 +100,7 @@ def _row(title: str, cells: Sequence[str]) -> str:
 
 
 def _table(
-    stories: Sequence[RunStory], found: tuple[Step | None, Step | None] | None, windows: Sequence[Window]
+    stories: Sequence[RunView], found: tuple[Step | None, Step | None] | None, windows: Sequence[Window]
 ) -> Iterator[tuple[str, Sequence[str]]]:
     """Yield the rows of the table: a title, and a text for each run."""
     yield "run", [summarise(story) for story in stories]

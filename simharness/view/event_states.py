@@ -7,14 +7,14 @@ from typing import Final
 from simharness.contracts.checks import Line
 from simharness.contracts.host import KindRegistry
 from simharness.contracts.records import ENGINE_EVENTS
-from simharness.view.run_story import NOT_DRAWN_AS_POINTS, RunStory
+from simharness.view.run_story import NOT_DRAWN_AS_POINTS, RunView
 from simharness.view.sampled_states import SampledStates, Span
 
-_MOST_KINDS: Final = 6
+_MAX_KINDS: Final = 6
 """The most kinds of events that count as states."""
 
 
-def states_of(story: RunStory, kinds: KindRegistry, samples: SampledStates) -> Mapping[str, Sequence[Span]]:
+def states_of(story: RunView, kinds: KindRegistry, samples: SampledStates) -> Mapping[str, Sequence[Span]]:
     """Return the states of each peer: those that its kind declares, or else a field of the snapshots, or else its last event."""
     kind_of = {peer.id: kinds.get(peer.kind) for peer in story.trace.scenario.peers}
 
@@ -26,12 +26,12 @@ def states_of(story: RunStory, kinds: KindRegistry, samples: SampledStates) -> M
     if found:
         return found
     names = _alternating(story)
-    if not 1 < len(names) <= _MOST_KINDS:
+    if not 1 < len(names) <= _MAX_KINDS:
         return {}
     return _spans(story, lambda line: (str(line.host), line.kind) if line.kind in names else None)
 
 
-def _alternating(story: RunStory) -> set[str]:
+def _alternating(story: RunView) -> set[str]:
     """Return the kinds of events that mostly follow another kind at their host, as `Locked` and `Released` do."""
     count: Counter[str] = Counter()
     repeated: Counter[str] = Counter()
@@ -44,7 +44,7 @@ def _alternating(story: RunStory) -> set[str]:
     return {kind for kind in count if 2 * repeated[kind] < count[kind]}
 
 
-def _spans(story: RunStory, read: Callable[[Line], tuple[str, str] | None]) -> dict[str, Sequence[Span]]:
+def _spans(story: RunView, read: Callable[[Line], tuple[str, str] | None]) -> dict[str, Sequence[Span]]:
     """Return the times between events with a state. A kill ends the state of its peer."""
     found: dict[str, list[Span]] = {}
     for line in story.trace.lines:

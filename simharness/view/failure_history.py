@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from simharness.contracts.checks import Line
 from simharness.view.influences import Influence
-from simharness.view.run_story import Failure, RunStory, content_of, describe_event, ends_of, faults_of, tag_of
+from simharness.view.run_story import Failure, RunView, content_of, describe_event, ends_of, faults_of, tag_of
 from simharness.view.sampled_states import SampledStates
 from simharness.view.time_axis import seconds
 from simharness.view.window import Timeline
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 LISTED: Final = 20
 """How many of the influences the page lists, and highlights at first."""
-_MOST_FAULTS: Final = 8
-_MOST_LOST: Final = 3
-_MOST_BESIDE: Final = 5
-_MOST_SEARCHED: Final = 2_000
+_MAX_FAULTS: Final = 8
+_MAX_LOST: Final = 3
+_MAX_BESIDE: Final = 5
+_MAX_SEARCHED: Final = 2_000
 _SHORT: Final = 2
 """Texts of so few characters are hardly names."""
 
@@ -79,22 +79,22 @@ def _beside(timeline: Timeline, cited: Sequence[Line]) -> Iterator[Moment]:
     end_ns = max(line.at_ns for line in cited)
     records: list[Line | Message] = [*timeline.events, *(one for one in timeline.messages if not one.lost)]
     others = [Influence(one) for one in records if not timeline.led_to_failure(one)]
-    near = nsmallest(_MOST_SEARCHED, others, key=lambda each: _distance_ns(each.at_ns, end_ns, end_ns))
+    near = nsmallest(_MAX_SEARCHED, others, key=lambda each: _distance_ns(each.at_ns, end_ns, end_ns))
     rows = (_row(timeline, each) for each in near)
-    yield from islice((row for row in rows if any(name in row.says for name in names)), _MOST_BESIDE)
+    yield from islice((row for row in rows if any(name in row.says for name in names)), _MAX_BESIDE)
 
 
 def _lost(timeline: Timeline, failure: Failure, failed_ns: int) -> Iterator[Moment]:
     peers = {line.host for line in failure.first_evidence if line.host is not None}
     lost = [one for one in timeline.messages if one.lost and (not peers or peers & {one.source, one.target})]
-    for one in nsmallest(_MOST_LOST, lost, key=lambda one: _distance_ns(failed_ns, one.sent_at_ns, one.ended_at_ns)):
+    for one in nsmallest(_MAX_LOST, lost, key=lambda one: _distance_ns(failed_ns, one.sent_at_ns, one.ended_at_ns)):
         says = f"{tag_of(one)} lost, {one.lost.replace('_', ' ')}: {content_of(one, timeline.members)}"
         yield Moment(one.ended_at_ns, -1, " to ".join(ends_of(one)), says)
 
 
-def _faults(story: RunStory, failed_ns: int) -> Iterator[Moment]:
+def _faults(story: RunView, failed_ns: int) -> Iterator[Moment]:
     faults = faults_of(story.trace, story.end_ns)
-    for fault in nsmallest(_MOST_FAULTS, faults, key=lambda one: _distance_ns(failed_ns, one.start_ns, one.end_ns)):
+    for fault in nsmallest(_MAX_FAULTS, faults, key=lambda one: _distance_ns(failed_ns, one.start_ns, one.end_ns)):
         says = f"{fault.label}, until {seconds(fault.end_ns)}"
         yield Moment(fault.start_ns, -2, fault.peer or "network", says, "fault")
 

@@ -11,7 +11,7 @@ from simharness.contracts.call_trace import Message
 from simharness.contracts.checks import Line
 from simharness.view.run_story import (
     MESSAGE_EVENTS,
-    RunStory,
+    RunView,
     calls_before,
     content_of,
     describe_event,
@@ -21,7 +21,7 @@ from simharness.view.run_story import (
 
 _WORD: Final = re.compile(r"\b[A-Za-z_]+\b")
 _NUMBER: Final = re.compile(r"(\w+)=(-?\d+)\b")
-_MOST_SURPRISING: Final = 4
+_MAX_SURPRISING: Final = 4
 
 
 class Influence(NamedTuple):
@@ -37,7 +37,7 @@ class Influence(NamedTuple):
         return self.shown.at_ns if isinstance(self.shown, Line) else self.shown.ended_at_ns
 
 
-def rank_influences(story: RunStory, messages: Sequence[Message], events: Sequence[Line]) -> list[Influence]:
+def rank_influences(story: RunView, messages: Sequence[Message], events: Sequence[Line]) -> list[Influence]:
     """Return the evidence of the first failure, then a few records whose numbers went back, then the last record of each kind.
 
     Records are of one kind if they have the same words, and the same numbers went back.
@@ -66,11 +66,11 @@ def rank_influences(story: RunStory, messages: Sequence[Message], events: Sequen
         for place, each in enumerate(sorted(alike, key=lambda each: -each.at_ns))
     ]
     ranked = [each for _, _, each in sorted(rounds, key=lambda each: each[:2])]
-    surprising = [each for each in ranked if each.went_back][:_MOST_SURPRISING]
+    surprising = [each for each in ranked if each.went_back][:_MAX_SURPRISING]
     return sorted(ranked, key=lambda each: (each.shown not in cited, each not in surprising))
 
 
-def _past(story: RunStory, messages: Sequence[Message], events: Sequence[Line]) -> Iterator[Influence]:
+def _past(story: RunView, messages: Sequence[Message], events: Sequence[Line]) -> Iterator[Influence]:
     before = calls_before(story)
     yield from (Influence(one) for one in messages if one.received_by in before)
     for line in events:

@@ -35,7 +35,7 @@ _STUB: Final = 36
 """The height of the arrow of a lost message, in pixels."""
 _CHAR: Final = 7
 """The approximate width of a character in a label, in pixels."""
-_MOST_CHARS: Final = 30
+_MAX_CHARS: Final = 30
 _BLACK, _BLUE, _RED = "#1f2933", "#0072b2", "#d55e00"  # colour-blind readers can distinguish them (Okabe and Ito, 2008)
 _STYLE: Final = f"""
 .lanes text {{ font: 12px system-ui, sans-serif; fill: {_BLACK}; paint-order: stroke; stroke: #fff; stroke-width: 3px; }}
@@ -246,7 +246,7 @@ def _events(frame: Frame, window: Window, axis: TimeAxis, labels: _Labels) -> It
         yield f'<circle cx="{axis.percent(line.at_ns)}" cy="{y}" r="{radius}" fill="{colour}" stroke="#fff"/>'
         yield f"<title>{text(f'{line.host} at {seconds(line.at_ns)}: {says}')}</title>"
         words = (
-            says if len(says) <= _MOST_CHARS else line.kind if says.startswith(line.kind) else f"{says[:_MOST_CHARS]}…"
+            says if len(says) <= _MAX_CHARS else line.kind if says.startswith(line.kind) else f"{says[:_MAX_CHARS]}…"
         )
         places = ((shift, y + down) for down in (-12, 21, -25, 34) for shift in (-4, -_CHAR * len(words) + 4))
         taken = (labels.take(line.at_ns, *place, words) for place in places)
@@ -291,7 +291,7 @@ def _messages(frame: Frame, window: Window, axis: TimeAxis, labels: _Labels) -> 
         yield "".join(f'<line class="{kind}" {leg}' for kind in ("hover", style) for leg in legs)
         words = tag_of(message) if several else ""
         if message.reading is not None:
-            words = shorten(message.reading.text, _MOST_CHARS, placeholder="…")
+            words = shorten(message.reading.text, _MAX_CHARS, placeholder="…")
         places = [
             (from_ns + (to_ns - from_ns) * part // 8, 6, from_y + (to_y - from_y) * part // 8 + 4)
             for part in (4, 3, 5, 2, 6)

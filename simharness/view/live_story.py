@@ -13,13 +13,13 @@ from simharness.contracts.host import Wire
 from simharness.contracts.json_kind import JsonKind
 from simharness.contracts.scenario import Scenario
 from simharness.core.safe_repr import shown
-from simharness.view.run_story import RunStory, failure_of
+from simharness.view.run_story import RunView, failure_of
 
 _RECORDED: Final = JsonKind("recorded", lambda _: None)
 """Reads the content of a message as its bundle has it."""
 
 
-def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunStory:
+def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunView:
     """Return what happened in a live run. `command` runs its scenario again.
 
     Raises:
@@ -42,7 +42,7 @@ def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunStory:
     calls, numbers = _calls(lines, sent)
     messages = [_message(line, numbers, end_ns) for line in sent]
     call_of = {line.number: numbers[line.host, line.at_ns] for line in lines if line.host is not None}
-    return RunStory(RunTrace(scenario, lines), calls, messages, call_of, failures, end_ns, command, snapshots)
+    return RunView(RunTrace(scenario, lines), calls, messages, call_of, failures, end_ns, command, snapshots)
 
 
 def _calls(lines: Sequence[Line], sent: Sequence[MessageLine]) -> tuple[list[Call], dict[tuple[str, int], int]]:

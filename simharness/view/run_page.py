@@ -15,7 +15,7 @@ from simharness.view.event_states import states_of
 from simharness.view.failure_history import LISTED, failure_history
 from simharness.view.lanes import lanes
 from simharness.view.run_story import (
-    RunStory,
+    RunView,
     describe_event,
     faults_of,
     text,
@@ -26,9 +26,9 @@ from simharness.view.time_axis import seconds
 from simharness.view.window import Timeline, Window
 from simharness.view.zooming import zoomable
 
-_MOST_ROWS: Final = 60
+_MAX_ROWS: Final = 60
 """The most rows of a picture of states."""
-_MOST_FIELDS: Final = 6
+_MAX_FIELDS: Final = 6
 WIDTH: Final = 1_050
 _PICTURE_WIDTH: Final = 900
 DETAILS: Final = (
@@ -53,7 +53,7 @@ h1, h3, code, p, .causes td:last-child { overflow-wrap: anywhere; } .causes { mi
 
 
 def draw_run(  # the options of `simharness view`
-    story: RunStory,
+    story: RunView,
     kinds: KindRegistry,
     *,
     start_ns: int | None = None,
@@ -120,7 +120,7 @@ def page(
     )
 
 
-def summarise(story: RunStory) -> str:
+def summarise(story: RunView) -> str:
     """Return the run in one line."""
     scenario = story.trace.scenario
     counts = {
@@ -133,7 +133,7 @@ def summarise(story: RunStory) -> str:
     return f"Seed {scenario.seed}, {seconds(story.end_ns)} of virtual time, {said}."
 
 
-def _what_broke(story: RunStory) -> str:
+def _what_broke(story: RunView) -> str:
     again = f"<p>Run it again: <code>{text(story.replay)}</code></p>"
     if not story.failures:
         return f"<p>Nothing failed.</p>{again}"
@@ -197,15 +197,15 @@ def _beliefs(timeline: Timeline, samples: SampledStates, palette: Palette) -> st
     if not rows:
         return ""
     failed_ns = None if story.first_failure is None else story.first_failure.at_ns
-    shown = rows[:_MOST_ROWS]
-    more = f" The first {_MOST_ROWS} of {len(rows)}." if len(rows) > _MOST_ROWS else ""
+    shown = rows[:_MAX_ROWS]
+    more = f" The first {_MAX_ROWS} of {len(rows)}." if len(rows) > _MAX_ROWS else ""
     drawn = state_rows(
         shown, palette, 0, story.end_ns, failed_ns, width=WIDTH, about="The state that each peer holds for others"
     )
     return f'<p>How one peer sees another, where that changes.{more}</p>{legend(rows, palette)}<div class="wide">{drawn}</div>'
 
 
-def _fields(story: RunStory, samples: SampledStates, wanted: Sequence[str], palette: Palette) -> str:
+def _fields(story: RunView, samples: SampledStates, wanted: Sequence[str], palette: Palette) -> str:
     """Draw some fields of the snapshots, each with a row for every peer.
 
     Raises:
@@ -216,11 +216,11 @@ def _fields(story: RunStory, samples: SampledStates, wanted: Sequence[str], pale
         if name not in found:
             rule = f"no snapshot has a field {name!r} that changes; these do: {', '.join(found) or 'none'}"
             raise InputError(file="(command line)", field="--field", rule=rule)
-    chosen = [name for name in found if name in wanted] if wanted else list(found)[:_MOST_FIELDS]
+    chosen = [name for name in found if name in wanted] if wanted else list(found)[:_MAX_FIELDS]
     failed_ns = None if story.first_failure is None else story.first_failure.at_ns
     parts = []
     for name in chosen:
-        rows, about = found[name][:_MOST_ROWS], f"{name} of each peer"
+        rows, about = found[name][:_MAX_ROWS], f"{name} of each peer"
         drawn = state_rows(rows, palette, 0, story.end_ns, failed_ns, width=WIDTH, about=about)
         parts.append(f'<h3>{text(name)}</h3><div class="wide">{drawn}</div>')
     others = ", ".join(name for name in found if name not in chosen)

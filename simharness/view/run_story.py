@@ -21,9 +21,9 @@ from simharness.core.safe_repr import printable
 from simharness.simulation import simulate
 
 _WORDS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}
-_MOST_NAMES: Final = 4
-_MOST_EVIDENCE: Final = 6
-_MOST_DETAILS: Final = 300
+_MAX_NAMES: Final = 4
+_MAX_EVIDENCE: Final = 6
+_MAX_DETAILS: Final = 300
 
 MESSAGE_EVENTS: Final = ("MessageSent", "MessageReceived")
 NOT_DRAWN_AS_POINTS: Final = (*MESSAGE_EVENTS, "Operation")
@@ -53,7 +53,7 @@ class Failure(NamedTuple):
         return [line for line in self.evidence if self.at_ns is None or line.at_ns <= self.at_ns]
 
 
-class RunStory(NamedTuple):
+class RunView(NamedTuple):
     """The data of a run that its page shows."""
 
     trace: RunTrace
@@ -75,7 +75,7 @@ class RunStory(NamedTuple):
         return min(self.failures, key=lambda failure: (failure.at_ns is None, failure.at_ns or 0), default=None)
 
 
-def record_run(scenario: Scenario, kinds: KindRegistry, replay: str, limits: Limits = RUNAWAY) -> tuple[RunStory, str]:
+def record_run(scenario: Scenario, kinds: KindRegistry, replay: str, limits: Limits = RUNAWAY) -> tuple[RunView, str]:
     """Run a scenario; return what happened, and the digest of its events.
 
     Raises:
@@ -95,10 +95,10 @@ def record_run(scenario: Scenario, kinds: KindRegistry, replay: str, limits: Lim
         failures.insert(0, Failure("aborted", str(played.abort), end_ns, ()))
     trace = RunTrace(played.scenario, lines)
     messages = read_messages(calls.messages, scenario)
-    return RunStory(trace, calls.calls, messages, call_of, failures, end_ns, replay), played.digest
+    return RunView(trace, calls.calls, messages, call_of, failures, end_ns, replay), played.digest
 
 
-def calls_before(story: RunStory) -> set[int]:
+def calls_before(story: RunView) -> set[int]:
     """Return the calls that show the first failure, and all earlier ones that can have influenced them.
 
     That is Lamport's happens-before ("Time, Clocks, and the Ordering of Events in a Distributed System", 1978): a call follows the
@@ -150,13 +150,13 @@ def fault_label(mutation: Mapping[str, Any]) -> str:
 
 
 def _names(names: Sequence[str]) -> str:
-    more = len(names) - _MOST_NAMES
-    return ", ".join(names[:_MOST_NAMES]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - _MAX_NAMES
+    return ", ".join(names[:_MAX_NAMES]) + (f" and {more} more" if more > 0 else "")
 
 
 def failure_of(verdict: Verdict, lines: Sequence[Line]) -> Failure:
     """Return the failure of a verdict."""
-    evidence = verdict.evidence_near_failure(_MOST_EVIDENCE)
+    evidence = verdict.evidence_near_failure(_MAX_EVIDENCE)
     return Failure(verdict.name, claim_of(verdict), verdict.failed_at_ns, [_cited(item, lines) for item in evidence])
 
 
@@ -169,7 +169,7 @@ def _cited(item: Evidence, lines: Sequence[Line]) -> Line:
     return Line(-1, item.virtual_time_ns, host, kind, {})
 
 
-def _last_calls(story: RunStory, failure: Failure) -> Iterable[int]:
+def _last_calls(story: RunView, failure: Failure) -> Iterable[int]:
     """Return the calls that show a failure: those of its events, and for a snapshot the last one of its host before it."""
     found: dict[int, None] = {}
     for line in failure.first_evidence:
@@ -217,7 +217,7 @@ def details(event: Mapping[str, Any]) -> str:
 
 
 def _cut(words: str) -> str:
-    return words if len(words) <= _MOST_DETAILS else f"{words[:_MOST_DETAILS]}…"
+    return words if len(words) <= _MAX_DETAILS else f"{words[:_MAX_DETAILS]}…"
 
 
 def text(value: object) -> str:

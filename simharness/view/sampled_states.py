@@ -14,11 +14,11 @@ from simharness.contracts.host import KindRegistry
 from simharness.contracts.scenario import SnapshotDecl
 from simharness.core.canonical_json import readable
 from simharness.simulation import simulate
-from simharness.view.run_story import RunStory
+from simharness.view.run_story import RunView
 
 _EVENLY: Final = 300
 """Snapshots of each host, spread evenly over the run."""
-_MOST: Final = 20_000
+_MAX_SNAPSHOTS: Final = 20_000
 """The most snapshots of all hosts together."""
 _FEW: Final = 6
 """The most values of a text field that counts as a state."""
@@ -128,7 +128,7 @@ class SampledStates:
         return Row(label, spans)
 
 
-def sample_states(story: RunStory, kinds: KindRegistry, start_ns: int, end_ns: int) -> SampledStates:
+def sample_states(story: RunView, kinds: KindRegistry, start_ns: int, end_ns: int) -> SampledStates:
     """Run a scenario again, with snapshots at even distances and after each call.
 
     A live run has only the snapshots of its bundle. In a long run, only the calls between `start_ns` and `end_ns` have a snapshot.
@@ -139,10 +139,10 @@ def sample_states(story: RunStory, kinds: KindRegistry, start_ns: int, end_ns: i
             sorted({at_ns for taken in story.snapshots.values() for at_ns in taken}), story.snapshots, last_ns
         )
     calls = {call.at_ns + 1 for call in story.calls if call.at_ns < last_ns}
-    if len(calls) * len(scenario.peers) > _MOST:
+    if len(calls) * len(scenario.peers) > _MAX_SNAPSHOTS:
         calls = {at_ns for at_ns in calls if start_ns < at_ns <= end_ns + 1}
     ordered = sorted(calls | {place * last_ns // _EVENLY for place in range(_EVENLY)})
-    ordered = ordered[:: 1 + len(ordered) * len(scenario.peers) // _MOST]
+    ordered = ordered[:: 1 + len(ordered) * len(scenario.peers) // _MAX_SNAPSHOTS]
     snapshots = tuple(SnapshotDecl(at_ns=at_ns) for at_ns in ordered)
     again = replace(
         scenario,

@@ -10,7 +10,7 @@ from typing import Any, Final
 from simharness.contracts.records import ENGINE_EVENTS
 from simharness.core import canonical_json
 from simharness.core.safe_repr import printable
-from simharness.view.run_story import MESSAGE_EVENTS, RunStory, content_of, details, faults_of, tag_of
+from simharness.view.run_story import MESSAGE_EVENTS, RunView, content_of, details, faults_of, tag_of
 
 SHIVIZ_PATTERN: Final = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
 """The first line of a log for ShiViz: how its lines are to be read."""
@@ -23,7 +23,7 @@ _LONGEST_NS: Final = 1_000
 _SHOWN_AS_MESSAGES: Final = frozenset({*ENGINE_EVENTS, *MESSAGE_EVENTS})
 
 
-def chrome_trace(story: RunStory) -> str:
+def chrome_trace(story: RunView) -> str:
     """Return the run as Chrome trace JSON: a thread for each peer, a slice for each call, a flow for each message."""
     scenario = story.trace.scenario
     places = [*(peer.id for peer in scenario.peers), *(relay.id for relay in scenario.relays)]
@@ -55,7 +55,7 @@ def _event(phase: str, at_ns: int, thread: int, name: str, **more: Any) -> dict[
     return {"ph": phase, "ts": at_ns / 1_000, "pid": _RUN, "tid": thread, "name": printable(name)} | more
 
 
-def _slices(story: RunStory, threads: dict[str, int]) -> Iterator[dict[str, Any]]:
+def _slices(story: RunView, threads: dict[str, int]) -> Iterator[dict[str, Any]]:
     """Yield a slice for the calls of each host at one time. It ends before the next one, because slices must not overlap."""
     names: dict[tuple[str, int], str] = {}
     for call, says in zip(story.calls, _descriptions(story), strict=True):
@@ -69,7 +69,7 @@ def _slices(story: RunStory, threads: dict[str, int]) -> Iterator[dict[str, Any]
         yield _event("X", at_ns, threads[host], says, dur=length_ns / 1_000)
 
 
-def _flows(story: RunStory, threads: dict[str, int]) -> Iterator[dict[str, Any]]:
+def _flows(story: RunView, threads: dict[str, int]) -> Iterator[dict[str, Any]]:
     """Yield the messages as flows, the lost ones as points, and how many are on their way."""
     members = [peer.id for peer in story.trace.scenario.peers]
     changes: dict[int, int] = defaultdict(int)
@@ -89,7 +89,7 @@ def _flows(story: RunStory, threads: dict[str, int]) -> Iterator[dict[str, Any]]
         yield _event("C", at_ns, 0, "messages on their way", args={"messages": on_their_way})
 
 
-def shiviz_log(story: RunStory) -> str:
+def shiviz_log(story: RunView) -> str:
     """Return the run as a log for ShiViz: two lines for each call, its host with its vector clock, and what happened."""
     lines = [SHIVIZ_PATTERN, ""]
     clocks: list[dict[str, int]] = []
@@ -104,7 +104,7 @@ def shiviz_log(story: RunStory) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _descriptions(story: RunStory) -> list[str]:
+def _descriptions(story: RunView) -> list[str]:
     """Return what happened in each call: the received message, the events, the sent messages."""
     parts: list[list[str]] = [[] for _ in story.calls]
     for message in story.messages:

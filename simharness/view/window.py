@@ -8,7 +8,7 @@ from simharness.contracts.call_trace import Message
 from simharness.contracts.checks import Line
 from simharness.contracts.records import ENGINE_EVENTS
 from simharness.view.influences import rank_influences
-from simharness.view.run_story import Fault, RunStory, faults_of
+from simharness.view.run_story import Fault, RunView, faults_of
 
 FAR: Final = 1 << 30
 """The rank of what did not lead to the failure."""
@@ -16,7 +16,7 @@ _SHOWN: Final = 60
 """The approximate number of messages in the picture."""
 _AFTER: Final = 15
 """The number of them after the first failure."""
-_MOST: Final = 2_000
+_MAX_ITEMS: Final = 2_000
 """The most messages and events in one picture, and the most rows of the table."""
 
 
@@ -54,7 +54,7 @@ class Timeline:
     Messages that carry nothing of interest are left out, unless there are to be `segments`.
     """
 
-    def __init__(self, story: RunStory, only: Sequence[str] = (), *, segments: bool = False) -> None:
+    def __init__(self, story: RunView, only: Sequence[str] = (), *, segments: bool = False) -> None:
         self.story, self.only = story, only
         self.messages = [
             one
@@ -96,11 +96,11 @@ class Timeline:
 
     def between(self, start_ns: int, end_ns: int) -> Window:
         """Return the records between two times."""
-        messages = self.messages[bisect_left(self._sent, start_ns) : bisect_right(self._sent, end_ns)][:_MOST]
-        if len(messages) == _MOST:
+        messages = self.messages[bisect_left(self._sent, start_ns) : bisect_right(self._sent, end_ns)][:_MAX_ITEMS]
+        if len(messages) == _MAX_ITEMS:
             end_ns = messages[-1].sent_at_ns
-        events = self.events[bisect_left(self._recorded, start_ns) : bisect_right(self._recorded, end_ns)][:_MOST]
-        if len(events) == _MOST:
+        events = self.events[bisect_left(self._recorded, start_ns) : bisect_right(self._recorded, end_ns)][:_MAX_ITEMS]
+        if len(events) == _MAX_ITEMS:
             end_ns = events[-1].at_ns
         faults = [fault for fault in self.faults if fault.start_ns <= end_ns and fault.end_ns >= start_ns]
         return Window(

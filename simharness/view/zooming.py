@@ -20,7 +20,7 @@ BUTTONS: Final = (
 """The controls that zoom. The script shows them."""
 _AT_ONCE: Final = 150
 """Messages and events in one part."""
-_MOST: Final = 100_000
+_MAX_ITEMS: Final = 100_000
 """The most messages and events in one page."""
 _WIDEST: Final = 8_000_000
 """The most pixels of the whole run. Browsers place nothing beyond about 30 million."""
@@ -40,9 +40,9 @@ def zoomable(
     """
     moments = timeline.moments
     earlier, later = bisect_left(moments, first.start_ns), len(moments) - bisect_right(moments, first.end_ns)
-    later = min(later, _MOST - min(earlier, _MOST // 2))
+    later = min(later, _MAX_ITEMS - min(earlier, _MAX_ITEMS // 2))
     times = [
-        *_before(moments, first.start_ns, _MOST - later),
+        *_before(moments, first.start_ns, _MAX_ITEMS - later),
         (first.start_ns, first.end_ns),
         *_after(moments, first.end_ns, later),
     ]

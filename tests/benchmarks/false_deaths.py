@@ -25,8 +25,8 @@ from simharness.systems.swim.config import Defect
 from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster
 
 EPISODES: Final = 50
-MOST_AT_ONCE: Final = 4
-MOST_PEERS: Final = 12
+MAX_AT_ONCE: Final = 4
+MAX_PEERS: Final = 12
 
 
 class Timing(NamedTuple):
@@ -64,13 +64,13 @@ def disturbed(seed: int, defects: Sequence[Defect] = (), episodes: int = EPISODE
     """
     random = Random(seed)  # noqa: S311  # the run itself draws from its own seed
     timing = timing_of(seed)
-    ids = peer_ids(random.randint(3, MOST_PEERS))
+    ids = peer_ids(random.randint(3, MAX_PEERS))
     script: list[Mutation] = []
     next_ms = begin_ms = timing.interval
     for _ in range(episodes):
         begin_ms = next_ms
         favourite = random.randrange(len(ids))
-        for _ in range(random.randint(1, MOST_AT_ONCE)):
+        for _ in range(random.randint(1, MAX_AT_ONCE)):
             at_ms, end_ms = sorted(random.sample(range(0, timing.suspicion, 10), 2))
             first = random.choice((favourite, random.randrange(len(ids))))
             victims = (ids + ids)[first : first + random.randint(1, max(1, len(ids) // 5))]

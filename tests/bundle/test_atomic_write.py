@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.bundle.atomic_write import Aside, aside, is_hidden, remove_leftovers
+from simharness.bundle.atomic_write import TempPath, aside, is_hidden, remove_leftovers
 from simharness.bundle.output_paths import put_file
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter
@@ -40,7 +40,7 @@ def test_two_writers_of_one_place(tmp_path: Path, first: int) -> None:
 def test_what_somebody_is_writing_is_no_leftover(tmp_path: Path) -> None:
     """A later writer takes another name; a sweep of the directory spares both; each goes when its writer lets go of it."""
     final = tmp_path / "out"
-    held = Aside(final)
+    held = TempPath(final)
     with aside(final) as other:
         assert (held.path.name, other.name) == (".out.0.partial", ".out.1.partial")
         remove_leftovers(tmp_path)
@@ -74,9 +74,9 @@ def test_a_file_that_is_not_finished_leaves_nothing(tmp_path: Path) -> None:
 
 def test_a_name_that_was_given_on_is_not_removed(tmp_path: Path) -> None:
     """Once a directory stands in its place, letting go of it removes nothing, whoever has its hidden name by then."""
-    held = Aside(tmp_path / "out")
+    held = TempPath(tmp_path / "out")
     held.put(tmp_path / "out", lambda _: None)
-    successor = Aside(tmp_path / "out")
+    successor = TempPath(tmp_path / "out")
     assert successor.path == held.path
     held.close()
     assert successor.path.is_dir()
@@ -88,13 +88,13 @@ def test_a_writer_that_gives_up_takes_the_directories_away_that_it_made(tmp_path
     """Those above its place that hold nothing else by then, and none that was there before it."""
     tmp_path.joinpath("old").mkdir()
     for place, left in (("old/a/b/x", ["old"]), ("old/x", ["old"]), ("a/x", ["old"])):
-        Aside(tmp_path.joinpath(place)).close()
+        TempPath(tmp_path.joinpath(place)).close()
         assert [str(path.relative_to(tmp_path)) for path in sorted(tmp_path.rglob("*"))] == left
-    held = Aside(tmp_path.joinpath("a/b/x"))
+    held = TempPath(tmp_path.joinpath("a/b/x"))
     tmp_path.joinpath("a/mine").touch()
     held.close()
     assert sorted(path.name for path in tmp_path.joinpath("a").iterdir()) == ["mine"]
-    held = Aside(tmp_path.joinpath("c/x"))
+    held = TempPath(tmp_path.joinpath("c/x"))
     held.put(tmp_path.joinpath("c/x"), lambda _: None)
     held.close()
     assert tmp_path.joinpath("c/x").is_dir()

@@ -82,7 +82,7 @@ def test_a_host_that_crashes_during_a_message(simharness: Terminal) -> None:
     simharness.directory.joinpath("x.toml").write_text(text + crash, "utf-8")
     loaded = load(simharness.directory / "x.toml", Kinds())
     traced, plain = (
-        run_to_bundle(loaded, simharness.directory / name, Kinds(), most_messages=most)
+        run_to_bundle(loaded, simharness.directory / name, Kinds(), max_messages=most)
         for name, most in (("x", 999), ("y", 0))
     )
     assert traced.digest == plain.digest

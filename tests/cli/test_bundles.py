@@ -230,12 +230,12 @@ def test_shrink_overwrites_nothing_of_others(simharness: Terminal) -> None:
     file = simharness.write("x.toml", BREAKS)
     mine = simharness.directory.joinpath("mine.toml")
     mine.write_text("mine")
-    said = simharness("shrink", file, "--out", "mine.toml", "--most-runs", "2")
+    said = simharness("shrink", file, "--out", "mine.toml", "--max-runs", "2")
     assert (said.code, mine.read_text()) == (2, "mine")
     assert "was not written by shrink" in said.err
     assert simharness("shrink", file, "--out", file).code == 2
     assert simharness("shrink", file, "--out", "mine.toml/x").code == 2
     for _ in range(2):
-        assert simharness("shrink", file, "--out", "new.toml", "--most-runs", "2").code in (0, 3)
+        assert simharness("shrink", file, "--out", "new.toml", "--max-runs", "2").code in (0, 3)
     said = simharness("shrink", simharness.write("good.toml", HOLDS), "--out", "other.toml")
     assert said.err.startswith("file: good.toml\nfield: assertions\n")

@@ -18,7 +18,7 @@ from simharness.scenario.loader import loads
 from simharness.systems.echo.kind import KIND
 from simharness.view.lanes import lanes
 from simharness.view.run_page import page
-from simharness.view.run_story import Failure, Fault, RunStory, faults_of, record_run
+from simharness.view.run_story import Failure, Fault, RunView, faults_of, record_run
 from simharness.view.sampled_states import SampledStates
 from simharness.view.state_rows import Palette
 from simharness.view.window import Timeline
@@ -90,7 +90,7 @@ def test_a_long_run_names_the_command_that_writes_its_page(
     simharness: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The page takes two more runs. `--page` asks for it."""
-    monkeypatch.setattr(run_command, "_MOST_DISPATCHES", 10)
+    monkeypatch.setattr(run_command, "_MAX_DISPATCHES", 10)
     simharness.write("x.toml", BREAKS)
     assert "\nview         simharness view x\n" in simharness("run", "x.toml", "--out", "x").out
     assert not Path("x.html").exists()
@@ -247,7 +247,7 @@ def test_names_are_text() -> None:
         source="a", target="b", wire=Wire(evil, b""), kind=KIND, sent_at_ns=1, sent_by=0, ended_at_ns=9, lost=evil
     )
     failure = Failure(evil, evil, 5, [line])
-    story = RunStory(RunTrace(scenario, [line]), [Call("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
+    story = RunView(RunTrace(scenario, [line]), [Call("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
     samples = SampledStates([0, 5], {"a": {0: {evil: evil}, 5: {evil: "x", "view": {"b": evil}}}}, 10)
     timeline = Timeline(story)
     window = timeline.around(None, None)

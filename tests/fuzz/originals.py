@@ -21,7 +21,7 @@ from tests.documents import ROOT
 
 Tree = dict[str, bytes]
 
-_MOST_EVENTS = 60
+_MAX_EVENTS = 60
 _TAR_TYPES = {
     "directory": tarfile.DIRTYPE,
     "link": tarfile.SYMTYPE,
@@ -118,7 +118,7 @@ def bundles() -> list[Tree]:
             kinds = Kinds()
             result = run_to_bundle(load(file, kinds), Path(scratch, file.stem), kinds)
             tree = tree_of(result.bundle)
-            tree["events.ndjson"] = b"".join(tree["events.ndjson"].splitlines(keepends=True)[:_MOST_EVENTS])
+            tree["events.ndjson"] = b"".join(tree["events.ndjson"].splitlines(keepends=True)[:_MAX_EVENTS])
             found.append(resealed(tree))
         return found
 

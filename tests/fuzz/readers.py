@@ -42,7 +42,7 @@ from tests.fuzz.originals import Tree
 from tests.systems.swim.calibration.shipped import tolerances
 
 _LONGEST_S = 10
-_MOST_MEMORY = 2**30
+_MAX_MEMORY = 2**30
 _MEMORY = Path("/dev/shm")  # noqa: S108  # a file system in memory, if there is one
 _PACKED = 0.3
 """How many of the archives are packed: packing takes longer than reading."""
@@ -247,7 +247,7 @@ def main() -> int:
     signal.signal(signal.SIGVTALRM, _too_long)
     sys.addaudithook(_WRITES)
     os.environ["LANGUAGE"] = "C"  # else `argparse` looks for translations of every text in the file system
-    resource.setrlimit(resource.RLIMIT_DATA, (_MOST_MEMORY, _MOST_MEMORY))  # beyond it, a reader raises MemoryError
+    resource.setrlimit(resource.RLIMIT_DATA, (_MAX_MEMORY, _MAX_MEMORY))  # beyond it, a reader raises MemoryError
     found, keep = 0, Path(".simharness/fuzz").absolute()
     for name in args.readers or READERS:
         tried = fuzz(name, files=args.files, seconds=args.seconds, seed=args.seed, keep=keep)

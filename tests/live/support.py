@@ -5,7 +5,7 @@ from typing import Any
 
 from simharness.bundle.reader import Bundle
 from simharness.contracts.scenario import Scenario
-from simharness.core.limits import MOST_MESSAGES
+from simharness.core.limits import MAX_MESSAGES
 from simharness.live.channel import Seen
 from simharness.live.run import LiveResult, run_live
 from simharness.registry import Kinds
@@ -94,7 +94,7 @@ class Run:
         self.loaded = loaded(directory, *parts)
         self.seen, self.result = self._believable(directory)
         self.bundle = Bundle(self.result.bundle)
-        simulated = run_to_bundle(self.loaded, directory.joinpath("simulated"), Kinds(), most_messages=MOST_MESSAGES)
+        simulated = run_to_bundle(self.loaded, directory.joinpath("simulated"), Kinds(), max_messages=MAX_MESSAGES)
         self.simulated = Bundle(simulated.bundle)
 
     def _believable(self, directory: Path) -> tuple[list[Seen], LiveResult]:

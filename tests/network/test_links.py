@@ -11,7 +11,7 @@ from simharness.contracts.delay import Delay
 from simharness.contracts.links import Occupancy
 from simharness.contracts.mutations import Heal, LossBurst, Partition
 from simharness.contracts.network import Arrive, Drop
-from simharness.network.link import Leg
+from simharness.network.link import Link
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import MS, S, arrive, brief, drop, link, refs, scenario
 from tests.network.generate import DIRECT, play, script
@@ -145,7 +145,7 @@ def test_only_peers_are_reachable(target: str) -> None:
     assert LinkNetwork(scenario()).send(target, target, 1, 0) == Drop("no_route")
 
 
-def _state(leg: Leg) -> tuple[int, ...]:
+def _state(leg: Link) -> tuple[int, ...]:
     return leg._last_send_ns, leg._last_arrive_ns, leg._wire_free_ns, leg._state, leg._since_ns
 
 
@@ -158,7 +158,7 @@ def test_refused_sends_change_nothing(rng: Random, steps: int) -> None:
     calls = script(rng, steps, relayed=False, faults=False)
     now = play(network, calls)[-1][0]
     network.apply_mutation(LossBurst(at_ns=now, links=refs(*DIRECT), prob_ppm=10**6, duration_ns=1), now)
-    legs = [leg for row in network._routes.values() for leg in row.values() if isinstance(leg, Leg)]
+    legs = [leg for row in network._routes.values() for leg in row.values() if isinstance(leg, Link)]
     states = [_state(leg) for leg in legs]
     assert len(states) == len(DIRECT)
     for pair in DIRECT:

@@ -11,7 +11,7 @@ from simharness.contracts.links import LinkPolicy
 from simharness.contracts.mutations import BandwidthDrop, Heal, LatencySpike, LossBurst, Partition, RelayBuffer
 from simharness.contracts.network import Arrive, Drop, SendOutcome
 from simharness.core.rng import Root
-from simharness.network.link import Leg
+from simharness.network.link import Link
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import MS, S, arrive, link, refs, relay, scenario
 
@@ -21,7 +21,7 @@ WINDOWS = st.lists(st.tuples(st.integers(0, 8), st.integers(0, 12), st.integers(
 @given(steps=WINDOWS, ahead=st.integers(0, 12))
 def test_effects_equal_a_plain_list(steps: list[tuple[int, int, int]], ahead: int) -> None:
     """Ruling N16: the latest applied of the active effects wins, floors take the maximum; what has ended is forgotten."""
-    leg = Leg("a", "b", LinkPolicy(), Root(0), from_host=True)
+    leg = Link("a", "b", LinkPolicy(), Root(0), from_host=True)
     applied, now = [], 0
     for gap, duration, value in steps:
         now += gap

@@ -11,12 +11,12 @@ from hypothesis import seed as with_seed
 from simharness.properties import session_options
 from simharness.properties.failures import PropertyFailedError
 from simharness.properties.profiles import DEV
-from simharness.properties.session_options import Ledger, Options
+from simharness.properties.session_options import Options, PropertyStats
 
 REPO = Path(__file__).parents[2]
 
 
-def explore(machine, *, profile=DEV, **options) -> tuple[Ledger, PropertyFailedError | None]:
+def explore(machine, *, profile=DEV, **options) -> tuple[PropertyStats, PropertyFailedError | None]:
     """Run a machine to the end of its budget under a session of its own."""
     chosen = Options(profile=profile, **{"seed": 0, **options})
     with session_options.using(chosen) as own:

@@ -41,8 +41,8 @@ from simharness.properties.coverage import check_counter, count, fixed_counters,
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS
-from simharness.properties.session_options import Ledger
-from simharness.properties.stepwise_run import DrivenRun
+from simharness.properties.session_options import PropertyStats
+from simharness.properties.stepwise_run import Simulation
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin.summary import (
     added_up,
@@ -76,7 +76,7 @@ def stage(config):
 
 def counted(base, *mutations):
     """Return the counters of a run of five seconds with these mutations."""
-    run = DrivenRun(base, KINDS, (), Effects())
+    run = Simulation(base, KINDS, (), Effects())
     for mutation in mutations:
         run.advance(mutation.at_ns)
         run.inject(mutation)
@@ -287,7 +287,7 @@ def test_a_vacuous_property_is_noticed():
 )
 def test_many_examples_without_a_verdict_are_mentioned(decided, inconclusive, mentioned):
     """Faults may end an example before it is decided."""
-    ledger = Ledger()
+    ledger = PropertyStats()
     ledger.counters.update(
         {"precondition:my.checks:one_holder": decided, "inconclusive:my.checks:one_holder": inconclusive}
     )
@@ -322,7 +322,7 @@ def test_a_fault_counts_once():
 
 def test_workers_add_up():
     """One property seen by two workers is one row with the sums."""
-    one, two = Ledger(), Ledger()
+    one, two = PropertyStats(), PropertyStats()
     one.examples, two.examples = 3, 4
     one.counters.update(partition=2)
     two.counters.update(partition=1, heal=5)

@@ -68,11 +68,11 @@ def test_a_failure_is_reported_before_it_shrinks() -> None:
     assert last.duration_ns < first.duration_ns
 
 
-@pytest.mark.parametrize(("most_runs", "is_stopped"), [(5, True), (1_000, False)])
+@pytest.mark.parametrize(("max_runs", "is_stopped"), [(5, True), (1_000, False)])
 def test_shrinking_says_when_it_stops_at_its_limit(
-    monkeypatch: pytest.MonkeyPatch, most_runs: int, is_stopped: bool
+    monkeypatch: pytest.MonkeyPatch, max_runs: int, is_stopped: bool
 ) -> None:
-    monkeypatch.setattr(shrink_failure, "MOST_RUNS", most_runs)
+    monkeypatch.setattr(shrink_failure, "MAX_RUNS", max_runs)
     assert ("shrinking stopped at its limit" in str(explore(Lossy)[1])) == is_stopped
 
 

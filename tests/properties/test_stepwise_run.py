@@ -14,7 +14,7 @@ from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.properties.faults import FAULTS
 from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import examples_of_machine
-from simharness.properties.stepwise_run import DrivenRun
+from simharness.properties.stepwise_run import Simulation
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
@@ -46,7 +46,7 @@ def test_driving_gives_what_the_file_gives(whole, pauses):
     import msgspec
 
     start = msgspec.structs.replace(whole, mutations=())
-    run = DrivenRun(start, KINDS, ())
+    run = Simulation(start, KINDS, ())
     waiting = list(whole.mutations)
     stops = sorted({mutation.at_ns for mutation in waiting} | {sum(pauses[:n]) * MS for n in range(len(pauses))})
     for stop in stops:
@@ -63,7 +63,7 @@ def test_driving_gives_what_the_file_gives(whole, pauses):
 
 def test_the_file_lasts_as_long_as_the_run():
     """`duration_ns` is the time reached, at least one tick; open windows end with the run."""
-    run = DrivenRun(base(), KINDS, (NoFlapWhileProbesOk.each_peer(from_ms=100),))
+    run = Simulation(base(), KINDS, (NoFlapWhileProbesOk.each_peer(from_ms=100),))
     fresh = run.scenario("x")
     assert (fresh.duration_ns, fresh.assertions[0].window_start_ns) == (50 * MS, 50 * MS)
     run.advance(1_234 * MS)
@@ -77,7 +77,7 @@ def test_the_file_lasts_as_long_as_the_run():
 
 def test_a_deadline_beyond_the_end_extends_the_run():
     """The file reaches the latest deadline, so that the loader takes it; the run goes on to there."""
-    run = DrivenRun(
+    run = Simulation(
         base(), KINDS, (PeerDetectedDeadWithin.each_kill(within_ms=9_000), AllAliveAt(at_ns=1, peers=("a", "b")))
     )
     run.advance(1_000 * MS)
@@ -91,7 +91,7 @@ def test_a_deadline_beyond_the_end_extends_the_run():
 
 def test_snapshots_after_the_end_are_left_out():
     """Declared snapshots beyond the end never happen, and the file does not ask for them."""
-    run = DrivenRun(base(swim_meshes(snapshot_every_ms=400)), KINDS, ())
+    run = Simulation(base(swim_meshes(snapshot_every_ms=400)), KINDS, ())
     run.advance(900 * MS)
     run.snapshot(900 * MS)
     played = run.finish("x")
@@ -101,12 +101,12 @@ def test_snapshots_after_the_end_are_left_out():
 
 def test_the_quiet_phase():
     """Faults end, timed ones are waited for, snapshots come every second, and templates learn when it began."""
-    run = DrivenRun(base(), KINDS, (ConvergenceAfter.in_quiet_phase(within_ms=20_000),))
+    run = Simulation(base(), KINDS, (ConvergenceAfter.in_quiet_phase(within_ms=20_000),))
     assert run.scenario("x").assertions == ()
     run.advance(NS_PER_S)
     run.inject(Partition(at_ns=NS_PER_S, peers_a=("a",), peers_b=("b", "c")))
     run.advance(6 * NS_PER_S)
-    run.calm_down(20 * NS_PER_S)
+    run.heal_all(20 * NS_PER_S)
     played = run.finish("x")
     assert [kind_of(mutation) for mutation in played.scenario.mutations] == ["partition", "heal"]
     expected = ConvergenceAfter(after_ns=6 * NS_PER_S, within_ns=20 * NS_PER_S, peers=("a", "b", "c"))
@@ -120,12 +120,12 @@ def test_a_base_with_mutations_is_refused():
     """Rules inject faults; a base that brings its own would be in nobody's book."""
     whole = find(scenarios(meshes(), faults=swarm("peer_kill")), lambda drawn: drawn.mutations)
     with pytest.raises(InputError, match="the base has none"):
-        DrivenRun(whole, KINDS, ())
+        Simulation(whole, KINDS, ())
 
 
 def test_a_disagreement_is_seen():
     """Post-run and streaming verdicts are compared by outcome, and by time and record of the evidence."""
-    run = DrivenRun(base(meshes(peers=2)), KINDS, (EventCount(event_kind="EchoReceived", max=3),))
+    run = Simulation(base(meshes(peers=2)), KINDS, (EventCount(event_kind="EchoReceived", max=3),))
     run.advance(NS_PER_S)
     played = run.finish("x")
     late, early = played.verdicts, stream(played.scenario, played.records, played.termination)
@@ -149,7 +149,7 @@ def test_stream_and_bundle_agree_on_the_examples_of_the_library(name):
 
 def test_the_first_difference_is_shown():
     """Two runs that differ are shown at the first line that does, or where one of them ends."""
-    run = DrivenRun(base(meshes(peers=2)), KINDS, ())
+    run = Simulation(base(meshes(peers=2)), KINDS, ())
     run.advance(NS_PER_S)
     records = run.finish("x").records
     assert first_difference(records, records) is None

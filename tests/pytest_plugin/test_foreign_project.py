@@ -18,7 +18,7 @@ OUR_MODULES = {"simharness", *(f"simharness.pytest_plugin{name}" for name in (""
 """The plugin imports these at the start of pytest."""
 SMALL_STANDARD_MODULES = {"hmac", "secrets"}
 """It imports these too, unless another plugin has done so."""
-MOST_ADDED_CALLS_PERCENT = 5
+MAX_ADDED_CALLS_PERCENT = 5
 """The plugin may add so many function calls to that start."""
 
 
@@ -91,4 +91,4 @@ def test_the_start_costs_next_to_nothing(installed, tmp_path):
     start()  # the first start fills the caches of byte code
     (modules, calls), (modules_without, calls_without) = start(), start("-p", "no:simharness")
     assert modules - modules_without - SMALL_STANDARD_MODULES == OUR_MODULES
-    assert 100 * (calls - calls_without) < MOST_ADDED_CALLS_PERCENT * calls_without
+    assert 100 * (calls - calls_without) < MAX_ADDED_CALLS_PERCENT * calls_without

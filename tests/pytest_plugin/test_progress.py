@@ -11,7 +11,7 @@ from hypothesis import find
 
 from simharness import meshes
 from simharness.properties.failures import Failure, folder
-from simharness.properties.session_options import Ledger, Options, Session
+from simharness.properties.session_options import Options, PropertyStats, Session
 from simharness.pytest_plugin.progress import TerminalObserver
 
 
@@ -35,7 +35,7 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     session = Session(Options(seed=1, directory=str(tmp_path)))
     config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
     observer = TerminalObserver(config, session)
-    ledger = Ledger()
+    ledger = PropertyStats()
     ledger.examples, ledger.virtual_ns = 7, 9_000_000_000
     ledger.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "partition": 1})
     scenario = find(meshes("echo", peers=2), lambda _: True)

@@ -38,8 +38,8 @@ assertions = [{ kind = "event_count", event_kind = "DropOnSend", max = 0 }]
 """
 
 
-def _explain(scenario: Scenario, most_runs: int = 400) -> tuple[list[tuple[str, list[str]]], Explanation]:
-    found = explain(scenario, Kinds(), most_runs)
+def _explain(scenario: Scenario, max_runs: int = 400) -> tuple[list[tuple[str, list[str]]], Explanation]:
+    found = explain(scenario, Kinds(), max_runs)
     return needed_faults(found), found
 
 

@@ -243,7 +243,7 @@ def test_a_check_without_a_stable_answer_is_refused(monkeypatch: pytest.MonkeyPa
 
 def test_budget() -> None:
     """When the runs are used up the best so far is returned, and is said not to be a minimum."""
-    shrunk = shrink(noisy(), most_runs=6)
+    shrunk = shrink(noisy(), max_runs=6)
     assert not shrunk.complete
     assert shrunk.runs <= 6
     assert len(emit(shrunk.scenario)) <= len(emit(noisy()))

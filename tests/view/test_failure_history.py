@@ -4,7 +4,7 @@ import simharness as sim
 from simharness.contracts.call_trace import Call
 from simharness.contracts.checks import Line, RunTrace
 from simharness.view.failure_history import failure_history
-from simharness.view.run_story import Failure, RunStory
+from simharness.view.run_story import Failure, RunView
 from simharness.view.sampled_states import SampledStates
 from simharness.view.window import Timeline
 from tests.documents import ROOT
@@ -19,7 +19,7 @@ def test_what_happened_to_the_same_order_elsewhere() -> None:
         ("a", {"kind": "Answered", "order": "a-7"}),
     ]
     lines = [Line(at, at, host, event["kind"], event) for at, (host, event) in enumerate(said)]
-    story = RunStory(
+    story = RunView(
         trace=RunTrace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call(host, at, (0,) if at == 3 else ()) for at, (host, _) in enumerate(said)],
         messages=(),

@@ -4,7 +4,7 @@ import simharness as sim
 from simharness.contracts.call_trace import Call
 from simharness.contracts.checks import Line, RunTrace
 from simharness.view.influences import rank_influences
-from simharness.view.run_story import Failure, RunStory
+from simharness.view.run_story import Failure, RunView
 from tests.documents import ROOT
 
 
@@ -17,7 +17,7 @@ def test_rare_records_come_before_periodic_ones() -> None:
     ]
     events.append({"kind": "Lost", "index": 3})
     lines = [Line(at, at, "a", str(event["kind"]), event) for at, event in enumerate(events)]
-    story = RunStory(
+    story = RunView(
         trace=RunTrace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
         messages=(),

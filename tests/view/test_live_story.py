@@ -19,7 +19,7 @@ FILE = "scenarios/raft/forgotten_vote.toml"
 def test_it_tells_what_a_repeated_run_tells(tmp_path: Path) -> None:
     """A simulated run is read like a live one, and compared with the run itself: the same messages, and the same causes."""
     loaded = load(FILE, Kinds())
-    run_to_bundle(loaded, tmp_path / "out", Kinds(), most_messages=1_000)
+    run_to_bundle(loaded, tmp_path / "out", Kinds(), max_messages=1_000)
     read = read_live_run(Bundle(tmp_path / "out"), loaded.scenario, "")
     repeated, _ = record_run(loaded.scenario, Kinds(), "")
 
@@ -46,7 +46,7 @@ def test_it_tells_what_a_repeated_run_tells(tmp_path: Path) -> None:
 def test_a_malformed_message_is_refused(line: bytes, tmp_path: Path) -> None:
     """Anyone can edit a bundle."""
     loaded = load(FILE, Kinds())
-    run_to_bundle(loaded, tmp_path / "out", Kinds(), most_messages=1_000)
+    run_to_bundle(loaded, tmp_path / "out", Kinds(), max_messages=1_000)
     (tmp_path / "out" / MESSAGES).write_bytes(line + b"\n")
     with pytest.raises(InputError) as refused:
         read_live_run(Bundle(tmp_path / "out"), loaded.scenario, "")

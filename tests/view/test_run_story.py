@@ -3,7 +3,7 @@
 import simharness as sim
 from simharness.contracts.call_trace import Call
 from simharness.contracts.checks import Line, RunTrace
-from simharness.view.run_story import Failure, RunStory, calls_before
+from simharness.view.run_story import Failure, RunView, calls_before
 from tests.documents import ROOT
 
 
@@ -14,7 +14,7 @@ def test_many_ways_to_the_same_call() -> None:
         Call(name, at_ns, (2 * at_ns - 2, 2 * at_ns - 1) if at_ns else ()) for at_ns in range(500) for name in names
     ]
     shown = Line(0, 499, "a", "Failed", {"kind": "Failed"})
-    story = RunStory(
+    story = RunView(
         trace=RunTrace(sim.load(ROOT / "scenarios/raft/healthy.toml"), [shown]),
         calls=calls,
         messages=(),

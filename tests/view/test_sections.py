@@ -3,7 +3,7 @@
 import simharness as sim
 from simharness.contracts.checks import Line, RunTrace
 from simharness.view.run_page import page
-from simharness.view.run_story import Failure, RunStory
+from simharness.view.run_story import Failure, RunView
 from simharness.view.sampled_states import SampledStates
 from simharness.view.window import Timeline
 from tests.documents import ROOT
@@ -15,7 +15,7 @@ def drawn(*only: str) -> str:
     """Return the page of a run in which every peer changes its mind about every other, and stage-2 fails for stage-1."""
     scenario = sim.load(ROOT / "scenarios/reproduction/gossip_flap.toml")
     line = Line(0, 5, "stage-2", "SwimTransition", {"kind": "SwimTransition", "peer": "stage-1", "to": "Suspect"})
-    story = RunStory(RunTrace(scenario, [line]), (), (), {}, [Failure("a0", "", 5, [line])], 10, "")
+    story = RunView(RunTrace(scenario, [line]), (), (), {}, [Failure("a0", "", 5, [line])], 10, "")
     views = {
         host: {
             at: {"view": {peer: state for peer in ALL if peer != host}} for at, state in ((0, "Alive"), (5, "Suspect"))

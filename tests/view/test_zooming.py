@@ -38,7 +38,7 @@ def test_each_message_is_in_one_part(monkeypatch: pytest.MonkeyPatch) -> None:
     sent = [at for _, _, markup in parts for at in re.findall(r"<title>\S+ from \w+ to \w+, sent (\d+\.\d+) s", markup)]
     assert sorted(f"{at} s" for at in sent) == sorted(seconds(message.sent_at_ns) for message in story.messages)
     assert "This page holds" not in whole
-    monkeypatch.setattr(zooming, "_MOST", 100)
+    monkeypatch.setattr(zooming, "_MAX_ITEMS", 100)
     less = draw_run(story, Kinds())
     assert len(parts_of(less)) < len(parts)
     assert "This page holds" in less

@@ -32,7 +32,7 @@ _TYPE_POINTER: Final = object.__basicsize__ - ctypes.sizeof(ctypes.c_void_p)
 """Offset of the type in each object: it is the last field of the header."""
 _NO_HASH: Final = -1
 _FIRST_NUMBER: Final = 1 << 20
-_LEAST_KEPT: Final = 1_000
+_MIN_KEPT: Final = 1_000
 _OWN_REFERENCES: Final = 2
 """References of this module to an object that it keeps: one in `_KeptNumber`, and one for the call of `getrefcount`."""
 _qualified_name: Final[Callable[[type], str]] = vars(type)["__qualname__"].__get__
@@ -57,7 +57,7 @@ class _KeptNumber:
 _numbers: dict[int, _WeakNumber | _KeptNumber] = {}
 _kept: dict[int, _KeptNumber] = {}
 _next_number = [count(1)]
-_most_kept = [_LEAST_KEPT]
+_most_kept = [_MIN_KEPT]
 
 
 def hash_by_number(self: object, /) -> int:
@@ -90,7 +90,7 @@ def _release_unused() -> None:
     """Release the objects that only this module refers to."""
     unused = [address for address, kept in _kept.items() if sys.getrefcount(kept.target) <= _OWN_REFERENCES]
     released = [(_numbers.pop(address), _kept.pop(address)) for address in unused]
-    _most_kept[0] = max(_LEAST_KEPT, 2 * len(_kept))
+    _most_kept[0] = max(_MIN_KEPT, 2 * len(_kept))
     released.clear()  # only now, because finalizers may hash objects
 
 

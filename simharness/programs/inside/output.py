@@ -15,8 +15,8 @@ from simharness.core.tagged_values import OBJECT_TAG, tagged
 _ADDRESS: Final = re.compile(r"\b0x[0-9a-fA-F]{6,}\b")
 _HEX_NUMBER: Final = re.compile(r"0x[0-9a-fA-F]+")
 _OBJECT_TEXT: Final = re.compile(r"<.* at 0x\.\.\.>")
-_LEAST: Final = -(2**63)
-_MOST: Final = 2**64 - 1
+_MIN_INTEGER: Final = -(2**63)
+_MAX_INTEGER: Final = 2**64 - 1
 
 
 class EventLog:
@@ -77,7 +77,7 @@ class EventLog:
         if isinstance(value, str):
             text = str.__str__(value)  # of a member of an enum, its value
             return text if _HEX_NUMBER.fullmatch(text) else self.text(text)  # a number alone is an id, not an address
-        if isinstance(value, numbers.Integral) and _LEAST <= int(value) <= _MOST:
+        if isinstance(value, numbers.Integral) and _MIN_INTEGER <= int(value) <= _MAX_INTEGER:
             return int(value)
         if (table := tagged(value)) is not None:
             return table

@@ -22,7 +22,7 @@ ROUNDS: Final = 1_000
 A program that polls then sees time pass.
 """
 ROUNDS_COST_NS: Final = 1_000_000
-MOST_ROUNDS_COST_NS: Final = 16_000_000
+MAX_ROUNDS_COST_NS: Final = 16_000_000
 """The cost doubles up to this limit while the program runs without waiting. So a loop that runs for 100 ms soon ends."""
 
 
@@ -156,7 +156,7 @@ class ThreadScheduler:
         is_busy = self._rounds >= ROUNDS
         if is_busy:
             goes_on = now_ns == self._busy_until_ns
-            self._rounds_cost_ns = min(2 * self._rounds_cost_ns, MOST_ROUNDS_COST_NS) if goes_on else ROUNDS_COST_NS
+            self._rounds_cost_ns = min(2 * self._rounds_cost_ns, MAX_ROUNDS_COST_NS) if goes_on else ROUNDS_COST_NS
             self.work(self._rounds_cost_ns)
             self._busy_until_ns = self.surroundings.now_ns
         return is_busy

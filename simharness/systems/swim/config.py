@@ -142,7 +142,7 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 
 ALIASES: Final = {"indirect_probes": "indirect_ping_fanout", "retransmit_mult": "gossip_lambda"}
-_LEAST_TICKS: Final = {
+_MIN_TICKS: Final = {
     "probe_interval_ns": 1,
     "probe_timeout_ns": 1,
     "suspicion_timeout_ns": 1,
@@ -150,7 +150,7 @@ _LEAST_TICKS: Final = {
     "join_at_ns": 0,
     "leave_at_ns": 1,
 }
-_LEAST_COUNT: Final = {
+_MIN_COUNT: Final = {
     "indirect_ping_fanout": 1,
     "gossip_lambda": 1,
     "max_piggyback": 1,
@@ -159,7 +159,7 @@ _LEAST_COUNT: Final = {
 }
 _OTHERS: Final = ("seeds", "names", "metadata", "probe_mode", "profile", "defects", "lifeguard")
 _LIFEGUARD_BOUNDS: Final = {"max_health_score": (0, 64), "max_suspicion_factor": (1, 1_000), "confirmations": (0, 16)}
-FIELDS: Final = (*_LEAST_TICKS, *_LEAST_COUNT, *_OTHERS)
+FIELDS: Final = (*_MIN_TICKS, *_MIN_COUNT, *_OTHERS)
 """Every field of the table, by its canonical name."""
 
 Resolved = dict[str, object]
@@ -182,13 +182,13 @@ def resolve(
     """
     check = _Check(raw)
     base = PROFILES[check.choice("profile", tuple(PROFILES), "current")]
-    for field, least in _LEAST_TICKS.items():
+    for field, least in _MIN_TICKS.items():
         rule = f"must be an integer number of nanoseconds, a whole multiple of the tick ({tick_period_ns} ns)"
         rule += ", at least one tick" * (least > 0)
         default = base.ticks.get(field)
         default_ns = None if default is None else default * tick_period_ns
         check.integer(field, rule, default_ns, least=least * tick_period_ns, step=tick_period_ns)
-    for field, least in _LEAST_COUNT.items():
+    for field, least in _MIN_COUNT.items():
         rule = f"must be an integer of at least {least} and at most 2**63-1"
         check.integer(field, rule, base.counts.get(field, 0), least=least)
     check.derived_durations(tick_period_ns)

@@ -267,4 +267,4 @@ def smallest(scenario: Scenario, by: str) -> Scenario:
     """Shrink a run in which the assertion `by` fails, or that is aborted."""
     kept = tuple([one for one in scenario.assertions if one.__struct_config__.tag == by])
     alone = msgspec.structs.replace(scenario, assertions=kept)
-    return Shrinker(alone, KINDS, most_runs=_SHRINKING_RUNS).run().scenario
+    return Shrinker(alone, KINDS, max_runs=_SHRINKING_RUNS).run().scenario

@@ -42,9 +42,9 @@ LEFT_AFTER_MS: Final = 300
 """So long after the last fault every worker that was told to end has ended."""
 QUIET_AFTER_MS: Final = 700
 QUIET_WITHIN_MS: Final = 900
-LEAST_STEPS: Final = 8
+MIN_STEPS: Final = 8
 
-MOST_WORKERS: Final = 12
+MAX_WORKERS: Final = 12
 _WEIGHTS: Final = (6, 12, 14, 14, 10, 6, 4, 3, 2, 2, 2, 2)
 """By number of workers: a ring's messages grow with its square."""
 
@@ -72,7 +72,7 @@ class Mix(msgspec.Struct, frozen=True, kw_only=True):
     """Fault kinds that are always on; none: every kind is on with probability 1/2."""
     workers: tuple[int, ...] = ()
     """Numbers of workers to choose from; none: 1 to `most_workers`, by weight."""
-    most_workers: int = MOST_WORKERS
+    most_workers: int = MAX_WORKERS
     table: Mapping[str, Any] = {}
     """Fields that every job has."""
     start_ms: tuple[int, ...] = (0, 100, 100, 100)
@@ -109,7 +109,7 @@ def scenario_of(case: Case, mix: Mix = EVERYTHING, stream: Draws | None = None) 
         job,
         name=case.name,
         mutations=(*faults, *_restoration((HUB, *names), faults, settled_ns)),
-        assertions=(*SIX_INVARIANTS, TrainProgress(after_ns=after_ns, within_ns=within_ns, min_steps=LEAST_STEPS)),
+        assertions=(*SIX_INVARIANTS, TrainProgress(after_ns=after_ns, within_ns=within_ns, min_steps=MIN_STEPS)),
     )
 
 

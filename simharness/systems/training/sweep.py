@@ -19,16 +19,16 @@ from simharness.systems.training.checks.update import TrainUpdateMatchesReferenc
 from simharness.systems.training.config import POLICIES, STRATEGIES, Policy, Strategy
 from simharness.systems.training.coverage import covered, missing
 from simharness.systems.training.report.first_failure import aborted, ended
-from simharness.systems.training.report.report_schema import MOST_RATIO_PPM
+from simharness.systems.training.report.report_schema import MAX_RATIO_PPM
 from simharness.systems.training.schedules import EVERYTHING, Case, Mix, scenario_of
 
 TWICE_EVERY: Final = 20
 """One seed in twenty is run twice, and must give one digest; all are with `twice`."""
 
-MOST_UNDISCRIMINATING_PERCENT: Final = 20
+MAX_UNDISCRIMINATING_PERCENT: Final = 20
 """The greatest share of runs with several workers that may lack a step that could show a wrong weighting."""
 
-LEAST_SEEDS: Final = 200
+MIN_SEEDS: Final = 200
 """Of fewer seeds coverage is not asked: in 500 seeds each stretch of 150 met every counter, of 100 one in nine did not (G16)."""
 
 _SEVERAL: Final = 2
@@ -90,7 +90,7 @@ def replay_of(case: Case, space: Space) -> str:
 
 
 def judged(played: Run) -> Row:
-    """Return what came of a run. Its `ratio_ppm` stops at `MOST_RATIO_PPM`: a wrong weighting is some 1e14 tolerances off.
+    """Return what came of a run. Its `ratio_ppm` stops at `MAX_RATIO_PPM`: a wrong weighting is some 1e14 tolerances off.
 
     One whose only Inconclusive is that no step discriminated counts as a Pass: how many may is asked of the batch. Of one that was
     stopped it is what came until then, and first what stopped it.
@@ -114,7 +114,7 @@ def judged(played: Run) -> Row:
         "steps": len(update.steps),
         "discriminating": discriminating,
         "rollbacks": counts["rollback"],
-        "ratio_ppm": min(MOST_RATIO_PPM, max((step.worst.ratio_ppm for step in update.steps), default=0)),
+        "ratio_ppm": min(MAX_RATIO_PPM, max((step.worst.ratio_ppm for step in update.steps), default=0)),
         "counters": dict(sorted(counts.items())),
         "digest": digest,
     }
@@ -186,13 +186,13 @@ class Totals:
     @property
     def asked(self) -> bool:
         """Whether there are enough seeds to ask for coverage."""
-        return self.seeds >= LEAST_SEEDS
+        return self.seeds >= MIN_SEEDS
 
     @property
     def coverage(self) -> str:
         """Return the lines about coverage."""
         if not self.asked:
-            return f"too few runs to ask for coverage: {self.seeds} seeds of the {LEAST_SEEDS} from which on every counter is due"
+            return f"too few runs to ask for coverage: {self.seeds} seeds of the {MIN_SEEDS} from which on every counter is due"
         return "; ".join(self.uncovered) or "every required counter was met"
 
     @property
@@ -202,7 +202,7 @@ class Totals:
             return ()
         zero = [f"no {name} ({strategy})" for strategy, names in self.zero_counters().items() for name in names]
         share = f"{self.discriminating} of {self.several} runs with several workers discriminate, at least "
-        share += f"{100 - MOST_UNDISCRIMINATING_PERCENT} % must"
+        share += f"{100 - MAX_UNDISCRIMINATING_PERCENT} % must"
         return (*zero, *(() if self.discriminates_enough else (share,)))
 
     @property
@@ -219,7 +219,7 @@ class Totals:
     @property
     def discriminates_enough(self) -> bool:
         """Whether enough of the runs with several workers could have shown a wrong weighting."""
-        return (self.several - self.discriminating) * 100 <= MOST_UNDISCRIMINATING_PERCENT * self.several
+        return (self.several - self.discriminating) * 100 <= MAX_UNDISCRIMINATING_PERCENT * self.several
 
 
 def report(totals: Totals) -> Mapping[str, Any]:

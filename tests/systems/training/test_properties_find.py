@@ -38,7 +38,7 @@ def test_a_defect_is_found_and_its_file_replays(base: Any, strategy: str, defect
     found = with_file(Found(runs=1, by=caught_by, scenario=failure.toml()), failure.digest)
     assert found.problems == ()
     kept = tuple([one for one in failure.scenario.assertions if one.__struct_config__.tag == caught_by])
-    small = Shrinker(msgspec.structs.replace(failure.scenario, assertions=kept), KINDS, most_runs=40).run()
+    small = Shrinker(msgspec.structs.replace(failure.scenario, assertions=kept), KINDS, max_runs=40).run()
     assert small.scenario.mutations == ()
     assert small.failure.signature.kind == caught_by
 

@@ -21,11 +21,11 @@ from simharness.systems.training.commands import sweep as training_sweep
 from simharness.systems.training.config import STRATEGIES
 from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.reference.update import Worst
-from simharness.systems.training.report.report_schema import MOST_RATIO_PPM, SweepRow
+from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, SweepRow
 from simharness.systems.training.report.step_table import step_of
 from simharness.systems.training.schedules import KINDS as FAULTS
-from simharness.systems.training.schedules import MOST_WORKERS, Case, Mix, scenario_of
-from simharness.systems.training.sweep import LEAST_SEEDS, Row, Space, Totals, judged, report, row_of
+from simharness.systems.training.schedules import MAX_WORKERS, Case, Mix, scenario_of
+from simharness.systems.training.sweep import MIN_SEEDS, Row, Space, Totals, judged, report, row_of
 
 KINDS: Final = Kinds()
 SMALL: Final = Space(most_workers=2)
@@ -55,7 +55,7 @@ def test_the_space() -> None:
     scenarios = [scenario_of(Case(seed, "ring", "own")) for seed in range(150)]
     counts = [len(scenario.peers) - 1 for scenario in scenarios]
     assert min(counts) == 1
-    assert max(counts) == MOST_WORKERS
+    assert max(counts) == MAX_WORKERS
     assert sum(count <= 5 for count in counts) > 100
     for scenario in scenarios:
         table = scenario.peers[0].kind_config
@@ -207,14 +207,14 @@ def batch(seeds: int, **fields: Any) -> Totals:
 
 def test_coverage_is_asked_of_enough_seeds() -> None:
     """Ruling G16: from 200 seeds on each required counter is due, and four of five runs discriminate; below, that is said."""
-    met = batch(LEAST_SEEDS)
+    met = batch(MIN_SEEDS)
     assert (met.doubts, met.coverage) == ((), "every required counter was met")
-    few = batch(LEAST_SEEDS - 1, counters={}, discriminating=0)
+    few = batch(MIN_SEEDS - 1, counters={}, discriminating=0)
     assert few.doubts == ()
     assert few.coverage == "too few runs to ask for coverage: 199 seeds of the 200 from which on every counter is due"
-    zero = batch(LEAST_SEEDS, counters=dict.fromkeys(REQUIRED, 1) | {"rollback": 0})
+    zero = batch(MIN_SEEDS, counters=dict.fromkeys(REQUIRED, 1) | {"rollback": 0})
     assert zero.doubts == ("no rollback (ps)",)
-    blind = batch(LEAST_SEEDS, discriminating=0)
+    blind = batch(MIN_SEEDS, discriminating=0)
     assert blind.doubts == ("0 of 200 runs with several workers discriminate, at least 80 % must",)
     assert batch(2, outcome="Inconclusive").doubts == ("2 runs are Inconclusive",)
     assert report(zero)["doubts"] == zero.doubts
@@ -277,11 +277,11 @@ def test_a_gross_bug_is_a_row(
     assert (row["outcome"], row["failed"][0], row["ratio_ppm"]) == (
         "Fail",
         "train_update_matches_reference",
-        MOST_RATIO_PPM,
+        MAX_RATIO_PPM,
     )
     assert msgspec.convert({**row}, SweepRow).ratio_words == "at least 9.22e+12"
     assert main([*words, "--out", str(file), "--json"]) == 1
-    assert parse(capsys.readouterr().out)["worst_ratio_ppm"] == MOST_RATIO_PPM == 2**63 - 1
+    assert parse(capsys.readouterr().out)["worst_ratio_ppm"] == MAX_RATIO_PPM == 2**63 - 1
     assert file.read_bytes() == written
 
 

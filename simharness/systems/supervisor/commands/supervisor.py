@@ -25,7 +25,7 @@ from simharness.systems.supervisor.world.params import SHAPES
 from simharness.systems.supervisor.world.runner import run as run_seed
 from simharness.systems.supervisor.world.trace import last_lines
 
-_MOST_SHOWN: Final = 10
+_MAX_SHOWN: Final = 10
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -154,7 +154,7 @@ def _report(args: argparse.Namespace, task: Task, tally: Tally, seconds: int = 0
         return code
     verdict = _verdict_of(tally.breaches) or ("uncovered" if uncovered else "clean")
     print(f"{verdict:<12} {formatting.count(runs, 'run')}, {tally.hexdigest()}")
-    for breach in tally.breaches[:_MOST_SHOWN]:
+    for breach in tally.breaches[:_MAX_SHOWN]:
         _show_breach(task, breach)
     if args.coverage:
         _show_coverage(tally, uncovered)

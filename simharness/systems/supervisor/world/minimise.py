@@ -19,7 +19,7 @@ from simharness.systems.supervisor.world.schedule import OWN_FORMS, SUPERVISORS,
 from simharness.systems.supervisor.world.schedule_source import JOB
 from simharness.systems.supervisor.world.settling_phase import FILE_BOUND, MEMORY_BOUND
 
-MOST_STEPS: Final = 300_000
+MAX_STEPS: Final = 300_000
 """Steps of all candidates together."""
 _SIMPLER: Final[tuple[dict[str, Any], ...]] = (
     {"store": "memory", "tamper": "none"},
@@ -60,7 +60,7 @@ class _Search:
     """Simplifies a failing run step by step. A candidate is kept if it breaks the same invariant."""
 
     def __init__(self, first: Run, defects: Defects, skip: tuple[str, ...]) -> None:
-        self._defects, self._skip, self._steps_left = defects, skip, MOST_STEPS
+        self._defects, self._skip, self._steps_left = defects, skip, MAX_STEPS
         self._quiet = first.quiet_steps > 0
         self.best = first
         self.entries = list(first.schedule)

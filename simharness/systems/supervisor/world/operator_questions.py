@@ -16,7 +16,7 @@ from simharness.systems.supervisor.events import CallClosed, CleanupCompleted, E
 from simharness.systems.supervisor.state import Call, Obj, State, is_clean
 from simharness.systems.supervisor.world.invariants import Checks
 
-MOST_ROUNDS: Final = 20
+MAX_ROUNDS: Final = 20
 """How many rounds may pass while a question is due. Commits that fail or collide and other work to do take some."""
 _LISTINGS: Final = 2
 """How many Finds must list an object again before the supervisors have to know of it: one of them may crash."""
@@ -103,7 +103,7 @@ class Waits:
         self._rounds = {subject: before.get(subject, 0) + (answered or subject[0] in _KNOWN) for subject in due}
         for (kind, subject), rounds in self._rounds.items():
             self.most_rounds[kind] = max(rounds, self.most_rounds.get(kind, 0))
-            if rounds > MOST_ROUNDS:
+            if rounds > MAX_ROUNDS:
                 self._checks.fail("L", f"{kind} {subject} is due, and {rounds} Finds later it has not come")
 
     def _note(self, obj: str, looked_ns: int, now: int, *, listed: bool) -> None:

@@ -18,7 +18,7 @@ _LINGERS: Final = (2 * NS_PER_S, 30 * NS_PER_S, 180 * NS_PER_S)
 _STORM_LINGERS: Final = (0, 0, 2 * NS_PER_S, 30 * NS_PER_S)
 _TAMPER_PPM: Final = 60_000
 _THIRD: Final = 3
-_FEWEST_STEPS, _MOST_STEPS = 300, 1_200
+_MIN_STEPS, _MAX_STEPS = 300, 1_200
 
 
 class Profile(msgspec.Struct, frozen=True, kw_only=True, rename={"seed_class": "class"}, forbid_unknown_fields=True):
@@ -81,7 +81,7 @@ def draw(
     kind = CLASSES[name]
     storm = name == "launch_storm"
     store = fixed.get("store") or ("memory", "file")[below(2, "store")]
-    steps = _FEWEST_STEPS + size(_MOST_STEPS - _FEWEST_STEPS + 1, "steps")
+    steps = _MIN_STEPS + size(_MAX_STEPS - _MIN_STEPS + 1, "steps")
     everyone = is_large or happens(700_000 if storm else PPM // _THIRD, "lock")  # more supervisors act at once
     density = _DENSITIES[size(len(_DENSITIES), "density")]
     tampered = store == "file" and happens(_TAMPER_PPM, "tamper")

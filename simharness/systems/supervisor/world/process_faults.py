@@ -12,7 +12,7 @@ from simharness.systems.supervisor.world.world_state import BACKEND_CALLS, World
 
 _RESTART: Final = (2 * NS_PER_S, 60 * NS_PER_S)
 _HALF_PPM: Final = 500_000
-_LEAST_TO_TAMPER: Final = 3
+_MIN_TO_TAMPER: Final = 3
 
 
 class ProcessFaults:
@@ -124,7 +124,7 @@ class ProcessFaults:
         """Tamper with the record as the profile says, unless it is too short or closed."""
         files = self._state.record.listing().files
         names = [name for name in files if version_of(name) is not None]
-        if len(names) < _LEAST_TO_TAMPER or TOMBSTONE in files:
+        if len(names) < _MIN_TO_TAMPER or TOMBSTONE in files:
             return
         self._tell(f"the record is changed from outside: {self._state.profile.tamper}")
         name = names[self._state.draws.below(len(names) - 1, "tamper/file")]

@@ -15,7 +15,7 @@ from simharness.systems.supervisor.world.schedule import OWN_FORMS, Entry, stand
 JOB: Final = "job"
 """The peer id of every supervisor scenario; draws use it in every driver."""
 
-MOST_NS: Final = 2_000_000_000
+MAX_NS: Final = 2_000_000_000
 """A drawn clock move stays below this."""
 
 _MOVE_PPM: Final = 450_000
@@ -145,7 +145,7 @@ class SeededSchedule:
     def move_ns(self) -> int:
         """Draw a clock move: mostly none, else anything below two seconds."""
         high, low = self._stream.halves()  # one draw decides whether and, by its other half, how far
-        return (low * MOST_NS) >> 32 if high >= _STILL else 0
+        return (low * MAX_NS) >> 32 if high >= _STILL else 0
 
     def moved(self, by_ns: int) -> None:
         """Draws do not depend on it."""

@@ -23,7 +23,7 @@ class Verdict(StrEnum):
 
 
 JUDGED: Final = (Verdict.PASS, Verdict.FAIL)
-LEAST_JUDGED: Final = 4
+MIN_JUDGED: Final = 4
 """A pair with fewer judged metrics than this is inconclusive."""
 
 
@@ -63,10 +63,10 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def verdict(self) -> Verdict:
-        """Fail if any metric fails. Pass if all judged metrics pass and there are at least `LEAST_JUDGED` of them."""
+        """Fail if any metric fails. Pass if all judged metrics pass and there are at least `MIN_JUDGED` of them."""
         if self.passed < self.judged:
             return Verdict.FAIL
-        return Verdict.PASS if self.judged >= LEAST_JUDGED else Verdict.INCONCLUSIVE
+        return Verdict.PASS if self.judged >= MIN_JUDGED else Verdict.INCONCLUSIVE
 
     @property
     def coverage(self) -> str:

@@ -20,7 +20,7 @@ from simharness.systems.swim.calibration.metrics import Metrics, family_of
 
 RELATIONS: Final = "cross_run.json"
 NAME: Final = "across runs"
-_LEAST_RUNS: Final = 2
+_MIN_RUNS: Final = 2
 _FORMS: Final = ("ratio", "order", "spread")
 
 
@@ -82,7 +82,7 @@ def _order(values: Mapping[str, float]) -> str:
 def _parts(name: str) -> tuple[str, str, tuple[str, ...]]:
     form, _, rest = name.partition(" ")
     metric, *captured = rest.split(" ")
-    if form not in _FORMS or len(captured) < _LEAST_RUNS or (form == "ratio" and len(captured) > _LEAST_RUNS):
+    if form not in _FORMS or len(captured) < _MIN_RUNS or (form == "ratio" and len(captured) > _MIN_RUNS):
         _refuse(name)
     return form, metric, tuple(captured)
 

@@ -20,7 +20,7 @@ FILE: Final = "live_tolerances.toml"
 """The checked-in tolerances of live pairs, beside this module."""
 
 LIVE: Final = "live"
-LEAST_REPEATS: Final = 3
+MIN_REPEATS: Final = 3
 """Fewer live repeats cannot show a spread."""
 
 _HOPS: Final = {"probe.rtt_ms": 2}
@@ -153,14 +153,14 @@ class _Judge:
     def numbers(self, metric: str, ours: Sequence[float], live: Sequence[float]) -> _Finding:
         """Compare the median with the band of the live repeats."""
         judged = []
-        if ours and len(live) >= LEAST_REPEATS:
+        if ours and len(live) >= MIN_REPEATS:
             judged = [(median(ours), band(live, self._spread, self._floor(metric)))]
         return _in_bands(_range(ours), _range(live), judged)
 
     def distributions(self, metric: str, ours: Sequence[Distribution], live: Sequence[Distribution]) -> _Finding:
         """Compare each percentile with its band, from its lowest possible rank to its highest."""
         judged = []
-        for percent in PERCENTILES if ours and len(live) >= LEAST_REPEATS else ():
+        for percent in PERCENTILES if ours and len(live) >= MIN_REPEATS else ():
             low, high = (
                 band([self._at(item, metric, percent, sign) for item in live], self._spread, self._floor(metric))
                 for sign in (-1, 1)

@@ -21,14 +21,14 @@ from simharness.runner import run_to_bundle
 from simharness.scenario.loader import Loaded, load
 from simharness.systems.swim.calibration.compare import Comparison, Verdict
 from simharness.systems.swim.calibration.distances import median
-from simharness.systems.swim.calibration.live import LEAST_REPEATS, LiveTolerance, against_live
+from simharness.systems.swim.calibration.live import MIN_REPEATS, LiveTolerance, against_live
 from simharness.systems.swim.calibration.metrics import Metrics, extract
 from simharness.systems.swim.production_format.from_bundle import Simulated
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-_MOST_LEFT_OUT: Final = 3
+_MAX_LEFT_OUT: Final = 3
 """Maximum number of discarded live runs, for each live run that is wanted."""
 
 
@@ -74,8 +74,8 @@ def plan(file: "Path", out: "Path", kinds: KindRegistry, *, repeats: int, seed: 
             place of one.
         ScenarioError: If it is malformed, or cannot be run live.
     """
-    if repeats < LEAST_REPEATS:
-        rule = f"{repeats} repeats show no spread; at least {LEAST_REPEATS}"
+    if repeats < MIN_REPEATS:
+        rule = f"{repeats} repeats show no spread; at least {MIN_REPEATS}"
         raise InputError(file="(command line)", field="--repeats", rule=rule)
     loaded = load(file, kinds, seed=seed)
     check(loaded.scenario, kinds, loaded.scenario_path)
@@ -106,7 +106,7 @@ def run_both_ways(
     kept: dict[int, Path] = {}
     late, left_out = list[int](), 0
     for seed, (place, _) in planned.places.items():
-        while seed not in kept and left_out < _MOST_LEFT_OUT * len(planned.places):
+        while seed not in kept and left_out < _MAX_LEFT_OUT * len(planned.places):
             done = run_live(load(planned.file, kinds, seed=seed), place)
             word = "taken" if done.believable else "left out"
             say(f"{planned.name}  seed {seed}  latest tick {done.late_ns // NS_PER_MS} ms late  {word}")

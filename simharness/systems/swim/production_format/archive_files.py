@@ -35,7 +35,7 @@ EXACT_SNAPSHOTS: Final = "snapshots.json"
 
 LONGEST_ARCHIVE: Final = 2**30
 """Maximum size of an unpacked archive, in bytes."""
-MOST_FILES: Final = 1_000_000
+MAX_FILES: Final = 1_000_000
 
 _T = TypeVar("_T")
 _Top = TypeVar("_Top", str, Path)
@@ -199,8 +199,8 @@ def _compressed_files(archive: Path) -> dict[str, bytes]:
                 if not member.isdir():
                     if path in files:
                         raise _refused(archive, member.name, "(name)", "stands in the archive twice")
-                    if len(files) == MOST_FILES:
-                        rule = f"more than {MOST_FILES} files in one archive"
+                    if len(files) == MAX_FILES:
+                        rule = f"more than {MAX_FILES} files in one archive"
                         raise InputError(file=str(archive), field="(files)", rule=rule)
                     bounded.allowance = LONGEST_ARCHIVE
                     content = tar.extractfile(member)

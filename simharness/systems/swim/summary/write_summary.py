@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from simharness.bundle.atomic_write import Aside
+from simharness.bundle.atomic_write import TempPath
 from simharness.bundle.output_paths import check_replaceable, structured_io
 from simharness.core.errors import InputError
 from simharness.systems.swim.production_format.capture import NodeEvent
@@ -18,7 +18,7 @@ from simharness.systems.swim.summary.sections import Summary
 
 SUMMARY: Final = "summary.md"
 REACHABILITY: Final = "reachability.tsv"
-MOST_NODES: Final = 64
+MAX_NODES: Final = 64
 """Maximum number of nodes with timelines if none are named, because there is one file per ordered pair."""
 _TIMELINE_HEAD: Final = b"time_ms\tsource\tkind\tpeer\tdetails\n"
 _BETWEEN: Final = (
@@ -56,7 +56,7 @@ def render(capture: Capture, final: Path, nodes: Sequence[str] = ()) -> Rendered
     labels = _timeline_labels(capture, nodes)
     with structured_io(final):
         _check_replaceable(final)
-        partial = Aside(final)
+        partial = TempPath(final)
         try:
             _write(capture, labels, partial.path)
             files = tuple(sorted(path.name for path in partial.path.iterdir()))
@@ -108,7 +108,7 @@ def _timeline_labels(capture: Capture, nodes: Sequence[str]) -> list[str]:
         if label not in known:
             raise InputError(file=_ASKED, field="--node", rule=f"no node is called {cell(label)}: {', '.join(known)}")
     labels = [label for label in known if label in nodes] if nodes else known
-    if len(labels) > MOST_NODES:
+    if len(labels) > MAX_NODES:
         rule = f"{len(labels)} nodes would give {len(labels) * (len(labels) - 1)} timelines; name those that matter"
         raise InputError(file=_ASKED, field="--node", rule=rule)
     names = [_timeline_name(one, other) for one in labels for other in labels if one != other]

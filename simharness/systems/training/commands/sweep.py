@@ -26,8 +26,8 @@ from simharness.sweep.row_file import RowFile
 from simharness.systems.training.commands.inputs import require_numpy
 from simharness.systems.training.config import POLICIES, STRATEGIES
 from simharness.systems.training.report.first_failure import stopped, way_on
-from simharness.systems.training.report.report_schema import MOST_RATIO_PPM, SweepRow
-from simharness.systems.training.schedules import MOST_WORKERS, Case, scenario_of
+from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, SweepRow
+from simharness.systems.training.schedules import MAX_WORKERS, Case, scenario_of
 from simharness.systems.training.sweep import Row, Space, Totals, report, row_of
 
 _SHOWN: Final = 20
@@ -66,9 +66,9 @@ def _space(args: argparse.Namespace) -> Space:
     """
     strategies = [choose(name, STRATEGIES, what="strategy", field="--strategy") for name in args.strategy]
     policies = [choose(name, POLICIES, what="policy", field="--policy") for name in args.policy]
-    most = args.max_workers or MOST_WORKERS
-    if most > MOST_WORKERS:
-        raise InputError(file="(command line)", field="--max-workers", rule=f"from 1 to {MOST_WORKERS}")
+    most = args.max_workers or MAX_WORKERS
+    if most > MAX_WORKERS:
+        raise InputError(file="(command line)", field="--max-workers", rule=f"from 1 to {MAX_WORKERS}")
     return Space(
         strategies=tuple([name for name in STRATEGIES if name in (strategies or STRATEGIES)]),
         policies=tuple([name for name in POLICIES if name in (policies or POLICIES)]),
@@ -191,7 +191,7 @@ def _report(args: argparse.Namespace, totals: Totals) -> None:
 
 def _ratio(totals: Totals) -> str:
     whole, rest = divmod(totals.ratio_ppm, 1_000_000)
-    return f"{'at least' if totals.ratio_ppm >= MOST_RATIO_PPM else 'at'} {whole}.{rest // 1_000:03d}"
+    return f"{'at least' if totals.ratio_ppm >= MAX_RATIO_PPM else 'at'} {whole}.{rest // 1_000:03d}"
 
 
 def _code(totals: Totals) -> int:

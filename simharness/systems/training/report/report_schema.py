@@ -22,7 +22,7 @@ Seed = Annotated[int, msgspec.Meta(ge=0)]
 
 Positive = Annotated[float, msgspec.Meta(gt=0)]
 
-MOST_RATIO_PPM: Final = U63_MAX
+MAX_RATIO_PPM: Final = U63_MAX
 """A row holds numbers of 64 bits: a deviation of so many millionths of the tolerance is that or more."""
 
 
@@ -198,7 +198,7 @@ class SweepRow(Seeded, frozen=True, kw_only=True):
     discriminating: Count
     rollbacks: Count
     ratio_ppm: Count
-    """Worst deviation from the reference, in millionths of its tolerance, at most `MOST_RATIO_PPM`: a row file holds no floats."""
+    """Worst deviation from the reference, in millionths of its tolerance, at most `MAX_RATIO_PPM`: a row file holds no floats."""
     digest: str
     replay: str
     failed: tuple[str, ...]
@@ -218,7 +218,7 @@ class SweepRow(Seeded, frozen=True, kw_only=True):
     @property
     def ratio_words(self) -> str:
         """The same in words, which say if the row could not hold more."""
-        return f"{'at least ' if self.ratio_ppm >= MOST_RATIO_PPM else ''}{self.ratio:.3g}"
+        return f"{'at least ' if self.ratio_ppm >= MAX_RATIO_PPM else ''}{self.ratio:.3g}"
 
 
 class Cell(Form, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ from simharness.systems.training.report.allowed_events import Line
 from simharness.systems.training.report.report_schema import Mark, Step, Window
 
 _PPM: Final = 1_000_000
-_MOST_PPM: Final = _PPM * int(float_info.max)
+_MAX_PPM: Final = _PPM * int(float_info.max)
 """A tolerance below the normal range makes a quotient that no float holds."""
 
 _MARKED: Final = {"TrainRollback": "rollback", "TrainPause": "pause", "TrainEvict": "evict"}
@@ -49,7 +49,7 @@ def step_of(judged: JudgedStep, loss: float) -> Step:
         epoch=judged.epoch,
         batch=sum(judged.counts),
         counts=judged.counts,
-        ratio=min(judged.worst.ratio_ppm, _MOST_PPM) / _PPM,
+        ratio=min(judged.worst.ratio_ppm, _MAX_PPM) / _PPM,
         discriminates=judged.discriminates,
         loss=loss,
     )

@@ -9,7 +9,7 @@ from simharness.systems.supervisor.backend_object import BackendObject
 from simharness.systems.supervisor.config import SECOND
 from simharness.systems.supervisor.state import State
 from simharness.systems.supervisor.world.invariants import Checks, Violation
-from simharness.systems.supervisor.world.operator_questions import MOST_ROUNDS, Waits
+from simharness.systems.supervisor.world.operator_questions import MAX_ROUNDS, Waits
 from tests.systems.supervisor.histories import CANCEL, E1, HOLD, OBJ, P1, V1, call, closed, outcome, state
 
 RUNNING = state(*P1)
@@ -78,7 +78,7 @@ def test_a_question_that_never_comes() -> None:
     """It is due, and supervisors go on looking."""
     judge = waits()
     look(judge, 10)
-    for at_s in range(MOST_ROUNDS):
+    for at_s in range(MAX_ROUNDS):
         look(judge, 200 + at_s)
     with pytest.raises(Violation, match="object_missing 1/1/1 is due"):
         look(judge, 300)
@@ -88,7 +88,7 @@ def test_an_absence_that_a_crash_has_hidden() -> None:
     """The supervisor that saw it first has crashed. The question counts from what the record says."""
     judge = waits()
     look(judge, 10)
-    for at_s in range(2 * MOST_ROUNDS):
+    for at_s in range(2 * MAX_ROUNDS):
         look(judge, 200 + at_s, of=state(*P1, ev.ObjectAbsent(obj=OBJ, at=100 * SECOND)))
 
 
@@ -96,7 +96,7 @@ def test_an_open_question_is_not_due_again() -> None:
     """The person may take some time to answer."""
     judge = waits()
     look(judge, 10)
-    for at_s in range(2 * MOST_ROUNDS):
+    for at_s in range(2 * MAX_ROUNDS):
         look(judge, 200 + at_s, of=state(*P1, missing(0)))
 
 
@@ -104,7 +104,7 @@ def test_a_clean_up_that_is_never_reported() -> None:
     """Nothing is alive after a cancel, but no second Find ends the clean-up."""
     judge = waits()
     cancelled = state(*V1, CANCEL, outcome("cancelled"))
-    for at_s in range(30 + MOST_ROUNDS):
+    for at_s in range(30 + MAX_ROUNDS):
         look(judge, at_s, of=cancelled)
     with pytest.raises(Violation, match="cleanup_completed job is due"):
         look(judge, 60, of=cancelled)

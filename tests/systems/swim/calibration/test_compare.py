@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from simharness.systems.swim.calibration.compare import LEAST_JUDGED, Comparison, against_figures
+from simharness.systems.swim.calibration.compare import MIN_JUDGED, Comparison, against_figures
 from simharness.systems.swim.calibration.corpus import Figure, Reference, Tolerance
 from simharness.systems.swim.calibration.distances import distribution
 from simharness.systems.swim.calibration.metrics import Metrics
@@ -80,9 +80,9 @@ def rows_of(*verdicts: bool) -> Comparison:
 
 def test_the_verdict_of_a_pair() -> None:
     """Ruling R19: one failure fails it; fewer than four judged metrics are inconclusive, never a pass."""
-    assert rows_of(*[True] * LEAST_JUDGED).verdict == "pass"
-    assert rows_of(*[True] * (LEAST_JUDGED - 1)).verdict == "inconclusive"
-    assert rows_of(*[True] * LEAST_JUDGED, False).verdict == "fail"
+    assert rows_of(*[True] * MIN_JUDGED).verdict == "pass"
+    assert rows_of(*[True] * (MIN_JUDGED - 1)).verdict == "inconclusive"
+    assert rows_of(*[True] * MIN_JUDGED, False).verdict == "fail"
     assert rows_of().verdict == "inconclusive"
 
 

@@ -310,9 +310,9 @@ def test_huge_members(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert refusal(archive)[1] == "(size)"
     monkeypatch.setattr(archive_files, "LONGEST_ARCHIVE", 2**30)
     assert len(open_capture(archive).nodes) == 3
-    monkeypatch.setattr(archive_files, "MOST_FILES", 5)
+    monkeypatch.setattr(archive_files, "MAX_FILES", 5)
     assert refusal(archive)[1] == "(files)"
-    monkeypatch.setattr(archive_files, "MOST_FILES", 500)
+    monkeypatch.setattr(archive_files, "MAX_FILES", 500)
     monkeypatch.setattr(regular_file, "LONGEST_FILE", 2_000)
     assert refusal(unpack(tmp_path / "tree", fixture_run.files()))[1] == "(io)"
 

@@ -296,7 +296,7 @@ def test_whatever_a_body_holds_it_renders(tmp_path_factory: pytest.TempPathFacto
 def test_many_nodes_need_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """There is a file for every ordered pair: above the limit the nodes that matter are named."""
     capture = open_capture(pack(tmp_path / "x", fixture_run.files()))
-    monkeypatch.setattr(write_summary, "MOST_NODES", 2)
+    monkeypatch.setattr(write_summary, "MAX_NODES", 2)
     with pytest.raises(InputError, match="3 nodes would give 6 timelines"):
         render(capture, tmp_path / "out")
     assert [path.name for path in tmp_path.iterdir()] == ["x"]
