@@ -5,6 +5,7 @@ assertions of its time. So it runs only while the property has not changed. Else
 """
 
 import os
+from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256, shake_256
 from pathlib import Path
@@ -40,8 +41,8 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
     """Empty if no scenario file shows the failure, as for an `assert` in a rule."""
 
 
-class KnownFailure:
-    """The latest failure of the running test's property, in `known/` of the output directory.
+class KnownFailures:
+    """The failures of the running test's property, in `known/` of the output directory.
 
     Args:
         machine: The property. Its record does not depend on the name of its test.
@@ -56,48 +57,63 @@ class KnownFailure:
         self._path = directory.joinpath("known", f"{file_name(f'{module}::{machine.name}', machine.name)}.json")
         self.shown_path = os.path.relpath(self._path, options.directory)
         self._traits = _traits_of(machine)
-        self._record: _Record | None = None
+        self._records: list[_Record] = []
         with suppress(OSError, msgspec.MsgspecError):
-            self._record = msgspec.json.decode(self._path.read_bytes(), type=_Record)
-        self._is_tried = False
+            self._records = msgspec.json.decode(self._path.read_bytes(), type=list[_Record])
+        self._tried: list[_Record] = []
 
-    def replay(self) -> Example | None:
-        """Run the scenario file; None if there is none, or if the property can no longer draw it."""
-        record, kinds = self._record, self._session.kinds
-        if record is None or not record.scenario or record.traits is None:
-            return None
-        if not set(record.traits).issubset(self._traits or ()):  # more faults and assertions do no harm
-            return None
-        try:
-            scenario = loads(record.scenario, kinds)
-        except RefusedError:
-            return None
-        self._is_tried = True
-        return run_example(scenario, kinds, limits_of(self._machine))
+    def replays(self) -> Iterator[Example]:
+        """Run each scenario file that the property can still draw."""
+        for record in self._records:
+            # More faults and assertions do no harm.
+            if record.scenario and record.traits is not None and set(record.traits).issubset(self._traits or ()):
+                try:
+                    scenario = loads(record.scenario, self._session.kinds)
+                except RefusedError:
+                    continue
+                self._tried.append(record)
+                yield run_example(scenario, self._session.kinds, limits_of(self._machine))
 
     def repeat_search(self, *, has_seed: bool, has_profile: bool) -> bool:
-        """Give the session the seed and the profile that failed, unless the user has chosen others. Tell whether it has them."""
-        record, options = self._record, self._session.options
-        if record is None or record.profile not in PROFILES:
-            return False
-        if (has_seed and options.seed != record.seed) or (has_profile and options.profile.name != record.profile):
-            return False
-        self._session.options = msgspec.structs.replace(options, seed=record.seed, profile=PROFILES[record.profile])
-        self._is_tried = True
-        return True
+        """Give the session the seed and the profile of a failure whose file did not run, unless the user has chosen others.
+
+        Returns whether there is such a failure.
+        """
+        options = self._session.options
+        for record in self._records:
+            is_overruled = (has_seed and options.seed != record.seed) or (
+                has_profile and options.profile.name != record.profile
+            )
+            if record not in self._tried and record.profile in PROFILES and not is_overruled:
+                self._session.options = msgspec.structs.replace(
+                    options, seed=record.seed, profile=PROFILES[record.profile]
+                )
+                self._tried += [
+                    other for other in self._records if (other.seed, other.profile) == (record.seed, record.profile)
+                ]
+                return True
+        return False
 
     def remember(self, failure: Failure | None) -> None:
-        """Store a failure; None for one that has no scenario. The report of the failure says if nothing can be written."""
+        """Store the failure of this session; None for one that has no scenario.
+
+        The earlier ones stay, even if they have passed: code that is broken in a new way may not reach them.
+        """
         options = self._session.options
         scenario = failure.toml() if failure is not None and failure.shown_by_file else ""
         record = _Record(seed=options.seed, profile=options.profile.name, traits=self._traits, scenario=scenario)
-        with suppress(RefusedError):
-            put_file(self._path, msgspec.json.encode(record))
+        self._write(list(dict.fromkeys((*self._records, record))))
 
-    def forget_if_tried(self) -> None:
-        """Remove the failure after the test has passed."""
-        if self._is_tried:
-            with suppress(OSError):
+    def forget_tried(self) -> None:
+        """Remove the failures that have run, after the whole test has passed."""
+        if self._tried:
+            self._write([record for record in self._records if record not in self._tried])
+
+    def _write(self, records: list[_Record]) -> None:
+        with suppress(OSError, RefusedError):  # the report of a failure says if nothing can be written
+            if records:
+                put_file(self._path, msgspec.json.encode(records))
+            else:
                 self._path.unlink()
 
 

@@ -19,7 +19,7 @@ from simharness.properties.session_options import Observer, PropertyStats, Sessi
 from simharness.pytest_plugin import artefacts
 
 if TYPE_CHECKING:
-    from simharness.pytest_plugin.known_failures import KnownFailure
+    from simharness.pytest_plugin.known_failures import KnownFailures
 
 _MAX_EVENTS: Final = 4
 _CLEAR: Final = "\r\x1b[K"
@@ -31,7 +31,7 @@ class TerminalObserver(Observer):
     def __init__(self, config: pytest.Config, session: Session) -> None:
         self._config, self._session = config, session
         self._written: Scenario | None = None
-        self.known: KnownFailure | None = None
+        self.known: KnownFailures | None = None
         """Where the running test remembers its failure, also if it is interrupted."""
         self._has_terminal = True
         """Whether standard error is a terminal. While pytest captures it, the last known answer holds."""

@@ -33,7 +33,7 @@ from simharness.pytest_plugin.collect import (
     is_uncollected_property,
     refusal_of,
 )
-from simharness.pytest_plugin.known_failures import KnownFailure
+from simharness.pytest_plugin.known_failures import KnownFailures
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.scenario.loader import load
 from simharness.simulation import Run, simulate
@@ -144,21 +144,16 @@ class Recorder:
         if machine is None:
             return
         ledger = session.ledger(machine.name)
-        self._observer.known = known = KnownFailure(machine, session, item.config.rootpath)
-        example = known.replay()
-        is_same_search = known.repeat_search(
-            has_seed=item.config.getoption("hypothesis_seed", None) is not None,
-            has_profile=session_state.option(item.config, "--sim-profile") is not None,
-        )
-        if example is not None:
+        self._observer.known = known = KnownFailures(machine, session, item.config.rootpath)
+        for example in known.replays():
             result = judge_example(example, session.kinds, twice=False, test_id=session.test_id)
             if result.failure is not None:
                 failure = replace(result.failure, known_from=known.shown_path)
                 ledger.examples += 1
                 add_to_ledger(ledger, example.run.scenario.seed, replace(result, failure=failure))
                 raise raised(failure, session)
-            session.options = self._options
-        elif is_same_search:
+        has_seed = item.config.getoption("hypothesis_seed", None) is not None
+        if known.repeat_search(has_seed=has_seed, has_profile=bool(session_state.option(item.config, "--sim-profile"))):
             words = " ".join(session.options.words())
             item.add_report_section("call", "simharness", f"repeats the search that failed earlier: {words}")
         with_seed(session.options.seed)(machine)
@@ -284,14 +279,14 @@ class Recorder:
             terminalreporter.write_line(f"simharness: {without_controls(line)}", yellow=True)
 
 
-def _update_known(known: KnownFailure, error: BaseException | None) -> None:
+def _update_known(known: KnownFailures, error: BaseException | None) -> None:
     """Remember the failure with which a test has ended, or forget an earlier one."""
-    if error is None or isinstance(error, VacuousError):
-        known.forget_if_tried()
+    if error is None:
+        known.forget_tried()
     elif isinstance(error, PropertyFailedError):
         if not error.failure.known_from:
             known.remember(error.failure)
-    elif not isinstance(error, pytest.skip.Exception | SkipTest):
+    elif not isinstance(error, VacuousError | pytest.skip.Exception | SkipTest):
         known.remember(None)
 
 

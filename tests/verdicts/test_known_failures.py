@@ -19,6 +19,8 @@ class Host:
         self.is_unlucky = context.instance == 1 and context.config["bug"] and not os.environ.get("FIXED")
 
     def start(self, now_ns):
+        if os.environ.get("BROKEN"):
+            return [sim.RecordEvent(dict(kind="Other"))]
         return [sim.RecordEvent(dict(kind="Lost"))] if self.is_unlucky else []
 
     def recv(self, message, now_ns):
@@ -45,9 +47,10 @@ def known(directory: Path) -> list[Path]:
 
 
 def test_a_known_failure_fails_until_the_code_is_fixed(tmp_path: Path) -> None:
-    """A budget of one example has no faults, so no search would find it. Another assertion, name or directory does not hide it."""
+    """A budget of one example has no faults, so no search would find it. Nor does another failure, name or directory hide it."""
     assert session(tmp_path, "", "--hypothesis-seed=1")[0] == 1
     more = 'budget = 1; assertions += (sim.EventCount(event_kind="Other", max=0),)'
+    assert "event_kind=Other" in session(tmp_path, more, BROKEN="1")[1]
     for options in ((), ("--hypothesis-seed=2",)):
         code, text = session(tmp_path, more, *options)
         assert (code, "event_count(event_kind=Lost, max=0) is Fail" in text) == (1, True)
