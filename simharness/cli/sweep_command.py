@@ -24,6 +24,7 @@ from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable
 from simharness.shrink.shrinker import Shrinker
 from simharness.sweep.process_comparison import Comparison, compare_processes
+from simharness.sweep.pytest_setup import goals_of_setup
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.sweep.seed_run import Row, RowForm, Totals
@@ -48,6 +49,7 @@ def run(args: argparse.Namespace) -> int:
     task = Task(args.target, tuple(args.bug), tuple(args.option))
     task.check()
     totals = Totals()
+    totals.goals |= goals_of_setup(task.target)
     check_writable(SWEEPS.joinpath("x.toml"))
     out = nullcontext() if args.out is None else RowFile(Path(args.out), form=RowForm)
     with (

@@ -33,6 +33,7 @@ _SUBJECTS: Final = ("event_kind", "message_kind", "name")
 _MORE_TIME: Final = "More time may help (`quiet_ms`, `max_duration_ms`), or shorter and fewer faults"
 _MESSAGES: Final = {
     "claim": "there is no assertion: set `assertions`, or the property can never fail",
+    "setup": "{} has fixtures or set-up functions, which a sweep does not run. So pytest may give another verdict",
     "assertion": "every verdict of {} is Inconclusive: the run ended before it was decided. " + _MORE_TIME,
     "check": "every verdict of {} is Inconclusive: the check found no case to judge. " + _MORE_TIME,
     "template": "{} gave no assertion in any example. It needs peers of its kind, a quiet phase (`quiet_ms`) or its fault",

@@ -45,12 +45,14 @@ def code_digest(outputs: Collection[int]) -> str:
 
 def _sources(root: Path) -> Iterator[Path]:
     """Yield the sources below a directory. Only folders that Python could import from are searched."""
-    for folder, folders, files in os.walk(root):
+    for folder, folders, files in os.walk(root, followlinks=True):
+        real = Path(folder).resolve()
         folders[:] = [
             name
             for name in folders
             if name.isidentifier()
             and name not in ("__pycache__", "node_modules")
             and not Path(folder, name, "pyvenv.cfg").exists()
+            and not real.is_relative_to(Path(folder, name).resolve())  # a link to a folder above
         ]
         yield from (Path(folder, name) for name in files if name.endswith(_SUFFIXES))

@@ -16,6 +16,7 @@ from simharness.properties.session_options import Options
 from simharness.registry import KINDS
 from simharness.scenario.loader import load
 from simharness.sweep import resumable
+from simharness.sweep.pytest_setup import import_conftests
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.seed_run import FileSource, Row, Source, row_of
 
@@ -70,6 +71,7 @@ def _source(task: Task) -> Source:
     if task.is_registered:
         return examples_of_machine(task.target, property_named(task.target))
     if SEPARATOR in task.target:
+        import_conftests(task.target)
         return examples_of(task.target)
     if task.target.endswith(".py") or not (Path(task.target).exists() or task.target.endswith(".toml")):
         rule = (

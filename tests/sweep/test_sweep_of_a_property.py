@@ -2,6 +2,7 @@
 
 import os
 import re
+import sys
 from pathlib import Path
 from typing import ClassVar
 
@@ -165,7 +166,9 @@ def test_rows_of_other_code_are_refused(simharness: Terminal, changed: str) -> N
     """A change may break other seeds than those that run again. Rows that are kept are counted. A log is no code."""
     sweep = ("sweep", write(simharness, "test_changed"), "--out", "rows", "--seeds")
     file = simharness.directory / changed
-    file.parent.mkdir(exist_ok=True)
+    simharness.directory.joinpath(".elsewhere").mkdir()
+    simharness.directory.joinpath("app").symlink_to(".elsewhere")
+    simharness.directory.joinpath("app", "cycle").symlink_to("..")
     file.touch()
     assert "resumed" not in simharness(*sweep, "0..2").out
     simharness.directory.joinpath("sweep.log").write_text("clean")
@@ -301,3 +304,13 @@ def test_a_finding_inside_a_finding_is_explained() -> None:
     wrong = type("Wrong", (Idle,), {"__doc__": "Has a wrong check.", "assertions": (wraps_agree,)})
     with pytest.raises(InputError, match="`agree` returns a whole one"):
         row_of(SeededExamples("wrong", wrong), 1, KINDS)
+
+
+def test_the_setup_of_pytest_is_run_or_named(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A sweep imports `conftest.py`. It cannot run a fixture, so it is not clean."""
+    monkeypatch.setitem(sys.modules, "conftest", sys.modules.get("conftest"))  # the sweep replaces ours
+    conftest = "import pytest\nopen('imported', 'w').close()\n@pytest.fixture(autouse=True)\ndef patched(): pass\n"
+    simharness.directory.joinpath("conftest.py").write_text(conftest, "utf-8")
+    said = simharness("sweep", write(simharness, "test_patched"), "--seeds", "0..3")
+    assert (said.code, "untested     conftest.py has fixtures" in said.out) == (3, True)
+    assert simharness.directory.joinpath("imported").exists()
