@@ -114,7 +114,12 @@ def _wrong_code_names(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         yield "entry", f"there is no module {missing!r} {_SEARCHED}"
     decoder = config["decoder"]
     if decoder and not (":" in decoder and _ENTRY.fullmatch(decoder)):
-        yield "decoder", "must name a function, as in `my_app.node:describe`"
+        yield "decoder", "must name a function, as in `my_app.formats:describe`"
+    elif decoder and decoder.partition(":")[0] == config["entry"].partition(":")[0]:
+        yield (
+            "decoder",
+            "is imported outside the simulation, where the program must not run; move it to a module of its own",
+        )
     for index, name in enumerate(config["preload"]):
         if not _MODULE.fullmatch(name):
             yield f"preload[{index}]", "must be the name of a module"
