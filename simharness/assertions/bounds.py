@@ -16,6 +16,8 @@ class MessageSizeBounded(Assertion, frozen=True, kw_only=True, tag="message_size
     The kind is a type tag or its last part (ruling B11).
     """
 
+    allows_shorter_run: ClassVar[bool] = True
+
     message_kind: str
     max_bytes: int
 
@@ -29,6 +31,8 @@ class MessageSizeBounded(Assertion, frozen=True, kw_only=True, tag="message_size
 
 class RelayQueueDepthBounded(Assertion, frozen=True, kw_only=True, tag="relay_queue_depth_bounded"):
     """The relay `relay` never holds more than `max_bytes` bytes, from `window_start_ns` on, until `window_end_ns`."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     relay: str
     max_bytes: int

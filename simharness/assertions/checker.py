@@ -12,6 +12,7 @@ from simharness.assertions.evidence_ref import EvidenceRef
 from simharness.assertions.snapshot_view import SnapshotView
 from simharness.contracts.assertions import Outcome
 from simharness.contracts.checks import Line  # noqa: TC001  # the router loads it anyway
+from simharness.core.errors import InputError
 
 Payload = dict[str, Any]
 Handler = Callable[[int, str | None, Payload, int], None]
@@ -130,7 +131,9 @@ class Checker:
     def conclude(self, outcome: Outcome, *evidence: EvidenceRef) -> None:
         """Make the outcome final."""
         assert self.outcome is None
-        assert evidence or outcome != "Fail", "a Fail names what is responsible"
+        if outcome == "Fail" and not evidence:
+            rule = "concluded Fail without evidence; pass the EvidenceRef of the record that is responsible"
+            raise InputError(file=type(self).__qualname__, field="(checker)", rule=rule)
         self.outcome, self.evidence = outcome, evidence
         self._board.finals.append(self._index)
         self.resubscribe()

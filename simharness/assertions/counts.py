@@ -4,7 +4,7 @@ from bisect import insort
 from collections import deque
 from collections.abc import Iterator, Mapping
 from itertools import islice
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from simharness.assertions.checker import Checker, Payload, Subscription, whole_stream
 from simharness.assertions.evidence_ref import EvidenceRef
@@ -16,6 +16,8 @@ _BACK_DATED: Final = "CacheStateChange"
 
 class EventCount(Assertion, frozen=True, kw_only=True, tag="event_count"):
     """Number of `event_kind` events: at least `min`, at most `max`. Only events of `peer` count."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     event_kind: str
     min: int | None = None
@@ -39,6 +41,8 @@ class EventCount(Assertion, frozen=True, kw_only=True, tag="event_count"):
 
 class EventRate(Assertion, frozen=True, kw_only=True, tag="event_rate"):
     """No half-open window of `window_ns` that starts at an event `event_kind` contains more than `max_per_window` of them."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     event_kind: str
     window_ns: int

@@ -24,6 +24,8 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
 
     reads_message_sizes: ClassVar[bool] = False
     """Whether the run must record a `MessageSent` event for each message."""
+    allows_shorter_run: ClassVar[bool] = False
+    """Whether an example, and its shrunk file, may end soon after a failure. Correct code must then pass every prefix of a run."""
 
     def checker(self, scenario: Any) -> Any:
         """Return a new `Checker` for one run of the `Scenario`. It holds all state, because runs share an assertion."""

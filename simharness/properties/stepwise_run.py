@@ -125,11 +125,11 @@ class Simulation:
         self._snapshots.append(request)
 
     def newly_failed(self) -> Verdict | None:
-        """Return an assertion that has failed since the last call, or None. Only the new records are processed."""
+        """Return an assertion that has failed since the last call and may end the run, or None."""
         self._evaluator.all_final(self.now_ns)
         for place in self._evaluator.newly_final():
             verdict = self._evaluator.verdict(place)
-            if verdict is not None and verdict.outcome == "Fail":
+            if verdict is not None and verdict.outcome == "Fail" and self._base.assertions[place].allows_shorter_run:
                 return verdict
         return None
 

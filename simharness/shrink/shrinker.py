@@ -240,6 +240,8 @@ class Shrinker:
         correct code does later. So only a run whose failure is decided before its end gets shorter.
         """
         origin, decided_ns = self.best.origin, self.failure.decided_ns
+        if self.failure.assertion is not None and not self.failure.assertion.allows_shorter_run:
+            decided_ns = None
         # Other assertions are Inconclusive until their precondition occurs. In correct code that may take a little longer.
         unit_ns = NS_PER_MS if isinstance(self.failure.assertion, EventCount | None) else NS_PER_S
         for at_ns in () if decided_ns is None else (self.failure.at_ns, decided_ns):

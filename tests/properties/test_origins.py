@@ -239,3 +239,36 @@ def test_no_event_triggers_a_fault_in_the_quiet_phase(monkeypatch: pytest.Monkey
 def no_kill_after_a_campaign(run: sim.RunTrace) -> sim.Finding:
     """No mutation follows an event."""
     return sim.Finding(1, [line for line in run.of_kind("Mutation") if line.event["index"] < 0])
+
+
+class _OnceChecker(sim.Checker):
+    """Fails at the second answer, and could fail at the end of a run without any."""
+
+    answers = 0
+
+    def subscriptions(self):
+        return (sim.Subscription("EchoReceived", "", "", self.on_answer),)
+
+    def on_answer(self, at_ns, host, event, key):
+        self.answers += 1
+        if self.answers > 1:
+            self.violated(sim.EvidenceRef(at_ns, "", key))
+
+
+class Once(sim.Assertion, frozen=True, tag="tests.properties.test_origins:Once"):
+    """There is exactly one answer."""
+
+    def checker(self, scenario):
+        return _OnceChecker()
+
+
+def test_an_assertion_of_a_user_keeps_the_quiet_phase() -> None:
+    """It is decided early here. But it may also judge the end, and correct code needs the time."""
+    attributes = {
+        "scenarios": sim.meshes("echo", peers=2),
+        "assertions": (Once(),),
+        "max_duration_ms": 500,
+        "quiet_ms": 2_000,
+    }
+    _, error = explore(type("ExactlyOnce", (sim.SimulationMachine,), attributes))
+    assert error.failure.scenario.duration_ns >= 2_000_000_000

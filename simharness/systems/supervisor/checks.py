@@ -1,6 +1,6 @@
 """The assertions about a job supervisor. They judge the last record of its world, which checks every invariant in every step."""
 
-from typing import Final
+from typing import ClassVar, Final
 
 from simharness.assertions.checker import Checker, Payload, Subscription, integer
 from simharness.assertions.evidence_ref import EvidenceRef
@@ -13,6 +13,8 @@ _NO_END: Final = "the run ends before its quiet phase is over"
 class SupervisorInvariantsHold(Assertion, frozen=True, kw_only=True, tag="supervisor_invariants_hold"):
     """The invariants of the job supervisor hold after every step (supervisor design, section 12)."""
 
+    allows_shorter_run: ClassVar[bool] = True
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         return _InvariantsChecker(scenario)
@@ -20,6 +22,8 @@ class SupervisorInvariantsHold(Assertion, frozen=True, kw_only=True, tag="superv
 
 class SupervisorSettlesWithin(Assertion, frozen=True, kw_only=True, tag="supervisor_settles_within"):
     """The job ends within `steps` steps of the quiet phase (supervisor design, section 13)."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     steps: int
 

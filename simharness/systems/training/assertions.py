@@ -5,7 +5,7 @@ Those modules are compiled, and too slow to load for `simharness check`.
 """
 # ruff: noqa: PLC0415
 
-from typing import Final
+from typing import ClassVar, Final
 
 from simharness.assertions.checker import Checker
 from simharness.contracts.assertions import Assertion
@@ -17,6 +17,8 @@ class TrainUpdateMatchesReference(Assertion, frozen=True, kw_only=True, tag="tra
 
     Inconclusive if the steps could not reveal a known wrong weighting, or fewer than `min_discriminating` steps could.
     """
+
+    allows_shorter_run: ClassVar[bool] = True
 
     min_discriminating: int | None = None
 
@@ -30,6 +32,8 @@ class TrainUpdateMatchesReference(Assertion, frozen=True, kw_only=True, tag="tra
 class TrainReplicasIdentical(Assertion, frozen=True, kw_only=True, tag="train_replicas_identical"):
     """Invariant 2: all states reported for one generation and step are the same, byte for byte."""
 
+    allows_shorter_run: ClassVar[bool] = True
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         from simharness.systems.training.checks.replicas import TrainReplicasIdenticalChecker
@@ -39,6 +43,8 @@ class TrainReplicasIdentical(Assertion, frozen=True, kw_only=True, tag="train_re
 
 class TrainSampleAccounting(Assertion, frozen=True, kw_only=True, tag="train_sample_accounting"):
     """Invariant 3: in each epoch of the lineage every sample of the participating workers contributes exactly once."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -50,6 +56,8 @@ class TrainSampleAccounting(Assertion, frozen=True, kw_only=True, tag="train_sam
 class TrainStepOrder(Assertion, frozen=True, kw_only=True, tag="train_step_order"):
     """Invariant 4: steps are committed and applied in order, one at a time, and no step is rolled back without need."""
 
+    allows_shorter_run: ClassVar[bool] = True
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         from simharness.systems.training.checks.step_order import TrainStepOrderChecker
@@ -59,6 +67,8 @@ class TrainStepOrder(Assertion, frozen=True, kw_only=True, tag="train_step_order
 
 class TrainWeights(Assertion, frozen=True, kw_only=True, tag="train_weights"):
     """Invariant 5: the weight of a contribution matches its number of samples, and the weights of a step add up to one."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -70,6 +80,8 @@ class TrainWeights(Assertion, frozen=True, kw_only=True, tag="train_weights"):
 class TrainProvenance(Assertion, frozen=True, kw_only=True, tag="train_provenance"):
     """Invariant 6: each contribution to a committed step was computed for that step by a member, and had reached the hub."""
 
+    allows_shorter_run: ClassVar[bool] = True
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         from simharness.systems.training.checks.provenance import TrainProvenanceChecker
@@ -79,6 +91,8 @@ class TrainProvenance(Assertion, frozen=True, kw_only=True, tag="train_provenanc
 
 class TrainProgress(Assertion, frozen=True, kw_only=True, tag="train_progress"):
     """At least `min_steps` steps are committed in (after, after + within], unless the job is complete."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     after_ns: int
     within_ns: int

@@ -5,7 +5,7 @@ view. A rebuilt peer has none until its first snapshot. If a view is missing and
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, ClassVar
 
 from simharness.assertions.checker import Checker, Payload, Subscription
 from simharness.assertions.evidence_ref import EvidenceRef
@@ -19,6 +19,8 @@ from simharness.systems.swim.assertions.membership_view import Views
 
 class AllAliveAt(Assertion, frozen=True, kw_only=True, tag="all_alive_at"):
     """At `at_ns` each of `peers` holds the others Alive."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     at_ns: int
     peers: tuple[str, ...]
@@ -36,6 +38,8 @@ class AllAliveAt(Assertion, frozen=True, kw_only=True, tag="all_alive_at"):
 
 class AllAliveThroughout(Assertion, frozen=True, kw_only=True, tag="all_alive_throughout"):
     """In the whole window each of `peers` holds the others Alive."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     window_start_ns: int
     window_end_ns: int

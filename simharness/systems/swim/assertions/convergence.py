@@ -5,7 +5,7 @@ counts from its first snapshot after the rebuild. Dead and halted peers do not c
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from typing import Any, ClassVar
 
 from simharness.assertions.checker import Checker, Payload, Subscription
 from simharness.assertions.evidence_ref import EvidenceRef
@@ -21,6 +21,8 @@ from simharness.systems.swim.assertions.peer_liveness import Lives
 
 class ConvergenceAfter(Assertion, frozen=True, kw_only=True, tag="convergence_after"):
     """Within `within_ns` after `after_ns` the peers `peers` agree on the state of every peer (ruling V5)."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     after_ns: int
     within_ns: int
@@ -51,6 +53,8 @@ class ConvergenceAfter(Assertion, frozen=True, kw_only=True, tag="convergence_af
 
 class PeerDetectedDeadWithin(Assertion, frozen=True, kw_only=True, tag="peer_detected_dead_within"):
     """At some snapshot instant of (after, after + within] every other live host shows `peer` Dead."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     after_ns: int

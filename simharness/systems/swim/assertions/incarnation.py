@@ -1,6 +1,7 @@
 """`self_incarnation_bounded`: a node refutes suspicions only so often."""
 
 from collections.abc import Iterator
+from typing import ClassVar
 
 from simharness.assertions.checker import Checker, Payload, Subscription, integer
 from simharness.assertions.evidence_ref import EvidenceRef
@@ -13,6 +14,8 @@ from simharness.systems.swim.assertions.members import Cluster
 
 class SelfIncarnationBounded(Assertion, frozen=True, kw_only=True, tag="self_incarnation_bounded"):
     """The incarnation number of `peer` never exceeds `max_value` (ruling V7)."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     max_value: int

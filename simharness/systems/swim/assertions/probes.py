@@ -10,7 +10,7 @@ A rebuilt observer starts without memory, so its earlier records do not count. A
 """
 
 from collections.abc import Iterator
-from typing import Final
+from typing import ClassVar, Final
 
 from simharness.assertions.checker import Checker, Payload, Subscription
 from simharness.assertions.evidence_ref import EvidenceRef
@@ -25,6 +25,8 @@ _NEVER: Final = -1
 
 class NoFlapWhileProbesOk(Assertion, frozen=True, kw_only=True, tag="no_flap_while_probes_ok"):
     """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways (ruling V4)."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     window_start_ns: int
@@ -48,6 +50,8 @@ class NoFlapWhileProbesOk(Assertion, frozen=True, kw_only=True, tag="no_flap_whi
 
 class NoDeadWhenProbesOk(Assertion, frozen=True, kw_only=True, tag="no_dead_when_probes_ok"):
     """No observer declares `peer` Dead while probes succeed both ways (ruling V4)."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     window_start_ns: int

@@ -1,6 +1,7 @@
 """`dead_peer_resurrects_within`: each observer that held the peer Dead holds it Alive at the deadline (ruling V5)."""
 
 from collections.abc import Iterator
+from typing import ClassVar
 
 from simharness.assertions.checker import Checker, Payload, Subscription
 from simharness.assertions.snapshot_view import SnapshotView
@@ -17,6 +18,8 @@ class DeadPeerResurrectsWithin(Assertion, frozen=True, kw_only=True, tag="dead_p
 
     Observers that a partition separates from `peer` at that time do not count.
     """
+
+    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     after_ns: int

@@ -1,6 +1,7 @@
 """`worker_alive_throughout` and `name_resolves_within`: stages and their names."""
 
 from collections.abc import Iterator
+from typing import ClassVar
 
 from simharness.assertions.checker import Checker, Payload, Subscription, mutation_of
 from simharness.assertions.evidence_ref import EvidenceRef
@@ -13,6 +14,8 @@ from simharness.core.units import NS_PER_MS
 
 class WorkerAliveThroughout(Assertion, frozen=True, kw_only=True, tag="worker_alive_throughout"):
     """The stage `peer` is Running in the whole window, both ends included."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     window_start_ns: int
@@ -37,6 +40,8 @@ class WorkerAliveThroughout(Assertion, frozen=True, kw_only=True, tag="worker_al
 
 class NameResolvesWithin(Assertion, frozen=True, kw_only=True, tag="name_resolves_within"):
     """Each of `observers` shows `name` in a snapshot of [from, from + within]."""
+
+    allows_shorter_run: ClassVar[bool] = True
 
     name: str
     observers: tuple[str, ...]
