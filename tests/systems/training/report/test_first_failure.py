@@ -238,7 +238,7 @@ def test_the_command_goes_where_the_sweep_sends_you(
 
 @pytest.mark.slow
 def test_a_record_that_no_bundle_takes_is_an_abort(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A float in an event (ruling B10): the row says so, has no digest, and the sweep goes on."""
+    """A float in an event (ruling B10) stops the run at once (E28). The row says so, and the sweep goes on."""
     plain = TrainView.record
 
     def marred(self: TrainView) -> dict[str, Any]:
@@ -246,6 +246,6 @@ def test_a_record_that_no_bundle_takes_is_an_abort(monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr(TrainView, "record", marred)
     row = row_of(CASE, Space(), KINDS)
-    assert (row["outcome"], row["failed"][0], row["digest"]) == ("Abort", "unwritable-event", "")
+    assert (row["outcome"], row["failed"][0]) == ("Abort", "unwritable-event")
     assert row["notes"][0].endswith("unwritable-event, load: float 0.5 is not JSON without floats")
-    assert row["steps"] > 0
+    assert row["steps"] == 0
