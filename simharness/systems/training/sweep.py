@@ -18,7 +18,7 @@ from simharness.systems.training.checks.samples import orphans_in
 from simharness.systems.training.checks.update import TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.config import POLICIES, STRATEGIES, Policy, Strategy
 from simharness.systems.training.coverage import covered, missing
-from simharness.systems.training.report.first_failure import aborted, ended
+from simharness.systems.training.report.first_failure import aborted, stopped
 from simharness.systems.training.report.report_schema import MAX_RATIO_PPM
 from simharness.systems.training.schedules import EVERYTHING, Case, Mix, scenario_of
 
@@ -74,7 +74,7 @@ def row_of(case: Case, space: Space, kinds: KindRegistry) -> Row:
         "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
     }
     row = head | judged(simulate(scenario, kinds, catch_abort=True))
-    if (space.twice or case.seed % TWICE_EVERY == 0) and ended(simulate(scenario, kinds, catch_abort=True))[0] != row[
+    if (space.twice or case.seed % TWICE_EVERY == 0) and simulate(scenario, kinds, catch_abort=True).digest != row[
         "digest"
     ]:
         row["outcome"] = "Diverged"
@@ -103,7 +103,7 @@ def judged(played: Run) -> Row:
     discriminating = sum(step.discriminates for step in update.steps)
     counts = _counted(played, evaluation, discriminating)
     failed = [verdict for verdict in verdicts if verdict.outcome == "Fail"]
-    digest, abort = ended(played)
+    digest, abort = played.digest, stopped(played)
     doubtful = [kind for kind, outcome in outcomes.items() if outcome == "Inconclusive"]
     doubtful = [kind for kind in doubtful if discriminating or kind != verdicts[0].kind]
     row: Row = {

@@ -6,7 +6,6 @@ from typing import Final
 from simharness import simulation
 from simharness.contracts.assertions import Evidence, Verdict
 from simharness.contracts.records import EventRecord, Record
-from simharness.core.errors import EngineAbort
 from simharness.core.units import NS_PER_S
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.report.report_schema import Abort, Break, Run
@@ -67,15 +66,6 @@ def stopped(played: simulation.Run) -> Abort | None:
     if abort is None:
         return None
     return Abort(rule=abort.rule, host=abort.host_id, at_ns=played.termination.at_ns, detail=abort.detail)
-
-
-def ended(played: simulation.Run) -> tuple[str, Abort | None]:
-    """Return the events digest of a run and what stopped it: the rule, too, by which a record can stand in no bundle (B10)."""
-    try:
-        return played.digest, stopped(played)
-    except EngineAbort as error:
-        at_ns = played.termination.at_ns if error.at_ns is None else error.at_ns
-        return "", stopped(played) or Abort(rule=error.rule, host=error.host_id, at_ns=at_ns, detail=error.detail)
 
 
 def aborted(abort: Abort) -> str:

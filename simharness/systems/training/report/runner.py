@@ -20,7 +20,7 @@ from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.samples import orphans_in
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingDefect
 from simharness.systems.training.report.allowed_events import counters
-from simharness.systems.training.report.first_failure import ended, first_break
+from simharness.systems.training.report.first_failure import first_break, stopped
 from simharness.systems.training.report.report_schema import Curve, Invisible, Judged, Pair, Run
 from simharness.systems.training.report.step_table import marks_of, steps_of, windows_of
 
@@ -72,7 +72,7 @@ def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None
     facts = reference_job(file, scenario)
     header = _header(file)
     played = simulate(scenario, kinds, catch_abort=True)
-    digest, abort = ended(played)
+    digest, abort = played.digest, stopped(played)
     evaluation = evaluate(scenario, played.ordered, played.termination)
     verdicts = [verdict for verdict in evaluation.verdicts() if verdict is not None]
     events = [record for record in played.ordered.events if not isinstance(record, SnapshotRecord)]
