@@ -46,7 +46,7 @@ class SnapshotDecl(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ShrinkLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What shrinking may remove from a scenario (ruling K11). A run does not read it."""
+    """The parts of a scenario that shrinking may remove (ruling K11). A run does not read it."""
 
     faults: tuple[str, ...] | None = None
     """The kinds of faults that may go; None for all."""

@@ -27,7 +27,7 @@ from simharness.properties.declared_assertions import Declared, bound
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Swarm
 from simharness.properties.number_strategies import POOL
-from simharness.properties.spaces import Space, facts_of
+from simharness.properties.spaces import Space, template_facts
 from simharness.registry import KINDS
 from simharness.runner import kinds_of
 from simharness.shrink import passes
@@ -83,7 +83,7 @@ class SpaceOrigin(Origin):
 
     def assertions(self, scenario: Scenario) -> tuple[Assertion, ...]:
         """Return the assertions of the space for a scenario."""
-        return bound(self.declared, facts_of(scenario))
+        return bound(self.declared, template_facts(scenario))
 
     def with_limits(self, scenario: Scenario) -> Scenario:
         """Allow nothing."""

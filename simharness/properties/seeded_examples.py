@@ -22,7 +22,7 @@ from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine, limits_of, machine_settings
 from simharness.properties.origins import origin_of_seed
 from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Space, facts_of
+from simharness.properties.spaces import Space, template_facts
 from simharness.properties.vacuity import goals_of_templates
 from simharness.shrink.origin import Origin
 
@@ -80,7 +80,7 @@ class SpaceExamples:
         """Return an example. All its numbers are drawn before the run."""
         with _code_of_user(self.name, seed):
             scenario = self._space.scenario(seed)
-            goals = goals_of_templates(self._space.assertions, facts_of(scenario))
+            goals = goals_of_templates(self._space.assertions, template_facts(scenario))
             return DrawnExample(scenario, self._limits, goals, origin=partial(origin_of_seed, self._space, seed))
 
 

@@ -49,10 +49,10 @@ class Space(msgspec.Struct, frozen=True, kw_only=True):
 
     def with_assertions(self, scenario: Scenario) -> Scenario:
         """Return a complete scenario with the assertions of the space."""
-        return msgspec.structs.replace(scenario, assertions=bound(self.assertions, facts_of(scenario)))
+        return msgspec.structs.replace(scenario, assertions=bound(self.assertions, template_facts(scenario)))
 
 
-def facts_of(scenario: Scenario) -> Facts:
+def template_facts(scenario: Scenario) -> Facts:
     """Return the facts of a complete scenario, for templates."""
     bare = msgspec.structs.replace(scenario, mutations=())
     return Facts(scenario=bare, end_ns=scenario.duration_ns, mutations=scenario.mutations)

@@ -139,7 +139,7 @@ def _samples(strategy: st.SearchStrategy[Any]) -> list[Any]:
         values.append(value)
 
     for number in range(_SAMPLES):
-        draw.hypothesis.fuzz_one_input(shake_256(bytes([number])).digest(_SAMPLE_BYTES))  # type: ignore[attr-defined]
+        draw.hypothesis.fuzz_one_input(shake_256(bytes([number])).digest(_SAMPLE_BYTES))  # type: ignore[attr-defined]  # `given` adds it
     if not values:
         raise ValueError("the strategy has rejected each input")
     return values

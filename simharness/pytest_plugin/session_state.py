@@ -32,7 +32,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
 def add_options(parser: pytest.Parser, args: Sequence[str]) -> None:
     """Add the command-line options, except those whose name the project or another plugin already uses."""
     # pytest 8 notices a clash between groups only when it parses, and has no public list of the options.
-    groups = (*parser._groups, parser._anonymous)  # noqa: SLF001
+    groups = (*parser._groups, parser._anonymous)  # noqa: SLF001  # pytest has no public list of options
     taken = {name for group in groups for known in group.options for name in known.names()}
     # A conftest.py that is loaded later may want this common name, so take it only if the command line asks for it.
     if not any(word.partition("=")[0] in ("--bug", "--help", "-h") for word in args):

@@ -61,7 +61,7 @@ def main() -> None:
     harmless_calls.install()
 
     from simharness.programs.inside.program import Program  # noqa: PLC0415  # only now
-    from simharness.programs.inside.sharing import ImportWatch  # noqa: PLC0415
+    from simharness.programs.inside.sharing import ImportWatch  # noqa: PLC0415  # only now
     from simharness.programs.inside.template_process import serve  # noqa: PLC0415
 
     threads.count_event_polls()
