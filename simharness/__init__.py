@@ -6,56 +6,54 @@ use, so that the command line, and a host that needs only `sim.Send`, start with
 
 TYPE_CHECKING = False  # as in `typing`, which is slow to import
 if TYPE_CHECKING:
-    from simharness.api import load as load
-    from simharness.api import run as run
-    from simharness.assertions.bounds import MessageSizeBounded as MessageSizeBounded
-    from simharness.assertions.bounds import RelayQueueDepthBounded as RelayQueueDepthBounded
-    from simharness.assertions.checker import Checker as Checker
-    from simharness.assertions.checker import Subscription as Subscription
-    from simharness.assertions.counts import EventCount as EventCount
-    from simharness.assertions.counts import EventRate as EventRate
-    from simharness.assertions.evidence_ref import EvidenceRef as EvidenceRef
-    from simharness.assertions.histories.models import Model as Model
-    from simharness.assertions.named_check import with_parameters as with_parameters
-    from simharness.assertions.snapshot_view import SnapshotView as SnapshotView
-    from simharness.assertions.templates import Facts as Facts
-    from simharness.assertions.templates import Template as Template
-    from simharness.contracts.assertions import Assertion as Assertion
-    from simharness.contracts.assertions import Verdict as Verdict
-    from simharness.contracts.checks import Finding as Finding
-    from simharness.contracts.checks import Line as Line
-    from simharness.contracts.checks import RunTrace as RunTrace
-    from simharness.contracts.checks import agree as agree
-    from simharness.contracts.checks import check as check
-    from simharness.contracts.disk import DiskFullError as DiskFullError
-    from simharness.contracts.disk import append as append
-    from simharness.contracts.disk import put as put
-    from simharness.contracts.host import Action as Action
-    from simharness.contracts.host import App as App
-    from simharness.contracts.host import Codec as Codec
-    from simharness.contracts.host import Complaint as Complaint
-    from simharness.contracts.host import GroupComplaint as GroupComplaint
-    from simharness.contracts.host import Halt as Halt
-    from simharness.contracts.host import Host as Host
-    from simharness.contracts.host import HostContext as HostContext
-    from simharness.contracts.host import HostMessage as HostMessage
-    from simharness.contracts.host import Kind as Kind
-    from simharness.contracts.host import PeerFacts as PeerFacts
-    from simharness.contracts.host import ProcessExited as ProcessExited
-    from simharness.contracts.host import RecordEvent as RecordEvent
-    from simharness.contracts.host import ScheduleTimer as ScheduleTimer
-    from simharness.contracts.host import Send as Send
-    from simharness.contracts.host import SendFailed as SendFailed
-    from simharness.contracts.host import Slow as Slow
-    from simharness.contracts.host import TerminationRequested as TerminationRequested
-    from simharness.contracts.host import TimerFired as TimerFired
-    from simharness.contracts.host import Validated as Validated
-    from simharness.contracts.host import Wire as Wire
-    from simharness.contracts.host import WorkerExited as WorkerExited
-    from simharness.contracts.idle_ticks import IdleTicks as IdleTicks
-    from simharness.contracts.json_kind import JsonKind as JsonKind
-    from simharness.contracts.scenario import PeerDecl as PeerDecl
-    from simharness.contracts.scenario import Scenario as Scenario
+    from simharness.checks.bounds import MessageSizeBounded as MessageSizeBounded
+    from simharness.checks.bounds import RelayQueueDepthBounded as RelayQueueDepthBounded
+    from simharness.checks.checker import Checker as Checker
+    from simharness.checks.checker import Subscription as Subscription
+    from simharness.checks.counts import EventCount as EventCount
+    from simharness.checks.counts import EventRate as EventRate
+    from simharness.checks.evidence_ref import EvidenceRef as EvidenceRef
+    from simharness.checks.histories.models import Model as Model
+    from simharness.checks.named_check import with_parameters as with_parameters
+    from simharness.checks.snapshot_view import SnapshotView as SnapshotView
+    from simharness.checks.templates import Facts as Facts
+    from simharness.checks.templates import Template as Template
+    from simharness.model.assertions import Assertion as Assertion
+    from simharness.model.assertions import Verdict as Verdict
+    from simharness.model.checks import CheckResult as CheckResult
+    from simharness.model.checks import Event as Event
+    from simharness.model.checks import Trace as Trace
+    from simharness.model.checks import check as check
+    from simharness.model.checks import unique_per_key as unique_per_key
+    from simharness.model.disk import DiskFullError as DiskFullError
+    from simharness.model.disk import append as append
+    from simharness.model.disk import write_atomically as write_atomically
+    from simharness.model.host import Action as Action
+    from simharness.model.host import Codec as Codec
+    from simharness.model.host import ConfigError as ConfigError
+    from simharness.model.host import GroupConfigError as GroupConfigError
+    from simharness.model.host import Halt as Halt
+    from simharness.model.host import Host as Host
+    from simharness.model.host import HostContext as HostContext
+    from simharness.model.host import HostMessage as HostMessage
+    from simharness.model.host import Kind as Kind
+    from simharness.model.host import PeerFacts as PeerFacts
+    from simharness.model.host import ProcessExited as ProcessExited
+    from simharness.model.host import Received as Received
+    from simharness.model.host import RecordEvent as RecordEvent
+    from simharness.model.host import ScheduleTimer as ScheduleTimer
+    from simharness.model.host import Send as Send
+    from simharness.model.host import SendFailed as SendFailed
+    from simharness.model.host import SlowedDown as SlowedDown
+    from simharness.model.host import TerminationRequested as TerminationRequested
+    from simharness.model.host import TimerFired as TimerFired
+    from simharness.model.host import Validated as Validated
+    from simharness.model.host import Wire as Wire
+    from simharness.model.host import WorkerExited as WorkerExited
+    from simharness.model.idle_ticks import IdleTicks as IdleTicks
+    from simharness.model.json_kind import JsonKind as JsonKind
+    from simharness.model.scenario import PeerDecl as PeerDecl
+    from simharness.model.scenario import Scenario as Scenario
     from simharness.properties.conformance import HostKindConformance as HostKindConformance
     from simharness.properties.consistency import linearizable as linearizable
     from simharness.properties.consistency import sequentially_consistent as sequentially_consistent
@@ -85,7 +83,7 @@ if TYPE_CHECKING:
     from simharness.properties.faults import RELAY_PEER_CONN_DOWN as RELAY_PEER_CONN_DOWN
     from simharness.properties.faults import RESTART as RESTART
     from simharness.properties.faults import WORKER_EXIT as WORKER_EXIT
-    from simharness.properties.faults import aimed_at as aimed_at
+    from simharness.properties.faults import after_events as after_events
     from simharness.properties.faults import swarm as swarm
     from simharness.properties.machine import SimulationMachine as SimulationMachine
     from simharness.properties.number_strategies import ints as ints
@@ -101,7 +99,9 @@ if TYPE_CHECKING:
     from simharness.properties.topologies import relays as relays
     from simharness.properties.topologies import rings as rings
     from simharness.properties.topologies import stars as stars
-    from simharness.simulation import Run as Run
+    from simharness.run import Run as Run
+    from simharness.run import load as load
+    from simharness.run import simulate as simulate
     from simharness.system import Command as Command
     from simharness.system import Option as Option
     from simharness.system import System as System

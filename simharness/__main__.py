@@ -3,7 +3,7 @@
 import os
 import signal
 
-from simharness.core.garbage_collection import collect_no_more, collect_rarely
+from simharness.model.garbage_collection import collect_no_more, collect_rarely
 
 _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 

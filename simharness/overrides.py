@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.contracts.scenario import Scenario
-from simharness.core.choices import choose
-from simharness.core.code_reference import load_reference
-from simharness.core.errors import InputError
+from simharness.model.choices import choose
+from simharness.model.code_reference import load_reference
+from simharness.model.errors import InputError
+from simharness.model.scenario import Scenario
 from simharness.registry import system_with, systems
 from simharness.system import Option
 

@@ -9,11 +9,11 @@ import sys
 from functools import cache
 from typing import Final, Literal
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.host import Kind, why_no_kind
-from simharness.contracts.program_events import PROGRAM_KIND
-from simharness.core.code_reference import load_reference
-from simharness.core.errors import InputError
+from simharness.model.assertions import Assertion
+from simharness.model.code_reference import load_reference
+from simharness.model.errors import InputError
+from simharness.model.host import Kind, why_no_kind
+from simharness.model.program_events import PROGRAM_KIND
 from simharness.system import System
 
 GROUP: Final = "simharness.systems"
@@ -27,12 +27,12 @@ LIBRARY: Final = _IN_WHEEL if os.path.isdir(_IN_WHEEL) else f"{os.path.dirname(_
 
 _OUR_MODULES: Final = ("simharness.systems.", "simharness.programs.")
 _PROGRAM: Final = "simharness.programs.kind:KIND"
-_NAMED_CHECK: Final = "simharness.assertions.named_check:NamedCheck"
+_NAMED_CHECK: Final = "simharness.checks.named_check:NamedCheck"
 GENERIC_ASSERTIONS: Final = {
-    "message_size_bounded": "simharness.assertions.bounds:MessageSizeBounded",
-    "event_count": "simharness.assertions.counts:EventCount",
-    "event_rate": "simharness.assertions.counts:EventRate",
-    "relay_queue_depth_bounded": "simharness.assertions.bounds:RelayQueueDepthBounded",
+    "message_size_bounded": "simharness.checks.bounds:MessageSizeBounded",
+    "event_count": "simharness.checks.counts:EventCount",
+    "event_rate": "simharness.checks.counts:EventRate",
+    "relay_queue_depth_bounded": "simharness.checks.bounds:RelayQueueDepthBounded",
 }
 
 

@@ -9,26 +9,26 @@ from typing import Final
 
 import msgspec
 
-from simharness.assertions.post_run import write_verdicts
-from simharness.assertions.streaming import StreamingEvaluator
 from simharness.bundle.digest import bundle_digest
 from simharness.bundle.manifest import RunFacts
 from simharness.bundle.message_lines import message_lines
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.call_trace import CallTrace, read_messages
-from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, RecordSink
-from simharness.contracts.host import Kind, KindRegistry
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.termination import Termination
-from simharness.core.errors import InputError
-from simharness.core.limits import RUNAWAY, Limits
-from simharness.core.rng import Root
-from simharness.core.version import VERSION
+from simharness.checks.post_run import write_verdicts
+from simharness.checks.streaming import StreamingEvaluator
 from simharness.disk.crash import CrashDisk
 from simharness.engine.engine import Engine
 from simharness.engine.traced_engine import CallTracingEngine, MessageTracingEngine
+from simharness.model.assertions import Verdict
+from simharness.model.call_trace import CallTrace, read_messages
+from simharness.model.component_protocols import DeliveryObserver, LiveEvaluator, RecordSink
+from simharness.model.errors import InputError
+from simharness.model.host import Kind, KindRegistry
+from simharness.model.limits import RUNAWAY, Limits
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario
+from simharness.model.termination import Termination
+from simharness.model.version import VERSION
 from simharness.network.link_network import LinkNetwork
 from simharness.overrides import bugs_switched_on
 from simharness.scenario.emit import emit

@@ -24,7 +24,7 @@ SCENARIOS = (
     "training/one_death",
 )
 FREE_NESTED = """
-from simharness.contracts.network import Drop
+from simharness.model.network import Drop
 chain = None
 for _ in range(200_000):
     chain = [chain, Drop("lossy")]
@@ -55,7 +55,7 @@ def test_the_ancestors_of_a_planted_bug_stay_open() -> None:
 
 def test_a_native_class_behaves_like_its_source() -> None:
     """It has the same defaults and comparison, and no line moves."""
-    text = ROOT.joinpath("simharness", "contracts", "network.py").read_text(encoding="utf-8")
+    text = ROOT.joinpath("simharness", "model", "network.py").read_text(encoding="utf-8")
     changed, module = BUILD["prepared"](text, ()), {"__name__": __name__}
     exec(changed, module)  # noqa: S102
     drop = module["Drop"]

@@ -66,7 +66,7 @@ def _allowed_in_system(first: str, target: list[str], *, system: str, modules: l
     if first != "simharness":
         return first in SYSTEMS["third_party_of_the_rest" if connects else "third_party_of_algorithms"]
     if target[:1] != ["systems"]:
-        return connects and bool(target)
+        return connects
     return target[1:2] == [system] and (connects or connecting.isdisjoint(target[2:]))
 
 
@@ -106,13 +106,13 @@ def test_no_module_imports_itself_through_others() -> None:
 @pytest.mark.parametrize(
     ("file", "line", "good"),
     [
-        ("core/ids.py", "from simharness.core.units import U64_MAX", True),
-        ("core/ids.py", "import orjson", True),
-        ("core/ids.py", "import msgspec", False),
-        ("core/ids.py", "from simharness.contracts import host", False),
-        ("contracts/host.py", "from simharness.core.rng import HostRng", True),
-        ("contracts/host.py", "def f():\n    from simharness.engine import queue", False),
-        ("engine/queue.py", "from simharness.contracts.network import Drop", True),
+        ("model/ids.py", "from simharness.model.units import U64_MAX", True),
+        ("model/ids.py", "import orjson", True),
+        ("model/ids.py", "import hypothesis", False),
+        ("model/ids.py", "from simharness.scenario import loader", False),
+        ("model/host.py", "from simharness.model.rng import HostRng", True),
+        ("model/host.py", "def f():\n    from simharness.engine import queue", False),
+        ("engine/queue.py", "from simharness.model.network import Drop", True),
         ("engine/queue.py", "from simharness.network.link_network import LinkNetwork", False),
         ("engine/queue.py", "from simharness import network", False),
         ("engine/queue.py", "from ..network import link", False),
@@ -124,16 +124,16 @@ def test_no_module_imports_itself_through_others() -> None:
         ("systems/swim/node.py", "from simharness.systems.swim.wire import encode", True),
         ("systems/swim/node.py", "from simharness.systems.swim.host import SwimHost", False),
         ("systems/swim/node.py", "from simharness.systems.raft import raft", False),
-        ("systems/swim/node.py", "from simharness.core.units import PPM", False),
+        ("systems/swim/node.py", "from simharness.model.units import PPM", False),
         ("systems/swim/node.py", "import hypothesis", False),
         ("systems/swim/kind.py", "from simharness.systems.swim.config import resolve", True),
         ("systems/swim/kind.py", "from simharness.engine.engine import Engine", True),
         ("systems/swim/kind.py", "from simharness.systems.raft import raft", False),
-        ("scenario/loader.py", "from simharness.assertions import checker", False),
+        ("scenario/loader.py", "from simharness.checks import checker", False),
         ("runner.py", "from simharness.engine.engine import Engine", True),
         ("runner.py", "from simharness.cli import main", False),
         ("__main__.py", "from simharness.cli import main", True),
-        ("novel/x.py", "from simharness.core.units import PPM", False),
+        ("novel/x.py", "from simharness.model.units import PPM", False),
     ],
 )
 def test_the_check_sees(file: str, line: str, *, good: bool) -> None:
@@ -143,11 +143,11 @@ def test_the_check_sees(file: str, line: str, *, good: bool) -> None:
 
 def test_a_cycle_is_seen() -> None:
     """Two modules that load each other are a cycle, also if one import is deferred."""
-    one, two = "simharness/core/one.py", "simharness/core/two.py"
-    pair = {one: "from simharness.core import two", two: "from simharness.core.one import x"}
+    one, two = "simharness/model/one.py", "simharness/model/two.py"
+    pair = {one: "from simharness.model import two", two: "from simharness.model.one import x"}
     with pytest.raises(CycleError):
         list(TopologicalSorter(module_graph(pair)).static_order())
-    deferred = {**pair, two: "def f():\n    from simharness.core.one import x"}
+    deferred = {**pair, two: "def f():\n    from simharness.model.one import x"}
     with pytest.raises(CycleError):
         list(TopologicalSorter(module_graph(deferred)).static_order())
 
@@ -161,7 +161,7 @@ def test_a_cycle_is_seen() -> None:
         ),
         (
             "simharness.systems.swim.node",
-            ["hypothesis", "simharness.core", "simharness.contracts", "simharness.engine"],
+            ["hypothesis", "simharness.model", "simharness.model", "simharness.engine"],
         ),
         ("simharness.engine.engine", ["hypothesis", "simharness.systems", "simharness.network"]),
         ("simharness.registry", ["simharness.systems", "simharness.systems.swim", "importlib.metadata"]),

@@ -23,7 +23,7 @@ def only(rule: str) -> Table:
 
 def lines_found(rule: str, text: str) -> list[int]:
     """Return the lines that `rule` flags in `text`, each once."""
-    found = findings({"simharness/core/planted.py": text}, only(rule))
+    found = findings({"simharness/model/planted.py": text}, only(rule))
     return sorted({finding.line for finding in found})
 
 
@@ -76,10 +76,10 @@ def test_a_set_field_of_another_module_is_known() -> None:
     """A field is a set wherever it is read, as long as every declaration of that name in the tree agrees."""
     declared = "class Config:\n    defects: frozenset[str]\n"
     reader = "def show(config):\n    return list(config.defects)\n"
-    both = {"simharness/core/a.py": declared, "simharness/engine/b.py": reader}
+    both = {"simharness/model/a.py": declared, "simharness/engine/b.py": reader}
     rule = only("set-order")
     assert [(finding.file, finding.line) for finding in findings(both, rule)] == [("simharness/engine/b.py", 2)]
-    disagreeing = {**both, "simharness/core/c.py": "class Report:\n    defects: tuple[str, ...]\n"}
+    disagreeing = {**both, "simharness/model/c.py": "class Report:\n    defects: tuple[str, ...]\n"}
     assert findings(disagreeing, rule) == []
 
 

@@ -24,7 +24,7 @@ class Host:
     def tick(self, now_ns: int) -> list[sim.Action]:
         return []
     def recv(self, message: sim.HostMessage, now_ns: int) -> list[sim.Action]:
-        return [sim.Send(message.sender, message.message)] if isinstance(message, sim.App) else []
+        return [sim.Send(message.sender, message.message)] if isinstance(message, sim.Received) else []
     def snapshot(self) -> bytes:
         return b"{}"
 

@@ -12,13 +12,13 @@ from types import ModuleType
 import pytest
 
 from simharness.bundle.event_encoding import encode_line
-from simharness.contracts.host import Kind
-from simharness.core.limits import MAX_MESSAGES, Limits
+from simharness.model.host import Kind
+from simharness.model.limits import MAX_MESSAGES, Limits
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
+from simharness.run import simulate
 from simharness.runner import run_to_bundle
 from simharness.scenario.loader import load
-from simharness.simulation import simulate
 from tests.documents import ROOT, block, blocks, play
 
 README = "README.md"

@@ -9,8 +9,8 @@ from typing import get_args
 import pytest
 
 from simharness import registry
-from simharness.contracts.records import CALL_INTERRUPTED, ENGINE_EVENTS
-from simharness.core.code_reference import load_reference
+from simharness.model.code_reference import load_reference
+from simharness.model.records import CALL_INTERRUPTED, ENGINE_EVENTS
 from simharness.properties.machine import property_named
 from simharness.systems.echo.kind import KIND as ECHO
 from simharness.systems.parity_stub.kind import KIND as PARITY_STUB
@@ -81,5 +81,5 @@ def test_what_the_engine_records_is_listed_too() -> None:
     """Ruling C10: engine, network and mutations."""
     assert set(ENGINE_EVENTS) == {CALL_INTERRUPTED} | recorded(
         *("engine/engine.py", "engine/host_runtime.py", "network/network_events.py"),
-        *("contracts/message_events.py", "contracts/records.py"),
+        *("model/message_events.py", "model/records.py"),
     )

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from simharness.contracts.host import accepted
-from simharness.contracts.links import LinkPolicy, RelayDecl
-from simharness.contracts.mutations import MUTATION_TYPES, kind_of
-from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, SnapshotDecl
+from simharness.model.host import accepted
+from simharness.model.links import LinkPolicy, RelayDecl
+from simharness.model.mutations import MUTATION_TYPES, kind_of
+from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, SnapshotDecl
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
@@ -18,7 +18,7 @@ from simharness.scenario.schema import spec_of
 from simharness.systems.swim.config import ALIASES, FIELDS, Defect
 from simharness.systems.training import kind_config as training
 from simharness.systems.training.config import TrainingDefect
-from tests.assertions.registered import ASSERTION_TYPES
+from tests.checks.registered import ASSERTION_TYPES
 from tests.documents import ROOT, Block, blocks
 
 DOCUMENT = "docs/scenario.md"

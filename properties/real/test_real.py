@@ -18,13 +18,13 @@ from simharness import (
     RESTART,
     EventCount,
     SimulationMachine,
-    aimed_at,
+    after_events,
     ints,
     links,
     meshes,
     swarm,
 )
-from simharness.contracts.scenario import Scenario
+from simharness.model.scenario import Scenario
 
 pytest.importorskip("pysyncobj", reason="needs the extra `real`")
 
@@ -43,7 +43,7 @@ class PysyncobjKeepsEntries(SimulationMachine):
     """PySyncObj: all members apply the same entries in the same order, whatever restarts, pauses or is cut off."""
 
     scenarios = programs("ledger", "1", link=_SLOW_LINKS)
-    faults = swarm(PARTITION, HEAL, PEER_PAUSE, RESTART, aimed_at("Acknowledged"))
+    faults = swarm(PARTITION, HEAL, PEER_PAUSE, RESTART, after_events("Acknowledged"))
     assertions = (one_entry_per_place,)
     max_duration_ms = 8_000
 

@@ -6,9 +6,9 @@ from typing import Final
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.assertions.templates import Facts, Template
-from simharness.contracts.assertions import Assertion
-from simharness.core.units import NS_PER_MS
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.units import NS_PER_MS
 from simharness.properties.faults import Swarm
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_jobs

@@ -10,7 +10,7 @@ from simharness.bundle.event_encoding import encode_line
 from simharness.bundle.output_paths import EVENTS, VERDICTS, structured_io
 from simharness.bundle.reader import Bundle
 from simharness.bundle.regular_file import open_regular
-from simharness.contracts.records import Record, SnapshotRecord
+from simharness.model.records import Record, SnapshotRecord
 
 
 def in_time(record: Record) -> tuple[int, int]:

@@ -5,11 +5,11 @@ from typing import Any, Final, NoReturn
 import msgspec
 import orjson
 
-from simharness.contracts.records import EventRecord, MutationRecord, SnapshotRecord
-from simharness.core.canonical_json import pretty, unwritable
-from simharness.core.errors import EngineAbort
-from simharness.core.ids import ID_RULE, is_valid_id
-from simharness.core.units import U64_MAX
+from simharness.model.canonical_json import pretty, unwritable
+from simharness.model.errors import EngineAbort
+from simharness.model.ids import ID_RULE, is_valid_id
+from simharness.model.records import EventRecord, MutationRecord, SnapshotRecord
+from simharness.model.units import U64_MAX
 
 
 def _refuse_float(literal: str) -> NoReturn:

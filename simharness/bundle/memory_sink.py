@@ -1,7 +1,7 @@
 """A record sink that keeps everything in memory: for tests and for runs whose bundle is written only on a failure."""
 
 from simharness.bundle.digest import events_digest
-from simharness.contracts.records import Record
+from simharness.model.records import Record
 
 
 class MemorySink:

@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from simharness.contracts.call_trace import UNDECODABLE, Message, decoded_content
-from simharness.core import canonical_json
-from simharness.core.safe_repr import shown
-from simharness.core.units import U64_MAX
+from simharness.model import canonical_json
+from simharness.model.call_trace import UNDECODABLE, Message, decoded_content
+from simharness.model.safe_repr import shown
+from simharness.model.units import U64_MAX
 
 
 def message_lines(messages: Iterable[Message], peers: Sequence[str]) -> Iterator[bytes]:

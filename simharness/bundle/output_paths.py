@@ -9,8 +9,8 @@ from typing import Final
 
 from simharness.bundle.atomic_write import aside, is_hidden
 from simharness.bundle.regular_file import read_regular
-from simharness.core.canonical_json import parse
-from simharness.core.errors import InputError
+from simharness.model.canonical_json import parse
+from simharness.model.errors import InputError
 
 MANIFEST: Final = "manifest.json"
 SCENARIO: Final = "scenario.toml"

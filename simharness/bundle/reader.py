@@ -24,9 +24,9 @@ from simharness.bundle.output_paths import (
 )
 from simharness.bundle.regular_file import LONGEST_FILE, open_regular, read_regular
 from simharness.bundle.type_conversion import convert
-from simharness.core.canonical_json import parse
-from simharness.core.errors import InputError, Problem, RefusedError
-from simharness.core.ids import ID_RULE, is_valid_id
+from simharness.model.canonical_json import parse
+from simharness.model.errors import InputError, Problem, RefusedError
+from simharness.model.ids import ID_RULE, is_valid_id
 
 
 class EventLine(NamedTuple):

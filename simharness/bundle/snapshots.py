@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from simharness.bundle.event_encoding import encode_snapshot
-from simharness.contracts.records import SnapshotRecord
-from simharness.core.ids import is_valid_id
+from simharness.model.ids import is_valid_id
+from simharness.model.records import SnapshotRecord
 
 
 class _Written(NamedTuple):

@@ -5,7 +5,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 
 _T = TypeVar("_T")
 

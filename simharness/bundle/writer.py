@@ -23,9 +23,9 @@ from simharness.bundle.output_paths import (
 )
 from simharness.bundle.reader import Bundle
 from simharness.bundle.snapshots import SnapshotFiles
-from simharness.contracts.records import Record, SnapshotRecord
-from simharness.contracts.termination import Termination
-from simharness.core.canonical_json import pretty
+from simharness.model.canonical_json import pretty
+from simharness.model.records import Record, SnapshotRecord
+from simharness.model.termination import Termination
 
 
 class BundleWriter:

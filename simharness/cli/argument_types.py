@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Callable
 from typing import Final
 
-from simharness.core.units import NS_PER_S
+from simharness.model.units import NS_PER_S
 
 
 def _integer(low: int, high: int, description: str) -> Callable[[str], int]:

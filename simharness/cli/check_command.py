@@ -3,8 +3,8 @@
 import argparse
 
 from simharness.cli.exit_codes import PASSED
-from simharness.core import canonical_json
-from simharness.core.errors import Problem, ScenarioError
+from simharness.model import canonical_json
+from simharness.model.errors import Problem, ScenarioError
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load

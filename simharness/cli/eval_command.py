@@ -3,10 +3,10 @@
 import argparse
 from typing import Any
 
-from simharness.assertions.post_run import write_verdicts
 from simharness.bundle.reader import Bundle, open_checked
+from simharness.checks.post_run import write_verdicts
 from simharness.cli import formatting
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.scenario.error_text import printable
 
 

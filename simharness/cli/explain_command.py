@@ -8,7 +8,7 @@ from simharness.cli import argument_types, formatting
 from simharness.cli.exit_codes import PASSED
 from simharness.cli.progress import Pulse, tell
 from simharness.cli.view_files import page_path
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load

@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from simharness.assertions.typo_hint import bounded_kind, recordable, remark
 from simharness.bundle.reader import Bundle
+from simharness.checks.typo_hint import bounded_kind, recordable, remark
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
-from simharness.contracts.assertions import Verdict, worst_outcome
-from simharness.contracts.host import Kind
-from simharness.contracts.program_events import PROGRAM_FAILED, program_report
-from simharness.contracts.scenario import Scenario, faults_of
-from simharness.core import canonical_json
-from simharness.core.errors import EngineAbort, InputError
-from simharness.core.units import NS_PER_S
+from simharness.model import canonical_json
+from simharness.model.assertions import Verdict, worst_outcome
+from simharness.model.errors import EngineAbort, InputError
+from simharness.model.host import Kind
+from simharness.model.program_events import PROGRAM_FAILED, program_report
+from simharness.model.scenario import Scenario, faults_of
+from simharness.model.units import NS_PER_S
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 

@@ -10,10 +10,10 @@ from simharness.cli import argument_types, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import ABORTED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import complain
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import EngineAbort
-from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.live.run import LiveResult, refuse, run_live
+from simharness.model.errors import EngineAbort
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable

@@ -7,10 +7,10 @@ from simharness.cli.commands import COMMANDS
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, PASSED
 from simharness.cli.parser import CommandParser, WrongUsageError, cannot_be_loaded
 from simharness.cli.stdio import complain, guarded
-from simharness.core.errors import EngineAbort, InputError, RefusedError
-from simharness.core.safe_repr import printable
-from simharness.core.signals import ended_by_signals
-from simharness.core.version import VERSION
+from simharness.model.errors import EngineAbort, InputError, RefusedError
+from simharness.model.safe_repr import printable
+from simharness.model.signals import ended_by_signals
+from simharness.model.version import VERSION
 from simharness.registry import names, system_with
 from simharness.system import Command
 
@@ -103,6 +103,6 @@ def _refuse(error: RefusedError, *, as_json: bool, after: str = "") -> None:
 def _report(value: object, *, as_json: bool) -> None:
     """Print the JSON form of an error if `--json` was given."""
     if as_json:
-        from simharness.core import canonical_json  # noqa: PLC0415
+        from simharness.model import canonical_json  # noqa: PLC0415
 
         print(canonical_json.pretty(value).decode())

@@ -10,8 +10,8 @@ from typing import Final
 from simharness.bundle.atomic_write import aside
 from simharness.bundle.output_paths import structured_io
 from simharness.cli.exit_codes import PASSED
-from simharness.core import canonical_json
-from simharness.core.errors import InputError
+from simharness.model import canonical_json
+from simharness.model.errors import InputError
 
 _TEMPLATES: Final = Path(__file__).with_name("new_project")
 _FILES: Final = {

@@ -7,8 +7,8 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any, Final, NoReturn
 
-from simharness.core.errors import InputError, RefusedError
-from simharness.core.safe_repr import describe_exception, responsible_frame
+from simharness.model.errors import InputError, RefusedError
+from simharness.model.safe_repr import describe_exception, responsible_frame
 from simharness.system import Command
 
 _WIDTH: Final = 100

@@ -19,8 +19,8 @@ from simharness.bundle.output_paths import structured_io
 from simharness.cli import formatting, progress
 from simharness.cli.child_process import QUIET_PYTEST, run_module
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, FAILED, PASSED
-from simharness.core.errors import InputError, Problem, RefusedError
-from simharness.core.units import NS_PER_S
+from simharness.model.errors import InputError, Problem, RefusedError
+from simharness.model.units import NS_PER_S
 from simharness.properties.failures import VIEW
 from simharness.pytest_plugin.artefacts import not_written, put_folder
 

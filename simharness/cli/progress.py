@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from simharness.contracts.termination import Termination
-from simharness.core.safe_repr import without_controls
-from simharness.core.units import NS_PER_S
 from simharness.engine.engine import Engine
+from simharness.model.safe_repr import without_controls
+from simharness.model.termination import Termination
+from simharness.model.units import NS_PER_S
 
 _STEPS: Final = 200
 _PATIENCE_NS: Final = NS_PER_S // 2

@@ -9,8 +9,8 @@ from simharness.bundle.digest import bundle_digest
 from simharness.bundle.reader import Bundle, open_checked
 from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import FAILED, PASSED
-from simharness.core.errors import InputError
-from simharness.core.limits import UNLIMITED
+from simharness.model.errors import InputError
+from simharness.model.limits import UNLIMITED
 from simharness.overrides import bugs_switched_on
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle

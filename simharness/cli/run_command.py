@@ -14,17 +14,17 @@ from simharness.cli.default_paths import PICTURE_MARK, default_name, place_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import complain
 from simharness.cli.waiting_messages import LinkWaits
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.disk import interrupted_call_note
-from simharness.contracts.program_events import PROGRAM_KIND, PROGRAM_WAITING, program_output
-from simharness.contracts.records import ENGINE_EVENTS
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.termination import Termination
-from simharness.core import canonical_json
-from simharness.core.errors import EngineAbort, InputError, Problem, ScenarioError
-from simharness.core.limits import BUDGET_RULES, MAX_MESSAGES, RUNAWAY, Limits
-from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.engine.engine import Engine
+from simharness.model import canonical_json
+from simharness.model.assertions import Verdict
+from simharness.model.disk import interrupted_call_note
+from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError
+from simharness.model.limits import BUDGET_RULES, MAX_MESSAGES, RUNAWAY, Limits
+from simharness.model.program_events import PROGRAM_KIND, PROGRAM_WAITING, program_output
+from simharness.model.records import ENGINE_EVENTS
+from simharness.model.scenario import Scenario
+from simharness.model.termination import Termination
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds
 from simharness.runner import Result, run_to_bundle

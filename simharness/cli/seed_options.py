@@ -3,7 +3,7 @@
 import argparse
 
 from simharness.cli import argument_types
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 
 
 def add_seed_options(parser: argparse.ArgumentParser) -> None:

@@ -11,8 +11,8 @@ from simharness.cli import argument_types, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
-from simharness.contracts.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
+from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import printable

@@ -7,8 +7,8 @@ from contextlib import contextmanager, redirect_stdout, suppress
 from io import TextIOWrapper
 from typing import Any, Final, TextIO, cast
 
-from simharness.core.errors import InputError
-from simharness.core.safe_repr import without_controls
+from simharness.model.errors import InputError
+from simharness.model.safe_repr import without_controls
 
 _NAME: Final = "(standard output)"
 

@@ -15,8 +15,8 @@ from simharness.cli import argument_types
 from simharness.cli.exit_codes import PASSED
 from simharness.cli.formatting import print_json
 from simharness.cli.view_files import page_path
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load

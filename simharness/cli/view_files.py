@@ -6,8 +6,8 @@ from typing import Final
 
 from simharness.bundle.output_paths import check_own, put_file
 from simharness.cli.default_paths import PICTURE_MARK, default_name
-from simharness.core.errors import EngineAbort, InputError, RefusedError
-from simharness.core.safe_repr import shown
+from simharness.model.errors import EngineAbort, InputError, RefusedError
+from simharness.model.safe_repr import shown
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.view.run_page import draw_run

@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from simharness.contracts.delay import Delay
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.topology import Direct, Topology
-from simharness.core.units import NS_PER_MS
+from simharness.model.delay import Delay
+from simharness.model.scenario import Scenario
+from simharness.model.topology import Direct, Topology
+from simharness.model.units import NS_PER_MS
 
 _MANY: Final = 10
 """Messages in a row that had to wait, and latencies that the last of them waited."""

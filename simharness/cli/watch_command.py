@@ -15,8 +15,8 @@ from watchfiles import Change, DefaultFilter, watch
 from simharness.cli.child_process import QUIET_PYTEST, run_module
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.stdio import reader_is_gone
-from simharness.core import canonical_json
-from simharness.core.errors import InputError
+from simharness.model import canonical_json
+from simharness.model.errors import InputError
 from simharness.scenario.error_text import printable
 
 _SETTLE_MS: Final = 50
@@ -61,7 +61,9 @@ def run(args: argparse.Namespace) -> int:
     """Run the target now and after every change, until Ctrl-C."""
     file = args.target.partition("::")[0]
     if not Path(file).is_file():
-        rule = "watch a scenario file, or a property by its pytest id such as properties/test_flap.py::TestGossipFlap"
+        rule = (
+            "watch a scenario file, or a property by its pytest id such as properties/swim/test_flap.py::TestGossipFlap"
+        )
         raise InputError(file=args.target, field="TARGET", rule=rule)
     turn = _scenario_turn if file.endswith(".toml") else _property_turn
     tell = _print_json if args.json else _print_text

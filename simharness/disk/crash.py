@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from simharness.contracts.disk import NameTakenError, NoSuchNameError, check_name
-from simharness.core.units import PPM
+from simharness.model.disk import NameTakenError, NoSuchNameError, check_name
+from simharness.model.units import PPM
 
 
 class _File:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from simharness.contracts.disk import NameTakenError, NoSuchNameError, check_name
+from simharness.model.disk import NameTakenError, NoSuchNameError, check_name
 
 
 class RealDisk:

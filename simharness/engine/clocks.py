@@ -5,10 +5,10 @@ from functools import partial
 from inspect import isgenerator
 from typing import Final, NamedTuple, cast
 
-from simharness.contracts.component_protocols import DeliveryObserver
-from simharness.contracts.host import Action, Host, HostMessage, ScheduleTimer
-from simharness.core.errors import EngineAbort
-from simharness.core.units import PPM
+from simharness.model.component_protocols import DeliveryObserver
+from simharness.model.errors import EngineAbort
+from simharness.model.host import Action, Host, HostMessage, ScheduleTimer
+from simharness.model.units import PPM
 
 
 class WallClock(NamedTuple):

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from simharness.contracts.disk import DiskFullError, PowerLostError
-from simharness.contracts.mutations import DiskCrash, DiskFull
+from simharness.model.disk import DiskFullError, PowerLostError
+from simharness.model.mutations import DiskCrash, DiskFull
 
 
 class DiskFaults:

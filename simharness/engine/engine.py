@@ -7,41 +7,6 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Final, Literal, assert_never, cast
 
-from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
-from simharness.contracts.disk import CrashableDisk, DiskFullError, PowerLostError
-from simharness.contracts.host import (
-    HostMessage,
-    Kind,
-    ProcessExited,
-    TerminationRequested,
-    TimerFired,
-    WorkerExited,
-)
-from simharness.contracts.mutations import (
-    AimedMutation,
-    ClockDrift,
-    ClockOffset,
-    DiskCrash,
-    DiskFull,
-    Mutation,
-    PeerKill,
-    PeerPause,
-    PeerResurrect,
-    PeerSlow,
-    ProcessExit,
-    ProcessSignal,
-    Restart,
-    WorkerExit,
-    kind_of,
-)
-from simharness.contracts.records import CALL_INTERRUPTED, MutationRecord, SnapshotRecord
-from simharness.contracts.scenario import Scenario, SnapshotDecl
-from simharness.contracts.termination import Termination
-from simharness.contracts.triggers import Triggered
-from simharness.core.errors import EngineAbort, SimharnessError
-from simharness.core.garbage_collection import rare_collections
-from simharness.core.rng import Root
-from simharness.core.side_effects import side_effects_limited
 from simharness.engine.disk_faults import DiskFaults
 from simharness.engine.host_runtime import HostRuntime, host_raised
 from simharness.engine.peer_state import NEVER, PeerState, Tick
@@ -62,6 +27,41 @@ from simharness.engine.queue import (
     Entry,
     band,
 )
+from simharness.model.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
+from simharness.model.disk import CrashableDisk, DiskFullError, PowerLostError
+from simharness.model.errors import EngineAbort, SimharnessError
+from simharness.model.garbage_collection import rare_collections
+from simharness.model.host import (
+    HostMessage,
+    Kind,
+    ProcessExited,
+    TerminationRequested,
+    TimerFired,
+    WorkerExited,
+)
+from simharness.model.mutations import (
+    AimedMutation,
+    ClockDrift,
+    ClockOffset,
+    DiskCrash,
+    DiskFull,
+    Mutation,
+    PeerKill,
+    PeerPause,
+    PeerResurrect,
+    PeerSlow,
+    ProcessExit,
+    ProcessSignal,
+    Restart,
+    WorkerExit,
+    kind_of,
+)
+from simharness.model.records import CALL_INTERRUPTED, MutationRecord, SnapshotRecord
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario, SnapshotDecl
+from simharness.model.side_effects import side_effects_limited
+from simharness.model.termination import Termination
+from simharness.model.triggers import Triggered
 
 SAME_INSTANT_LIMIT: Final = 1_000_000
 """Dispatches at one instant before a run counts as a zero-delay loop (ruling E20)."""

@@ -5,33 +5,6 @@ from contextlib import ExitStack
 from heapq import heappush
 from typing import Any, Final, NoReturn
 
-from simharness.contracts.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
-from simharness.contracts.disk import CrashableDisk
-from simharness.contracts.host import (
-    Action,
-    App,
-    Halt,
-    HostMessage,
-    Kind,
-    RecordEvent,
-    ScheduleTimer,
-    Send,
-    SendFailed,
-    Slow,
-    TimerFired,
-    Wire,
-)
-from simharness.contracts.message_events import delivered_event, sent_event
-from simharness.contracts.mutations import Mutation, PeerResurrect
-from simharness.contracts.network import Arrive, Drop, Notice, SendOutcome
-from simharness.contracts.records import EventRecord, Record
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.triggers import Triggered, aimed
-from simharness.core import canonical_json
-from simharness.core.errors import EngineAbort, SimharnessError
-from simharness.core.rng import Root
-from simharness.core.safe_repr import describe_exception, frames_of, shown, text_of
-from simharness.core.side_effects import side_effects_limited
 from simharness.engine.event_counts import EventCounts
 from simharness.engine.peer_state import PeerState
 from simharness.engine.queue import (
@@ -51,6 +24,33 @@ from simharness.engine.queue import (
     Entry,
     band,
 )
+from simharness.model import canonical_json
+from simharness.model.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
+from simharness.model.disk import CrashableDisk
+from simharness.model.errors import EngineAbort, SimharnessError
+from simharness.model.host import (
+    Action,
+    Halt,
+    HostMessage,
+    Kind,
+    Received,
+    RecordEvent,
+    ScheduleTimer,
+    Send,
+    SendFailed,
+    SlowedDown,
+    TimerFired,
+    Wire,
+)
+from simharness.model.message_events import delivered_event, sent_event
+from simharness.model.mutations import Mutation, PeerResurrect
+from simharness.model.network import Arrive, Drop, Notice, SendOutcome
+from simharness.model.records import EventRecord, Record
+from simharness.model.rng import Root
+from simharness.model.safe_repr import describe_exception, frames_of, shown, text_of
+from simharness.model.scenario import Scenario
+from simharness.model.side_effects import side_effects_limited
+from simharness.model.triggers import Triggered, aimed
 
 _OWN_FILES: Final = tuple([f"simharness/engine/{name}.py" for name in ("host_runtime", "clocks", "peer_state")])
 
@@ -219,7 +219,7 @@ class HostRuntime:
                 self._observer.duplicated(source, slot.id, arrive.at_ns)
         if slot.evidence and wire.tag in slot.evidence:
             self._record_delivery(source, slot.id, wire, sent_at_ns)
-        self._receive(slot, App(message, source))
+        self._receive(slot, Received(message, source))
 
     def _receive(self, slot: PeerState, envelope: HostMessage) -> None:
         """Call `recv` of a host, which ends its idle time (ruling H6)."""
@@ -300,7 +300,7 @@ class HostRuntime:
         factor_x100 = slot.factor_x100(self._now_ns)
         if factor_x100 != slot.told_x100 and self._now_ns >= slot.no_calls_before_ns:
             slot.told_x100 = factor_x100
-            self._receive(slot, Slow(factor_x100))
+            self._receive(slot, SlowedDown(factor_x100))
 
     # --- actions (§4.6) --------------------------------------------------------------------------------------------
 
@@ -359,10 +359,10 @@ class HostRuntime:
     def _aim(self, triggered: Triggered, numbers: range, event_ns: int, host_id: str) -> None:
         """Enqueue the mutations that follow an event of a host."""
         kinds = {peer: slot.decl.kind for peer, slot in self._slots.items()}
-        aimed_at = aimed(triggered.mutation, event_ns + triggered.after.delay_ns, host_id, kinds)
-        if not aimed_at:
+        after_events = aimed(triggered.mutation, event_ns + triggered.after.delay_ns, host_id, kinds)
+        if not after_events:
             self._without_target.append(triggered)
-        for number, one in zip(numbers, aimed_at, strict=False):
+        for number, one in zip(numbers, after_events, strict=False):
             heappush(self._heap, (one.at_ns, number, MUTATE, one, -1))
             self._aimed.append((triggered, one))
             self.triggered_until_ns = max(self.triggered_until_ns, one.at_ns)

@@ -3,17 +3,17 @@
 from collections.abc import Callable
 from typing import Any, Final
 
-from simharness.contracts.component_protocols import DeliveryObserver
-from simharness.contracts.disk import CrashableDisk
-from simharness.contracts.host import Clock, Host, HostContext, Kind, accepted, why_no_host
-from simharness.contracts.idle_ticks import IdleTicks
-from simharness.contracts.message_events import records_sizes
-from simharness.contracts.scenario import PeerDecl, Scenario
-from simharness.core.errors import EngineAbort
-from simharness.core.rng import Root
 from simharness.engine.clocks import TRUE, WallClock, WallClockHost
 from simharness.engine.disk_faults import DiskFaults  # noqa: TC001  # the engine loads it anyway
 from simharness.engine.queue import START, TICK, Entry
+from simharness.model.component_protocols import DeliveryObserver
+from simharness.model.disk import CrashableDisk
+from simharness.model.errors import EngineAbort
+from simharness.model.host import Clock, Host, HostContext, Kind, accepted, why_no_host
+from simharness.model.idle_ticks import IdleTicks
+from simharness.model.message_events import records_sizes
+from simharness.model.rng import Root
+from simharness.model.scenario import PeerDecl, Scenario
 
 NEVER: Final = 1 << 80
 """Later than every virtual time."""

@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.contracts.call_trace import Call, CallTrace, Message
-from simharness.contracts.host import Action, HostMessage, ScheduleTimer, Send, TimerFired
-from simharness.contracts.network import Arrive, Drop, Notice, SendOutcome
-from simharness.contracts.records import Record
 from simharness.engine.engine import Engine
 from simharness.engine.peer_state import PeerState
 from simharness.engine.queue import Entry
+from simharness.model.call_trace import Call, CallTrace, Message
+from simharness.model.host import Action, HostMessage, ScheduleTimer, Send, TimerFired
+from simharness.model.network import Arrive, Drop, Notice, SendOutcome
+from simharness.model.records import Record
 
 
 def _stops(notices: Sequence[Notice]) -> tuple[tuple[str, int], ...]:

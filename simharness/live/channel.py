@@ -10,7 +10,7 @@ from typing import Any, BinaryIO, TypeVar
 
 import msgspec
 
-from simharness.contracts.scenario import Scenario
+from simharness.model.scenario import Scenario
 from simharness.scenario.resolved import read_resolved
 
 _read_once = cache(read_resolved)

@@ -4,10 +4,10 @@ from collections.abc import Container, Iterator
 from ipaddress import ip_address
 from typing import Final
 
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.mutations import Mutation, PeerResurrect, kind_of
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import InputError, Problem, ScenarioError
+from simharness.model.errors import InputError, Problem, ScenarioError
+from simharness.model.host import KindRegistry
+from simharness.model.mutations import Mutation, PeerResurrect, kind_of
+from simharness.model.scenario import Scenario
 
 _APPLIED: Final = (
     *("partition", "heal", "latency_spike", "loss_burst", "relay_buffer"),

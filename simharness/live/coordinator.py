@@ -9,18 +9,18 @@ from itertools import count
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
-from simharness.contracts.call_trace import Message
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.mutations import Mutation, PeerKill, PeerPause, PeerResurrect, RelayBoot, RelayKill
-from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.termination import Termination
-from simharness.core.errors import EngineAbort
-from simharness.core.units import NS_PER_MS, NS_PER_S
 from simharness.live.channel import Done, Event, Failed, Go, Halted, Report, Seen, Setup, Snapshot
 from simharness.live.datagrams import KEY_BYTES
 from simharness.live.processes import Child, bound_sockets
 from simharness.live.traffic import Traffic
+from simharness.model.call_trace import Message
+from simharness.model.errors import EngineAbort
+from simharness.model.host import KindRegistry
+from simharness.model.mutations import Mutation, PeerKill, PeerPause, PeerResurrect, RelayBoot, RelayKill
+from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.model.scenario import Scenario
+from simharness.model.termination import Termination
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.runner import kinds_of
 from simharness.scenario.emit import emit
 

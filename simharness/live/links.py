@@ -1,6 +1,6 @@
 """The outgoing links of one process. They use the same rules as the simulator (§5.4, §5.5)."""
 
-from simharness.contracts.network import Arrive, Drop, SendOutcome
+from simharness.model.network import Arrive, Drop, SendOutcome
 from simharness.network.in_flight import InFlight
 from simharness.network.link_network import LinkNetwork, Relayed
 

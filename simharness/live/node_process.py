@@ -8,13 +8,13 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.mutations import Mutation, Partition, PeerKill, PeerResurrect, RelayKill
-from simharness.contracts.network import Notice
-from simharness.core.errors import EngineAbort
-from simharness.core.units import NS_PER_S
 from simharness.live.channel import Done, Event, Failed, Go, Setup, packed, write
 from simharness.live.datagrams import MAX_DATAGRAM, Endpoint, Envelope, opened, sealed, unsealed
 from simharness.live.links import OwnLinks
+from simharness.model.errors import EngineAbort
+from simharness.model.mutations import Mutation, Partition, PeerKill, PeerResurrect, RelayKill
+from simharness.model.network import Notice
+from simharness.model.units import NS_PER_S
 
 _LONGEST_DETAIL: Final = 500
 

@@ -4,33 +4,33 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.contracts.host import (
+from simharness.disk.real import RealDisk
+from simharness.live.channel import Go, Halted, Seen, Setup, Snapshot
+from simharness.live.datagrams import Envelope, frame, unframe
+from simharness.live.node_process import Vertex
+from simharness.model.errors import EngineAbort
+from simharness.model.host import (
     Action,
-    App,
     Clock,
     Halt,
     HostContext,
     HostMessage,
     Kind,
+    Received,
     RecordEvent,
     ScheduleTimer,
     Send,
     SendFailed,
-    Slow,
+    SlowedDown,
     TimerFired,
     Wire,
     why_no_host,
 )
-from simharness.contracts.message_events import delivered_event, records_sizes, sent_event
-from simharness.contracts.mutations import Mutation, PeerPause, PeerSlow
-from simharness.contracts.network import Arrive, DropReason
-from simharness.contracts.scenario import PeerDecl
-from simharness.core.errors import EngineAbort
-from simharness.core.rng import Root
-from simharness.disk.real import RealDisk
-from simharness.live.channel import Go, Halted, Seen, Setup, Snapshot
-from simharness.live.datagrams import Envelope, frame, unframe
-from simharness.live.node_process import Vertex
+from simharness.model.message_events import delivered_event, records_sizes, sent_event
+from simharness.model.mutations import Mutation, PeerPause, PeerSlow
+from simharness.model.network import Arrive, DropReason
+from simharness.model.rng import Root
+from simharness.model.scenario import PeerDecl
 
 _FULL_PACE: Final = 100
 
@@ -127,7 +127,7 @@ class PeerProcess(Vertex):
         if factor_x100 != self._told_x100:
             self._told_x100 = factor_x100
             self._see(now_ns, "slow", data=b"%d" % factor_x100)
-            self.hear(Slow(factor_x100), now_ns)
+            self.hear(SlowedDown(factor_x100), now_ns)
 
     def _arrived(self, envelope: Envelope, data: bytes) -> None:
         now_ns = self.moment(envelope.due_ns if envelope.refusal is None else 0)
@@ -152,7 +152,7 @@ class PeerProcess(Vertex):
             if wire.tag in self._evidence:
                 byte_len = len(wire.payload) + self._codec.frame_overhead(wire.tag)
                 self.record(now_ns, self.id, "engine", delivered_event(source, self.id, wire, byte_len, sent_ns))
-            self.hear(App(message, source), now_ns)
+            self.hear(Received(message, source), now_ns)
 
     def _cut_ns(self, source: str, sent_ns: int, due_ns: int) -> int | None:
         """Return when a partition cut off a message on its way (§5.5), or None."""

@@ -9,11 +9,11 @@ import socket
 import sys
 from ipaddress import ip_address
 
-from simharness.core.code_reference import load_reference
 from simharness.live.channel import Go, Ready, Setup, packed, read, write
 from simharness.live.node_process import Vertex, failure
 from simharness.live.peer import PeerProcess, declared
 from simharness.live.relay import RelayProcess
+from simharness.model.code_reference import load_reference
 from simharness.registry import Kinds
 
 _IN_FD = 0

@@ -1,11 +1,11 @@
 """The process of one relay. It receives messages, queues them within its limits, and forwards them (§5A)."""
 
-from simharness.contracts.mutations import Mutation, RelayBoot, RelayCapacityChange
-from simharness.contracts.network import DropReason
-from simharness.core.units import transmission_ns
 from simharness.live.channel import Go, Setup
 from simharness.live.datagrams import Envelope
 from simharness.live.node_process import Vertex
+from simharness.model.mutations import Mutation, RelayBoot, RelayCapacityChange
+from simharness.model.network import DropReason
+from simharness.model.units import transmission_ns
 from simharness.network.network_events import relay_dequeue, relay_drop, relay_enqueue
 
 

@@ -7,18 +7,18 @@ from typing import Final
 
 import msgspec
 
-from simharness.assertions.post_run import write_verdicts
 from simharness.bundle.digest import bundle_digest
 from simharness.bundle.manifest import RunFacts
 from simharness.bundle.message_lines import message_lines
 from simharness.bundle.output_paths import check_replaceable, structured_io
 from simharness.bundle.writer import BundleWriter
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.termination import Termination
-from simharness.core.errors import EngineAbort, InputError
+from simharness.checks.post_run import write_verdicts
 from simharness.live.channel import Seen
 from simharness.live.check import check, check_address
 from simharness.live.coordinator import Coordinator
+from simharness.model.assertions import Verdict
+from simharness.model.errors import EngineAbort, InputError
+from simharness.model.termination import Termination
 from simharness.registry import Kinds
 from simharness.runner import facts_of
 from simharness.scenario.emit import emit

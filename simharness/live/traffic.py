@@ -3,11 +3,11 @@
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping
 
-from simharness.contracts.call_trace import Message
-from simharness.contracts.host import Kind, Wire
-from simharness.core.limits import MAX_MESSAGES
 from simharness.live.channel import Event, Seen
 from simharness.live.datagrams import unframe
+from simharness.model.call_trace import Message
+from simharness.model.host import Kind, Wire
+from simharness.model.limits import MAX_MESSAGES
 
 Sending = tuple[str, str, int]
 """Sender, receiver and time of sending."""

@@ -2,10 +2,10 @@
 
 from typing import NamedTuple
 
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.network import Dial, Drop
-from simharness.core.rng import Root, Stream
-from simharness.core.units import PPM
+from simharness.model.links import LinkPolicy
+from simharness.model.network import Dial, Drop
+from simharness.model.rng import Root, Stream
+from simharness.model.units import PPM
 
 _FAILED = Drop("dial_failed")
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from simharness.contracts.fields import Fields
+from simharness.model.fields import Fields
 
 _FEW: Final = 16
 

@@ -4,12 +4,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.contracts.delay import NO_DELAY, Delay
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.mutations import DuplicateBurst, LatencySpike, LinkMutation, PolicyMutation, RelayBuffer
-from simharness.contracts.network import Arrive, Notice
-from simharness.core.rng import Root, Stream
-from simharness.core.units import NS_PER_S, PPM, U64_MAX
+from simharness.model.delay import NO_DELAY, Delay
+from simharness.model.links import LinkPolicy
+from simharness.model.mutations import DuplicateBurst, LatencySpike, LinkMutation, PolicyMutation, RelayBuffer
+from simharness.model.network import Arrive, Notice
+from simharness.model.rng import Root, Stream
+from simharness.model.units import NS_PER_S, PPM, U64_MAX
 from simharness.network.jitter import sample_ns
 from simharness.network.network_events import cache_change, dial_outcome, dial_start
 

@@ -6,8 +6,8 @@ from typing import Final, assert_never
 
 from msgspec.structs import astuple, replace
 
-from simharness.contracts.delay import NO_DELAY, Delay
-from simharness.contracts.mutations import (
+from simharness.model.delay import NO_DELAY, Delay
+from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
     DiskCrash,
@@ -33,7 +33,7 @@ from simharness.contracts.mutations import (
     Restart,
     WorkerExit,
 )
-from simharness.contracts.network import (
+from simharness.model.network import (
     Arrive,
     Dial,
     Drop,
@@ -43,10 +43,10 @@ from simharness.contracts.network import (
     Notice,
     SendOutcome,
 )
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.topology import Direct, Topology
-from simharness.core.rng import Root, Stream
-from simharness.core.units import PPM
+from simharness.model.rng import Root, Stream
+from simharness.model.scenario import Scenario
+from simharness.model.topology import Direct, Topology
+from simharness.model.units import PPM
 from simharness.network.connections import Connections, Way
 from simharness.network.in_flight import Cuts, Inbox, InFlight
 from simharness.network.link import Link

@@ -1,6 +1,6 @@
 """The notices that the network passes to the engine for recording (§4.7, §9.1). Their keys have the order of the event schema."""
 
-from simharness.contracts.network import Notice
+from simharness.model.network import Notice
 
 
 def dial_start(at_ns: int, host_id: str | None, source: str, target: str) -> Notice:

@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from simharness.contracts.fields import Fields
-from simharness.contracts.links import RelayDecl
-from simharness.contracts.mutations import RelayCapacityChange
-from simharness.core.units import transmission_ns
+from simharness.model.fields import Fields
+from simharness.model.links import RelayDecl
+from simharness.model.mutations import RelayCapacityChange
+from simharness.model.units import transmission_ns
 from simharness.network.queues import Occupancy, Tail
 
 _FEW: Final = 64

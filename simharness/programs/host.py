@@ -8,25 +8,25 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.host import (
+from simharness.model import canonical_json
+from simharness.model.errors import EngineAbort, InputError
+from simharness.model.host import (
     Action,
-    App,
     Halt,
     HostContext,
     HostMessage,
     ProcessExited,
+    Received,
     RecordEvent,
     ScheduleTimer,
     Send,
-    Slow,
+    SlowedDown,
     TerminationRequested,
     TimerFired,
     Wire,
 )
-from simharness.contracts.program_events import PROGRAM_KIND
-from simharness.contracts.records import ENGINE_EVENTS
-from simharness.core import canonical_json
-from simharness.core.errors import EngineAbort, InputError
+from simharness.model.program_events import PROGRAM_KIND
+from simharness.model.records import ENGINE_EVENTS
 from simharness.programs.call_monitor import EscapeError
 from simharness.programs.coverage_settings import collect_coverage, coverage_settings, is_measuring
 from simharness.programs.packets import TAG_LENGTH, Addresses, Packet
@@ -109,11 +109,11 @@ class ProgramHost:
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
         """Run the program, because a packet, a timer or a signal arrived."""
         match message:
-            case App(message=Packet(source=source, data=data)):
+            case Received(message=Packet(source=source, data=data)):
                 return self._run(now_ns, packets=((self._addresses.peer_at[source], data),))
             case TimerFired(token=token):
                 return self._fire(token, now_ns)
-            case Slow(factor_x100=factor_x100):
+            case SlowedDown(factor_x100=factor_x100):
                 self._factor_x100 = factor_x100
             case ProcessExited():
                 return self._run(now_ns, signal=_SIGKILL)

@@ -10,10 +10,10 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from simharness.contracts.disk import Disk  # noqa: TC001  # the types of a run are loaded anyway
-from simharness.contracts.host import Complaint, Host, HostContext, Kind, PeerFacts, Validated
-from simharness.contracts.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, PROGRAM_KIND, PROGRAM_WAITING
-from simharness.core.errors import InputError
+from simharness.model.disk import Disk  # noqa: TC001  # the types of a run are loaded anyway
+from simharness.model.errors import InputError
+from simharness.model.host import ConfigError, Host, HostContext, Kind, PeerFacts, Validated
+from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, PROGRAM_KIND, PROGRAM_WAITING
 from simharness.programs.host import Breakpoint, ProgramHost
 from simharness.programs.module_search import missing_module, packages_imported_by, search_path
 from simharness.programs.packets import Addresses, PacketCodec
@@ -87,10 +87,10 @@ class ProgramKind(Kind):
         """Check the names and paths in a `kind_config`, without importing the program."""
         if sys.platform not in _PLATFORMS:
             rule = f"programs run on Linux and macOS only, not on {sys.platform}. Use a Linux container or a virtual machine"
-            return Validated({}, (Complaint("kind", rule),))
-        complaints = [Complaint(f"kind_config.{field}", rule) for field, rule in _mistakes(config)]
+            return Validated({}, (ConfigError("kind", rule),))
+        complaints = [ConfigError(f"kind_config.{field}", rule) for field, rule in _mistakes(config)]
         if facts.initial_state != "ready":
-            complaints.append(Complaint("initial_state", 'a program starts "ready"'))
+            complaints.append(ConfigError("initial_state", 'a program starts "ready"'))
         return Validated(dict(config), tuple(complaints))
 
     def new(self, context: HostContext) -> Host:

@@ -6,7 +6,7 @@ from functools import cached_property
 from itertools import takewhile
 from typing import Final
 
-from simharness.contracts.call_trace import Message, Reading
+from simharness.model.call_trace import Message, Reading
 from simharness.programs.net.names import ADDRESS_LENGTH
 from simharness.programs.net.segments import FIN, RST, SYN, Segment
 from simharness.programs.net.segments import decode as decode_packet

@@ -5,9 +5,9 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.call_trace import Message
-from simharness.contracts.host import Wire
-from simharness.core.code_reference import load_reference
+from simharness.model.call_trace import Message
+from simharness.model.code_reference import load_reference
+from simharness.model.host import Wire
 from simharness.programs.net.names import ADDRESS_LENGTH, Names
 
 TAG_LENGTH: Final = 3

@@ -5,7 +5,7 @@ import tempfile
 import weakref
 from pathlib import Path
 
-from simharness.contracts.disk import Disk
+from simharness.model.disk import Disk
 from simharness.programs.power_loss import lose_power
 from simharness.programs.template_process import Template
 

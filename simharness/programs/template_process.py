@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.core.signals import signals_blocked
+from simharness.model.signals import signals_blocked
 from simharness.programs.call_monitor import CallMonitor, EscapeError
 from simharness.programs.module_search import search_path
 from simharness.programs.process_protocol import (
@@ -36,8 +36,8 @@ from simharness.programs.process_protocol import (
 from simharness.programs.write_access import TERMINAL
 
 _BOOT: Final = """import sys; sys.path[:] = sys.argv[3:]
-from simharness.programs.inside import object_hashes; object_hashes.install()
-from simharness.programs.inside.bootstrap import main; main()"""
+from simharness.programs.python import object_hashes; object_hashes.install()
+from simharness.programs.python.bootstrap import main; main()"""
 _TIMEVAL: Final = struct.Struct("@ll")
 _INSTALLATION_VARIABLES: Final = ("PYTHONHOME", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "DYLD_FALLBACK_LIBRARY_PATH")
 """Some installations of Python do not start without these. The fork server removes them after its start."""
@@ -108,7 +108,7 @@ class Template:
     """A process with imported modules. Forked copies of it start in milliseconds."""
 
     def __init__(self, server: ForkServer, key: TemplateKey) -> None:
-        """Start the process. A module that the peers cannot share is left out, see `inside/sharing.py`.
+        """Start the process. A module that the peers cannot share is left out, see `python/sharing.py`.
 
         Raises:
             ImportError: If a module of `key.preload` cannot be imported.

@@ -11,29 +11,29 @@ from typing import Any, ClassVar
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.contracts.host import (
+from simharness.disk.crash import CrashDisk
+from simharness.model import canonical_json
+from simharness.model.host import (
     Action,
-    App,
     Halt,
     Host,
     HostContext,
     HostMessage,
     Kind,
     PeerFacts,
+    Received,
     RecordEvent,
     ScheduleTimer,
     Send,
     SendFailed,
-    Slow,
+    SlowedDown,
     TimerFired,
     accepted,
     why_no_host,
     why_no_kind,
 )
-from simharness.contracts.scenario import PeerDecl
-from simharness.core import canonical_json
-from simharness.core.rng import Root
-from simharness.disk.crash import CrashDisk
+from simharness.model.rng import Root
+from simharness.model.scenario import PeerDecl
 from simharness.scenario.kind_config import resolve_config
 
 Step = tuple[int, HostMessage | None]
@@ -115,12 +115,12 @@ class HostKindConformance:
         """Return a strategy for call sequences: ticks, messages, timers, failures and slowness, at rising times."""
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
             *([st.none()] if self.kind.ticks else []),
-            st.builds(App, self.messages(), st.sampled_from(self.peer_ids[1:])),
+            st.builds(Received, self.messages(), st.sampled_from(self.peer_ids[1:])),
             st.builds(TimerFired, st.integers(0, 7)),
             st.builds(SendFailed, st.sampled_from(self.peer_ids[1:]), st.just("lossy")),
         )
         if "peer_slow" in accepted(self.kind):
-            arriving = st.one_of(arriving, st.builds(Slow, st.sampled_from((100, 50, 300, 2_000))))
+            arriving = st.one_of(arriving, st.builds(SlowedDown, st.sampled_from((100, 50, 300, 2_000))))
         return st.lists(st.tuples(st.sampled_from((0, 1, self.tick_period_ns)), arriving), max_size=12)
 
     def drive(self, host: Host, steps: Sequence[Step]) -> list[list[Action]]:

@@ -2,16 +2,16 @@
 
 from collections.abc import Callable, Sequence
 
-from simharness.assertions.histories import consistency
-from simharness.assertions.histories.consistency import Judgement
-from simharness.assertions.histories.models import MODELS, Model
-from simharness.assertions.histories.operations import Operation, read_operations
-from simharness.contracts.checks import Finding, RunTrace, check
-from simharness.core.code_reference import load_reference
+from simharness.checks.histories import consistency
+from simharness.checks.histories.consistency import Judgement
+from simharness.checks.histories.models import MODELS, Model
+from simharness.checks.histories.operations import Operation, read_operations
+from simharness.model.checks import CheckResult, Trace, check
+from simharness.model.code_reference import load_reference
 
 
 @check
-def linearizable(run: RunTrace, model: str = "register") -> Finding:
+def linearizable(run: Trace, model: str = "register") -> CheckResult:
     """Each operation takes effect at one instant between its start and its end.
 
     `model` is `register`, `queue`, `lock`, or a `Model` of your own, named as `module:NAME`.
@@ -20,22 +20,22 @@ def linearizable(run: RunTrace, model: str = "register") -> Finding:
 
 
 @check
-def sequentially_consistent(run: RunTrace, model: str = "register") -> Finding:
+def sequentially_consistent(run: Trace, model: str = "register") -> CheckResult:
     """All clients see one order of operations, in which the operations of each client keep their order."""
     return _find(run, model, consistency.sequentially_consistent)
 
 
-def _find(run: RunTrace, name: str, judge: Callable[[Sequence[Operation], Model], Judgement]) -> Finding:
+def _find(run: Trace, name: str, judge: Callable[[Sequence[Operation], Model], Judgement]) -> CheckResult:
     model: Model = MODELS[name] if name in MODELS else load_reference(name)
-    operations = read_operations((line.host, line.event) for line in run.lines)
+    operations = read_operations((line.host, line.event) for line in run.events)
     judgement = judge(operations, model)
     if judgement.outcome == "Inconclusive":
-        return Finding(0, ())
+        return CheckResult(0, ())
     places = sorted(place for one in judgement.operations for place in (one.start, one.end) if place is not None)
     # The last answer shows the violation, so it is the time of the failure. Its call comes next: a terminal shows few lines.
     first = places[-1:] + [one.start for one in judgement.operations if one.end == places[-1]]
     # Operations without an answer fit any order. So a dead server leaves nothing to judge.
-    return Finding(
+    return CheckResult(
         sum(operation.end is not None for operation in operations),
-        [run.lines[place] for place in dict.fromkeys(first + places)],
+        [run.events[place] for place in dict.fromkeys(first + places)],
     )

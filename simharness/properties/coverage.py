@@ -15,11 +15,11 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.mutations import Restart, kind_of
-from simharness.contracts.records import EventRecord, MutationRecord, Record
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import InputError
+from simharness.model.assertions import Verdict
+from simharness.model.errors import InputError
+from simharness.model.mutations import Restart, kind_of
+from simharness.model.records import EventRecord, MutationRecord, Record
+from simharness.model.scenario import Scenario
 from simharness.properties.effects import Effects
 from simharness.properties.faults import FAULTS
 from simharness.registry import assertion_table

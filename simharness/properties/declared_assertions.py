@@ -5,13 +5,13 @@ from types import FunctionType
 
 import msgspec
 
-from simharness.assertions.named_check import with_parameters
-from simharness.assertions.templates import Facts, Template
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.checks import Finding
+from simharness.checks.named_check import with_parameters
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.checks import CheckResult
 from simharness.scenario.default_assertions import default_assertions
 
-Declared = Template | Assertion | Callable[..., Finding]
+Declared = Template | Assertion | Callable[..., CheckResult]
 """The items that a property may declare: templates, assertions as in a scenario, and checks."""
 
 

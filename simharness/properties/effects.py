@@ -7,9 +7,9 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from simharness.contracts.delay import Delay
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import (
+from simharness.model.delay import Delay
+from simharness.model.links import LinkRef
+from simharness.model.mutations import (
     DiskCrash,
     DiskFull,
     Heal,
@@ -19,7 +19,7 @@ from simharness.contracts.mutations import (
     PeerPause,
     PeerSlow,
 )
-from simharness.contracts.records import EventRecord
+from simharness.model.records import EventRecord
 
 
 class Delivery(NamedTuple):

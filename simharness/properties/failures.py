@@ -7,19 +7,19 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.assertions.claims import claim_of, milliseconds
 from simharness.bundle.event_encoding import encode_line
-from simharness.contracts.assertions import Evidence, Verdict
-from simharness.contracts.disk import interrupted_call_note
-from simharness.contracts.program_events import PROGRAM_FAILED, program_report
-from simharness.contracts.records import CALL_INTERRUPTED, EventRecord, Record
-from simharness.contracts.scenario import Scenario, faults_of
-from simharness.core.limits import RUNAWAY, Limits
-from simharness.core.safe_repr import printable, without_controls
+from simharness.checks.claims import claim_of, milliseconds
+from simharness.model.assertions import Evidence, Verdict
+from simharness.model.disk import interrupted_call_note
+from simharness.model.limits import RUNAWAY, Limits
+from simharness.model.program_events import PROGRAM_FAILED, program_report
+from simharness.model.records import CALL_INTERRUPTED, EventRecord, Record
+from simharness.model.safe_repr import printable, without_controls
+from simharness.model.scenario import Scenario, faults_of
 from simharness.properties.session_options import Session, short
 from simharness.registry import GROUP, KINDS, Kinds
+from simharness.run import in_bundle_order
 from simharness.scenario.emit import emit
-from simharness.simulation import in_bundle_order
 
 VIEW: Final = "view.html"
 """The name of the page in the folder of a failure."""

@@ -3,9 +3,10 @@
 from collections.abc import Collection, Mapping
 from functools import cached_property
 
-from simharness.contracts.fault_ends import active_after, end_of, over_ns
-from simharness.contracts.host import Kind, accepted
-from simharness.contracts.mutations import (
+from simharness.model.errors import InputError
+from simharness.model.fault_ends import active_after, end_of, over_ns
+from simharness.model.host import Kind, accepted
+from simharness.model.mutations import (
     Mutation,
     OneWayCut,
     Partition,
@@ -15,9 +16,8 @@ from simharness.contracts.mutations import (
     RelayKill,
     WorkerExit,
 )
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.topology import Relayed, Topology
-from simharness.core.errors import InputError
+from simharness.model.scenario import Scenario
+from simharness.model.topology import Relayed, Topology
 
 _DOWN = (PeerKill, WorkerExit, ProcessExit, ProcessSignal)
 

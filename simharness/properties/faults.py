@@ -13,9 +13,10 @@ from typing import Any, Final, NamedTuple, TypedDict, Unpack
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.contracts.host import Kind
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import (
+from simharness.model.errors import InputError
+from simharness.model.host import Kind
+from simharness.model.links import LinkRef
+from simharness.model.mutations import (
     BandwidthDrop,
     ClockDrift,
     ClockOffset,
@@ -44,8 +45,7 @@ from simharness.contracts.mutations import (
     Restart,
     WorkerExit,
 )
-from simharness.core.errors import InputError
-from simharness.core.units import NS_PER_MS, PPM
+from simharness.model.units import NS_PER_MS, PPM
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
 from simharness.properties.number_strategies import favouring, ints, logarithmic, pick, pool
@@ -129,13 +129,13 @@ class Swarm(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AimedAt(NamedTuple):
-    """The result of `aimed_at`."""
+    """The result of `after_events`."""
 
     events: tuple[str, ...]
 
 
-def aimed_at(*events: str) -> AimedAt:
-    """Let only events of these kinds trigger faults. Without `aimed_at`, every kind may, the rare ones more often."""
+def after_events(*events: str) -> AimedAt:
+    """Let only events of these kinds trigger faults. Without `after_events`, every kind may, the rare ones more often."""
     return AimedAt(events)
 
 
@@ -163,7 +163,7 @@ def swarm(*kinds: str | AimedAt, peers: Iterable[str | Kind] = (), **numbers: Un
     """Return the faults that a machine may use. Each example uses a random subset of them.
 
     Args:
-        kinds: Mutation kinds such as `PARTITION`, and `aimed_at(...)`.
+        kinds: Mutation kinds such as `PARTITION`, and `after_events(...)`.
         peers: The peers that faults may hit: their ids, or host kinds. All peers unless given.
         numbers: Strategies in place of the defaults of `Swarm`.
 
@@ -542,4 +542,4 @@ FAULTS: Final[Mapping[str, Fault]] = {
         in_delays=True,
     ),
 }
-"""All fault kinds, in the order of `contracts.mutations`."""
+"""All fault kinds, in the order of `model.mutations`."""

@@ -6,11 +6,11 @@ from typing import Any, Final, Protocol
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.contracts.fault_ends import end_of
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import MessageDelay, MessageLoss, Mutation, OneWayCut, Partition, Restart, kind_of
-from simharness.contracts.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
-from simharness.core.units import NS_PER_MS
+from simharness.model.fault_ends import end_of
+from simharness.model.links import LinkRef
+from simharness.model.mutations import MessageDelay, MessageLoss, Mutation, OneWayCut, Partition, Restart, kind_of
+from simharness.model.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
+from simharness.model.units import NS_PER_MS
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import (
     BANDWIDTH_DROP,

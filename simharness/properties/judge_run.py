@@ -7,20 +7,20 @@ from typing import NamedTuple
 
 import msgspec
 
-from simharness.contracts.assertions import Verdict, worst_outcome
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.scenario import Scenario, faults_of
-from simharness.core.canonical_json import compact
-from simharness.core.errors import EngineAbort
-from simharness.core.limits import BUDGET_RULES, RUNAWAY, Limits
+from simharness.model.assertions import Verdict, worst_outcome
+from simharness.model.canonical_json import compact
+from simharness.model.errors import EngineAbort
+from simharness.model.host import KindRegistry
+from simharness.model.limits import BUDGET_RULES, RUNAWAY, Limits
+from simharness.model.scenario import Scenario, faults_of
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.session_options import PropertyStats
 from simharness.properties.vacuity import Goals, add_goals, goals_of_run
+from simharness.run import Run, first_difference, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.simulation import Run, first_difference, simulate
 
 
 class Example(NamedTuple):

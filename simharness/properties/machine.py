@@ -17,16 +17,16 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from msgspec.structs import replace
 
 from simharness import registry
-from simharness.assertions.typo_hint import bounded_kind, recordable
-from simharness.contracts.fault_ends import LASTING, end_of, is_end
-from simharness.contracts.mutations import Mutation, kind_of
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.triggers import Triggered
-from simharness.core.choices import choose
-from simharness.core.code_reference import load_reference
-from simharness.core.errors import EngineAbort, InputError
-from simharness.core.limits import Limits
-from simharness.core.units import NS_PER_MS
+from simharness.checks.typo_hint import bounded_kind, recordable
+from simharness.model.choices import choose
+from simharness.model.code_reference import load_reference
+from simharness.model.errors import EngineAbort, InputError
+from simharness.model.fault_ends import LASTING, end_of, is_end
+from simharness.model.limits import Limits
+from simharness.model.mutations import Mutation, kind_of
+from simharness.model.scenario import Scenario
+from simharness.model.triggers import Triggered
+from simharness.model.units import NS_PER_MS
 from simharness.properties import session_options
 from simharness.properties.coverage import needs_observer
 from simharness.properties.declared_assertions import Declared
@@ -42,9 +42,9 @@ from simharness.properties.shrink_failure import shrink_failure
 from simharness.properties.stepwise_run import Simulation
 from simharness.properties.vacuity import Goals, goals_of_faults
 from simharness.properties.validate_property import first_error
+from simharness.run import Run
 from simharness.scenario.emit import emit
 from simharness.shrink.origin import Choices, Origin
-from simharness.simulation import Run
 
 _FAULTS_AT_ONCE: Final = 2
 """Faults between two steps of time: enough to make them overlap, and few enough that time advances."""
@@ -146,7 +146,7 @@ class SimulationMachine(RuleBasedStateMachine):
     max_pending: ClassVar[int] = 10_000
     """The most queued entries in one example. An example with more fails."""
     requires: ClassVar[tuple[str, ...] | None] = None
-    """Counters that must be non-zero with `--sim-coverage`. None means the kinds of `faults` and the events of `aimed_at`."""
+    """Counters that must be non-zero with `--sim-coverage`. None means the kinds of `faults` and the events of `after_events`."""
     name: ClassVar[str] = ""
     """The property's name in reports; made from the class name if empty."""
 

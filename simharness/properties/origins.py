@@ -16,13 +16,13 @@ from hypothesis.errors import StopTest
 from hypothesis.internal.conjecture.data import ConjectureData
 from msgspec import structs
 
-from simharness.assertions.templates import Facts
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.fault_ends import is_end
-from simharness.contracts.mutations import DuplicateBurst, Mutation, PeerKill, RelayCapacityChange, Restart, kind_of
-from simharness.contracts.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.contracts.triggers import Triggered, mutation_of
-from simharness.core.units import NS_PER_MS, U64_MAX
+from simharness.checks.templates import Facts
+from simharness.model.assertions import Assertion
+from simharness.model.fault_ends import is_end
+from simharness.model.mutations import DuplicateBurst, Mutation, PeerKill, RelayCapacityChange, Restart, kind_of
+from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
+from simharness.model.triggers import Triggered, mutation_of
+from simharness.model.units import NS_PER_MS, U64_MAX
 from simharness.properties.declared_assertions import Declared, bound
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Swarm

@@ -13,9 +13,9 @@ from hypothesis.errors import Flaky
 from hypothesis.stateful import run_state_machine_as_test
 
 from simharness import registry
-from simharness.contracts.scenario import Scenario, faults_of
-from simharness.core.code_reference import load_reference
-from simharness.core.units import U63_MAX
+from simharness.model.code_reference import load_reference
+from simharness.model.scenario import Scenario, faults_of
+from simharness.model.units import U63_MAX
 from simharness.overrides import Overrides, without_bugs
 from simharness.properties import session_options
 from simharness.properties.failures import Failure, PropertyFailedError
@@ -23,8 +23,8 @@ from simharness.properties.judge_run import ExampleResult, judge_example, run_ex
 from simharness.properties.machine import SimulationMachine, machine_settings, property_named
 from simharness.properties.session_options import Options
 from simharness.registry import KINDS
+from simharness.run import simulate
 from simharness.scenario.loader import loads
-from simharness.simulation import simulate
 
 _SEED: Final = 0
 _RUNS: Final = 8

@@ -4,7 +4,7 @@ from typing import Final, Literal, cast, get_args
 
 import msgspec
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.properties.coverage import check_counter
 
 Expectation = Literal["pass-now", "fail-until-fix", "sensitivity-study"]

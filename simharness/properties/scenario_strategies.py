@@ -3,10 +3,10 @@
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.assertions.templates import Facts
-from simharness.contracts.mutations import Mutation
-from simharness.contracts.scenario import Scenario, SnapshotDecl
-from simharness.core.units import NS_PER_MS
+from simharness.checks.templates import Facts
+from simharness.model.mutations import Mutation
+from simharness.model.scenario import Scenario, SnapshotDecl
+from simharness.model.units import NS_PER_MS
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Swarm, swarm

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.core.rng import siphash
+from simharness.model.rng import siphash
 from simharness.overrides import Overrides
 from simharness.properties.profiles import DEV, Profile
 from simharness.registry import KINDS
@@ -38,7 +38,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         words = [] if self.seed is None else [f"--hypothesis-seed={self.seed}"]
         words.append(f"--sim-profile={self.profile.name}")
         if self.twice:
-            words.append("--sim-twice")
+            words.append("--sim-check-determinism")
         return words + self.overrides.words("--sim-option")
 
 

@@ -8,16 +8,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import InputError
-from simharness.core.limits import Limits
+from simharness.model.errors import InputError
+from simharness.model.host import KindRegistry
+from simharness.model.limits import Limits
+from simharness.model.scenario import Scenario
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.judge_run import aborted, first_difference_again
 from simharness.properties.session_options import Session
+from simharness.run import simulate
 from simharness.shrink.origin import Origin
 from simharness.shrink.shrinker import Progress, Shrinker
-from simharness.simulation import simulate
 
 MAX_RUNS: Final = 1_000
 MAX_TOTAL_DISPATCHES: Final = 2_000_000

@@ -6,8 +6,8 @@ import msgspec
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize
 
-from simharness.contracts.mutations import kind_of
-from simharness.core.units import NS_PER_S
+from simharness.model.mutations import kind_of
+from simharness.model.units import NS_PER_S
 from simharness.properties.machine import ONE_IN_TWENTY, Base, SimulationMachine, bases
 from simharness.properties.origins import SpaceOrigin
 from simharness.properties.spaces import Space, drawn

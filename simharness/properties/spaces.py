@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.assertions.templates import Facts
-from simharness.contracts.scenario import Scenario
-from simharness.core.rng import Root
+from simharness.checks.templates import Facts
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario
 from simharness.properties.declared_assertions import Declared, bound
 from simharness.properties.number_strategies import ints, seeds
 

@@ -4,26 +4,26 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import msgspec
 
-from simharness.assertions.streaming import StreamingEvaluator
-from simharness.assertions.templates import Facts
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.fault_ends import end_of, ends, is_end, over_ns
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.mutations import Mutation
-from simharness.contracts.records import MutationRecord, Record
-from simharness.contracts.scenario import Scenario, SnapshotDecl
-from simharness.contracts.termination import Termination
-from simharness.contracts.triggers import Triggered, aimed
-from simharness.core.errors import EngineAbort, InputError
-from simharness.core.limits import RUNAWAY, Limits
-from simharness.core.units import NS_PER_S
+from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.templates import Facts
+from simharness.model.assertions import Verdict
+from simharness.model.errors import EngineAbort, InputError
+from simharness.model.fault_ends import end_of, ends, is_end, over_ns
+from simharness.model.host import KindRegistry
+from simharness.model.limits import RUNAWAY, Limits
+from simharness.model.mutations import Mutation
+from simharness.model.records import MutationRecord, Record
+from simharness.model.scenario import Scenario, SnapshotDecl
+from simharness.model.termination import Termination
+from simharness.model.triggers import Triggered, aimed
+from simharness.model.units import NS_PER_S
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
 from simharness.properties.vacuity import Goals, goals_of_templates
+from simharness.run import Run
 from simharness.runner import engine_for, kinds_of
-from simharness.simulation import Run
 
 
 class Simulation:

@@ -8,12 +8,12 @@ from typing import Any, Final, TypedDict, Unpack
 
 from hypothesis import strategies as st
 
-from simharness.contracts.host import Kind, PeerFacts, why_no_kind
-from simharness.contracts.links import LinkPolicy, Occupancy, RelayDecl
-from simharness.contracts.scenario import LinkDecl, MeshDecl, MeshShape, PeerDecl, Scenario, SnapshotDecl
-from simharness.core.errors import InputError, Problem, ScenarioError
-from simharness.core.safe_repr import shown
-from simharness.core.units import NS_PER_MS
+from simharness.model.errors import InputError, Problem, ScenarioError
+from simharness.model.host import Kind, PeerFacts, why_no_kind
+from simharness.model.links import LinkPolicy, Occupancy, RelayDecl
+from simharness.model.safe_repr import shown
+from simharness.model.scenario import LinkDecl, MeshDecl, MeshShape, PeerDecl, Scenario, SnapshotDecl
+from simharness.model.units import NS_PER_MS
 from simharness.properties.number_strategies import Number, ints, seeds, value_of
 from simharness.properties.session_options import with_session_options
 from simharness.registry import KINDS

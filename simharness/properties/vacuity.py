@@ -7,19 +7,19 @@ example at least. pytest and `sweep` both ask `missed_goals`.
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from simharness.assertions.counts import EventCount, EventRate
-from simharness.assertions.named_check import NamedCheck
-from simharness.assertions.templates import Facts, Template
-from simharness.assertions.typo_hint import recordable
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of
-from simharness.contracts.records import EventRecord, MutationRecord
-from simharness.contracts.scenario import Scenario
+from simharness.checks.counts import EventCount, EventRate
+from simharness.checks.named_check import NamedCheck
+from simharness.checks.templates import Facts, Template
+from simharness.checks.typo_hint import recordable
+from simharness.model.assertions import Assertion
+from simharness.model.host import KindRegistry
+from simharness.model.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of
+from simharness.model.records import EventRecord, MutationRecord
+from simharness.model.scenario import Scenario
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import ENDS, FAULTS, Swarm
-from simharness.simulation import Run
+from simharness.run import Run
 
 Goals = dict[str, bool]
 

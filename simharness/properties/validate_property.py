@@ -8,10 +8,10 @@ from typing import Any, ClassVar, Final
 
 from hypothesis import strategies as st
 
-from simharness.assertions.templates import Template
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.mutations import kind_of
-from simharness.core.safe_repr import shown
+from simharness.checks.templates import Template
+from simharness.model.assertions import Assertion
+from simharness.model.mutations import kind_of
+from simharness.model.safe_repr import shown
 from simharness.properties.faults import Swarm
 from simharness.registry import assertion_class
 

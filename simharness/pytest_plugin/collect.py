@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from simharness.core.errors import RefusedError
+from simharness.model.errors import RefusedError
 from simharness.properties import session_options
 from simharness.properties.coverage import check_counter
 from simharness.properties.failures import describe

@@ -16,9 +16,9 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.assertions.templates import Template
 from simharness.bundle.output_paths import put_file
-from simharness.core.errors import RefusedError
+from simharness.checks.templates import Template
+from simharness.model.errors import RefusedError
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.failures import Failure, file_name
 from simharness.properties.judge_run import Example, run_example

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final, TextIO
 import pytest
 from rich.progress import Progress
 
-from simharness.contracts.scenario import Scenario, faults_of
-from simharness.core.safe_repr import without_controls
-from simharness.core.units import NS_PER_S
+from simharness.model.safe_repr import without_controls
+from simharness.model.scenario import Scenario, faults_of
+from simharness.model.units import NS_PER_S
 from simharness.properties.failures import Failure, folder
 from simharness.properties.session_options import Observer, PropertyStats, Session
 from simharness.pytest_plugin import artefacts

@@ -12,10 +12,10 @@ from hypothesis import seed as with_seed
 from msgspec.structs import replace
 
 from simharness.bundle.atomic_write import remove_leftovers
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import RefusedError
-from simharness.core.safe_repr import without_controls
-from simharness.core.signals import ended_by_signals
+from simharness.model.errors import RefusedError
+from simharness.model.safe_repr import without_controls
+from simharness.model.scenario import Scenario
+from simharness.model.signals import ended_by_signals
 from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, folder, raised
@@ -35,8 +35,8 @@ from simharness.pytest_plugin.collect import (
 )
 from simharness.pytest_plugin.known_failures import KnownFailures
 from simharness.pytest_plugin.progress import TerminalObserver
+from simharness.run import Run, simulate
 from simharness.scenario.loader import load
-from simharness.simulation import Run, simulate
 from simharness.sweep.process_comparison import Comparison, compare_processes
 
 _NO_EXAMPLE: Final = "no example was judged. An override of `teardown` must call `super().teardown()`"
@@ -68,7 +68,7 @@ def options_of(config: pytest.Config) -> Options:
         raise pytest.UsageError("; ".join(lines)) from None
     return Options(
         profile=profile,
-        twice=bool(given("--sim-twice")),
+        twice=bool(given("--sim-check-determinism")),
         coverage=bool(given("--sim-coverage")),
         overrides=overrides,
         seed=_seed(config, derandomize=profile.derandomize),

@@ -17,7 +17,7 @@ SENT_SEED: Final = "simharness_seed"
 
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--sim-profile": {"metavar": "NAME", "help": "how much to try: fix, dev, ci, nightly (dev)"},
-    "--sim-twice": {"action": "store_true", "help": "run every example twice and compare the digests"},
+    "--sim-check-determinism": {"action": "store_true", "help": "run every example twice and compare the digests"},
     "--sim-coverage": {"action": "store_true", "help": "fail if a required counter of a property stays zero"},
     "--sim-artefacts": {"metavar": "DIR", "help": "where failures are written (.simharness)"},
     "--sim-option": {

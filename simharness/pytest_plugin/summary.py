@@ -9,7 +9,7 @@ from rich import box
 from rich.console import Console
 from rich.table import Table
 
-from simharness.assertions.typo_hint import remark
+from simharness.checks.typo_hint import remark
 from simharness.properties.coverage import DECIDED, INCONCLUSIVE
 from simharness.properties.session_options import PropertyStats
 

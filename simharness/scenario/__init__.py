@@ -1,1 +1,1 @@
-"""TOML to `contracts.Scenario` and back: read, extend, validate, emit (§8)."""
+"""TOML to `model.Scenario` and back: read, extend, validate, emit (§8)."""

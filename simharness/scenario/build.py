@@ -7,10 +7,11 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.host import Kind, KindRegistry, PeerFacts, accepted
-from simharness.contracts.links import LinkPolicy, LinkRef, RelayDecl
-from simharness.contracts.mutations import (
+from simharness.model.assertions import Assertion
+from simharness.model.errors import InputError
+from simharness.model.host import Kind, KindRegistry, PeerFacts, accepted
+from simharness.model.links import LinkPolicy, LinkRef, RelayDecl
+from simharness.model.mutations import (
     MUTATION_TYPES,
     ClockOffset,
     Mutation,
@@ -19,7 +20,7 @@ from simharness.contracts.mutations import (
     RelayCapacityChange,
     RelayPeerConnDown,
 )
-from simharness.contracts.scenario import (
+from simharness.model.scenario import (
     LinkDecl,
     MeshDecl,
     PeerDecl,
@@ -27,8 +28,7 @@ from simharness.contracts.scenario import (
     ShrinkLimits,
     SnapshotDecl,
 )
-from simharness.contracts.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, aimed
-from simharness.core.errors import InputError
+from simharness.model.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, aimed
 from simharness.registry import assertion_class, assertion_table
 from simharness.scenario.default_assertions import default_assertions
 from simharness.scenario.error_text import shown, type_word, unknown

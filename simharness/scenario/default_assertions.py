@@ -5,9 +5,9 @@ from typing import Any
 
 import msgspec
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.program_events import PROGRAM_FAILED, PROGRAM_KIND
-from simharness.contracts.scenario import PeerDecl, Scenario
+from simharness.model.assertions import Assertion
+from simharness.model.program_events import PROGRAM_FAILED, PROGRAM_KIND
+from simharness.model.scenario import PeerDecl, Scenario
 from simharness.registry import assertion_class
 
 

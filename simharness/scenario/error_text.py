@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from simharness.core import safe_repr
+from simharness.model import safe_repr
 
 printable: Final = safe_repr.printable
 

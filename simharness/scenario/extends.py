@@ -3,7 +3,7 @@
 import os
 import stat
 
-from simharness.core.errors import Problem, ScenarioError
+from simharness.model.errors import Problem, ScenarioError
 from simharness.scenario.error_text import key_shown, printable, shown, type_word, unknown
 from simharness.scenario.toml_file import SourceFile, read_file, refuse
 

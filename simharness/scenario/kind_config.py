@@ -7,8 +7,8 @@ from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 
 import msgspec
 
-from simharness.contracts.host import Complaint, Kind, PeerFacts, Validated
-from simharness.core.units import U63_MAX
+from simharness.model.host import ConfigError, Kind, PeerFacts, Validated
+from simharness.model.units import U63_MAX
 from simharness.scenario.error_text import key_shown
 from simharness.scenario.schema import Check, Field, Spec, array, choice, integer, of_type, read
 
@@ -20,14 +20,14 @@ def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Vali
     if kind.Config is None:
         return kind.validate(raw, facts)
     spec = _spec(kind.Config)
-    mistakes: list[Complaint] = []
-    values, _ = read(spec, raw, lambda field, rule: mistakes.append(Complaint(f"kind_config.{field}", rule)))
+    mistakes: list[ConfigError] = []
+    values, _ = read(spec, raw, lambda field, rule: mistakes.append(ConfigError(f"kind_config.{field}", rule)))
     if not all(key in values for key in spec.required):
         return Validated({}, tuple(mistakes))
     try:
         config = _without_none(msgspec.to_builtins(msgspec.convert(values, kind.Config)))
     except msgspec.ValidationError as error:  # a constraint that only msgspec checks, such as a pattern
-        return Validated({}, (*mistakes, Complaint("kind_config", str(error))))
+        return Validated({}, (*mistakes, ConfigError("kind_config", str(error))))
     validated = kind.validate(config, facts)
     if not mistakes:
         return validated
@@ -36,10 +36,10 @@ def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Vali
     return Validated(config, (*mistakes, *[item for item in validated.complaints if item.field not in reported]))
 
 
-def undeclared_peers(config: Mapping[str, Any], field: str, facts: PeerFacts) -> list[Complaint]:
+def undeclared_peers(config: Mapping[str, Any], field: str, facts: PeerFacts) -> list[ConfigError]:
     """Return a mistake for each id in the optional list `field` that is not a peer of the scenario."""
     return [
-        Complaint(f"kind_config.{field}[{index}]", f"{peer!r} is not a declared peer")
+        ConfigError(f"kind_config.{field}[{index}]", f"{peer!r} is not a declared peer")
         for index, peer in enumerate(config.get(field, ()))
         if peer not in facts.peer_ids
     ]

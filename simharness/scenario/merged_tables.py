@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
 
-from simharness.core.errors import Problem, ScenarioError
+from simharness.model.errors import Problem, ScenarioError
 from simharness.scenario.error_text import key_shown, printable, suggestion, type_word, unknown
 from simharness.scenario.schema import Complain
 from simharness.scenario.toml_file import SourceFile

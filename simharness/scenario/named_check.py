@@ -3,10 +3,10 @@
 import inspect
 from typing import Any
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.checks import MARK
-from simharness.core.code_reference import load_reference
-from simharness.core.errors import InputError
+from simharness.model.assertions import Assertion
+from simharness.model.checks import MARK
+from simharness.model.code_reference import load_reference
+from simharness.model.errors import InputError
 from simharness.scenario.error_text import shown
 from simharness.scenario.schema import Complain
 

@@ -4,10 +4,10 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from simharness.contracts.host import Complaint, GroupComplaint, Kind, KindRegistry, PeerFacts, Validated
-from simharness.contracts.scenario import PeerDecl
-from simharness.core.errors import InputError
-from simharness.core.safe_repr import describe_exception, shown
+from simharness.model.errors import InputError
+from simharness.model.host import ConfigError, GroupConfigError, Kind, KindRegistry, PeerFacts, Validated
+from simharness.model.safe_repr import describe_exception, shown
+from simharness.model.scenario import PeerDecl
 from simharness.scenario.error_text import first_line
 from simharness.scenario.kind_config import resolve_config
 from simharness.scenario.merged_tables import ARRAYS, SCALARS, TABLES, Document
@@ -68,7 +68,7 @@ def _no_toml(value: Any) -> str | None:
 
 
 def _failed(rule: str) -> Validated:
-    return Validated({}, (Complaint("kind_config", rule),))
+    return Validated({}, (ConfigError("kind_config", rule),))
 
 
 def tables_in(chain: Sequence[SourceFile], kinds: KindRegistry) -> tuple[str, ...]:
@@ -132,16 +132,16 @@ class Groups:
                 self.complain(complaint.peer, complaint.field, complaint.rule)
 
 
-def _ask_group(members: Sequence[tuple[Kind, PeerDecl]], *, disturbed: bool) -> Sequence[GroupComplaint]:
+def _ask_group(members: Sequence[tuple[Kind, PeerDecl]], *, disturbed: bool) -> Sequence[GroupConfigError]:
     kind, first = members[0]
     try:
         complaints = kind.validate_group(tuple(peer for _, peer in members), disturbed=disturbed)
-        return tuple(GroupComplaint(*complaint) for complaint in complaints)
+        return tuple(GroupConfigError(*complaint) for complaint in complaints)
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001
         rule = f"cannot be checked: {kind.kind_tag}'s validate_group failed: {describe_exception(error)}"
-        return (GroupComplaint(first.id, "kind_config", rule),)
+        return (GroupConfigError(first.id, "kind_config", rule),)
 
 
 def _says(own: Mapping[str, Any], path: str) -> bool:

@@ -5,14 +5,14 @@ from typing import Any
 
 import msgspec
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.links import LinkOverrides, LinkPolicy, RelayDecl
-from simharness.contracts.mutations import Mutation
-from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
-from simharness.contracts.triggers import After, Triggered
-from simharness.core.canonical_json import unwritable
-from simharness.core.errors import InputError
-from simharness.core.safe_repr import shown
+from simharness.model.assertions import Assertion
+from simharness.model.canonical_json import unwritable
+from simharness.model.errors import InputError
+from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
+from simharness.model.mutations import Mutation
+from simharness.model.safe_repr import shown
+from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
+from simharness.model.triggers import After, Triggered
 from simharness.registry import assertion_class
 from simharness.scenario.schema import by_reference
 

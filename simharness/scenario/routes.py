@@ -1,14 +1,14 @@
 """Rules about links, meshes and relayed routes (§5A, §8.2, rulings R12-R14, L14, L15, L18, N17).
 
-This module only finds contradictory declarations. `contracts.topology` resolves links and routes.
+This module only finds contradictory declarations. `model.topology` resolves links and routes.
 """
 
 from functools import cached_property
 from typing import Any
 
-from simharness.contracts.links import LinkPolicy, LinkRef, RelayDecl
-from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
-from simharness.contracts.topology import Topology
+from simharness.model.links import LinkPolicy, LinkRef, RelayDecl
+from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
+from simharness.model.topology import Topology
 from simharness.scenario.error_text import shown
 from simharness.scenario.host_ids import Names
 from simharness.scenario.merged_tables import Document

@@ -1,4 +1,4 @@
-"""The allowed keys and values of each table, derived from the types in `contracts`.
+"""The allowed keys and values of each table, derived from the types in `model`.
 
 A new mutation or assertion kind needs no change here. The suffix of a field name (`_ppm`, `_bps`, `_ns`) determines its bounds
 (ruling L7).
@@ -11,11 +11,11 @@ from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.links import LinkOverrides, LinkRef
-from simharness.contracts.mutations import MUTATION_TYPES
-from simharness.contracts.scenario import LinkDecl, MeshDecl
-from simharness.core.units import PPM, U64_MAX
+from simharness.model.assertions import Assertion
+from simharness.model.links import LinkOverrides, LinkRef
+from simharness.model.mutations import MUTATION_TYPES
+from simharness.model.scenario import LinkDecl, MeshDecl
+from simharness.model.units import PPM, U64_MAX
 from simharness.scenario.error_text import key_shown, type_word, unknown
 
 Complain = Callable[[str, str], None]

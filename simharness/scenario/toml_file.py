@@ -9,7 +9,7 @@ import stat
 import tomllib
 from typing import Any, Final, NamedTuple
 
-from simharness.core.errors import Problem, ScenarioError
+from simharness.model.errors import Problem, ScenarioError
 from simharness.scenario.error_text import first_line
 
 MAX_FILE_BYTES: Final = 64 * 2**20

@@ -8,15 +8,15 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.contracts.fault_ends import is_end
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.mutations import Mutation
-from simharness.contracts.scenario import Scenario, faults_of
-from simharness.contracts.termination import Termination
-from simharness.contracts.triggers import Triggered, mutation_of
-from simharness.core.rng import RedrawnRoot
-from simharness.core.units import NS_PER_MS
 from simharness.engine.engine import Engine
+from simharness.model.fault_ends import is_end
+from simharness.model.host import KindRegistry
+from simharness.model.mutations import Mutation
+from simharness.model.rng import RedrawnRoot
+from simharness.model.scenario import Scenario, faults_of
+from simharness.model.termination import Termination
+from simharness.model.triggers import Triggered, mutation_of
+from simharness.model.units import NS_PER_MS
 from simharness.shrink.passes import faults_with_ends, is_presumed, sublists, with_mutations
 from simharness.shrink.shrinker import Shrinker
 from simharness.shrink.signature import FailureSignature, Reproduction, first_failure

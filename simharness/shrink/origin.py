@@ -7,8 +7,8 @@ run. So shrinking changes only what the origin is known to allow.
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.scenario import Scenario
+from simharness.model.assertions import Assertion
+from simharness.model.scenario import Scenario
 
 Choices = tuple[Any, ...]
 """The random choices from which a strategy builds a scenario. Numbers nearer to 0 give simpler ones."""

@@ -6,13 +6,13 @@ from typing import Any, Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.fault_ends import end_of, is_end, target_of
-from simharness.contracts.mutations import Mutation, ProcessSignal, kind_of
-from simharness.contracts.scenario import PeerDecl, Scenario, faults_of
-from simharness.contracts.triggers import Triggered, mutation_of
-from simharness.core.rng import Stream
+from simharness.checks.streaming import StreamingEvaluator
+from simharness.model.assertions import Assertion
+from simharness.model.fault_ends import end_of, is_end, target_of
+from simharness.model.mutations import Mutation, ProcessSignal, kind_of
+from simharness.model.rng import Stream
+from simharness.model.scenario import PeerDecl, Scenario, faults_of
+from simharness.model.triggers import Triggered, mutation_of
 
 _Item = TypeVar("_Item")
 _Entry = TypeVar("_Entry", bound=Struct)

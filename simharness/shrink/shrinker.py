@@ -12,18 +12,18 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from simharness.assertions.counts import EventCount
-from simharness.assertions.named_check import NamedCheck
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.scenario import Scenario, faults_of
-from simharness.contracts.termination import Termination
-from simharness.contracts.triggers import mutation_of
-from simharness.core.errors import InputError, RefusedError
-from simharness.core.limits import RUNAWAY, Limits
-from simharness.core.rng import Stream
-from simharness.core.units import NS_PER_MS, NS_PER_S
+from simharness.checks.counts import EventCount
+from simharness.checks.named_check import NamedCheck
 from simharness.engine.engine import Engine
+from simharness.model.assertions import Assertion
+from simharness.model.errors import InputError, RefusedError
+from simharness.model.host import KindRegistry
+from simharness.model.limits import RUNAWAY, Limits
+from simharness.model.rng import Stream
+from simharness.model.scenario import Scenario, faults_of
+from simharness.model.termination import Termination
+from simharness.model.triggers import mutation_of
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.runner import kinds_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads

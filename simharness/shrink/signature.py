@@ -4,21 +4,21 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from simharness.assertions.counts import EventCount
-from simharness.assertions.streaming import StreamingEvaluator
 from simharness.bundle.event_encoding import snapshot_object
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.mutations import kind_of
-from simharness.contracts.program_events import PROGRAM_FAILED
-from simharness.contracts.records import EventRecord, Record, SnapshotRecord
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.termination import Termination
-from simharness.contracts.triggers import Triggered
-from simharness.core.errors import EngineAbort
-from simharness.core.limits import RUNAWAY, Limits
-from simharness.core.rng import Root
+from simharness.checks.counts import EventCount
+from simharness.checks.streaming import StreamingEvaluator
 from simharness.engine.engine import Engine
+from simharness.model.assertions import Assertion
+from simharness.model.errors import EngineAbort
+from simharness.model.host import KindRegistry
+from simharness.model.limits import RUNAWAY, Limits
+from simharness.model.mutations import kind_of
+from simharness.model.program_events import PROGRAM_FAILED
+from simharness.model.records import EventRecord, Record, SnapshotRecord
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario
+from simharness.model.termination import Termination
+from simharness.model.triggers import Triggered
 from simharness.runner import engine_for
 
 _SUBJECTS: Final = ("peer", "relay", "name", "message_kind", "event_kind")

@@ -11,16 +11,16 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from simharness.bundle.digest import event_lines
-from simharness.contracts.program_events import PROGRAM_KIND
-from simharness.contracts.scenario import Scenario
-from simharness.core.limits import Limits
-from simharness.core.safe_repr import describe_exception
-from simharness.core.signals import signals_blocked
+from simharness.model.limits import Limits
+from simharness.model.program_events import PROGRAM_KIND
+from simharness.model.safe_repr import describe_exception
+from simharness.model.scenario import Scenario
+from simharness.model.signals import signals_blocked
 from simharness.properties.failures import kinds_only_this_process_knows
 from simharness.registry import KINDS, Kinds
+from simharness.run import first_different_line, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.simulation import first_different_line, simulate
 from simharness.sweep.shared_state import shared_state
 from simharness.sweep.worker_process import HASH_SEED, WorkerProcess, WorkerSetup, result_of
 

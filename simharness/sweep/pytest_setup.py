@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from simharness.core.code_reference import load_reference
+from simharness.model.code_reference import load_reference
 from simharness.properties.seeded_examples import SEPARATOR
 from simharness.properties.vacuity import Goals
 

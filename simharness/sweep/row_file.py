@@ -14,9 +14,9 @@ import msgspec
 
 from simharness.bundle.output_paths import check_writable, structured_io
 from simharness.bundle.regular_file import read_named
-from simharness.core import canonical_json
-from simharness.core.errors import InputError
-from simharness.core.safe_repr import printable, text_of
+from simharness.model import canonical_json
+from simharness.model.errors import InputError
+from simharness.model.safe_repr import printable, text_of
 from simharness.sweep.code_digest import code_digest
 
 Row = dict[str, Any]

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness import registry
-from simharness.core.errors import InputError
-from simharness.core.safe_repr import printable
+from simharness.model.errors import InputError
+from simharness.model.safe_repr import printable
 from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.machine import property_named

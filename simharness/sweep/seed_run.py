@@ -7,11 +7,11 @@ from typing import Annotated, Any, Final, Literal, Protocol
 
 import msgspec
 
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.mutations import kind_of
-from simharness.contracts.scenario import Scenario
-from simharness.core.safe_repr import file_and_line
+from simharness.model.assertions import Verdict
+from simharness.model.host import KindRegistry
+from simharness.model.mutations import kind_of
+from simharness.model.safe_repr import file_and_line
+from simharness.model.scenario import Scenario
 from simharness.properties.judge_run import judge_example, run_example
 from simharness.properties.seeded_examples import DrawnExample
 from simharness.properties.vacuity import Goals, add_goals, missed_goals

@@ -16,15 +16,15 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from simharness.assertions.claims import milliseconds
 from simharness.bundle.digest import event_lines
-from simharness.contracts.host import Action, App, HostContext, HostMessage, Kind, Send, accepted
-from simharness.contracts.mutations import Restart
-from simharness.contracts.scenario import Scenario
-from simharness.core.limits import Limits
+from simharness.checks.claims import milliseconds
+from simharness.model.host import Action, HostContext, HostMessage, Kind, Received, Send, accepted
+from simharness.model.limits import Limits
+from simharness.model.mutations import Restart
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
+from simharness.run import first_different_line, simulate
 from simharness.scenario.loader import loads
-from simharness.simulation import first_different_line, simulate
 
 T = TypeVar("T")
 
@@ -118,8 +118,8 @@ class _Host:
 
     def recv(self, message: HostMessage, now_ns: int) -> Iterator[Action]:
         """Decode a message, and pass it on."""
-        if isinstance(message, App):
-            message = App(self._modules.call(self._codec.decode, message.message), message.sender)
+        if isinstance(message, Received):
+            message = Received(self._modules.call(self._codec.decode, message.message), message.sender)
         return self._actions(self._host.recv, message, now_ns)
 
     def _actions(self, method: Callable[..., Any], *arguments: Any) -> Iterator[Action]:

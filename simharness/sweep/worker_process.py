@@ -13,8 +13,8 @@ from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
-from simharness.core.errors import InputError
-from simharness.core.garbage_collection import collect_rarely
+from simharness.model.errors import InputError
+from simharness.model.garbage_collection import collect_rarely
 
 ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
 """The signals that end a worker. Ctrl-C does not: only the parent handles it."""

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.assertions.histories.operations import EVENT, Operation, read_operations
+from simharness.checks.histories.operations import EVENT, Operation, read_operations
 from simharness.view.run_story import RunView, text
 from simharness.view.time_axis import TimeAxis, seconds, svg
 from simharness.view.window import Window
@@ -16,7 +16,7 @@ _CHAR: Final = 6
 
 def operation_rows(story: RunView, window: Window, *, width: int) -> str:
     """Return the picture of the operations around the first contradiction, or of the window; empty without operations."""
-    lines = story.trace.lines
+    lines = story.trace.events
     try:
         operations = read_operations((line.host, line.event) for line in lines)
     except ValueError as error:

@@ -4,10 +4,10 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import NamedTuple
 
-from simharness.contracts.call_trace import Message
-from simharness.contracts.checks import Line
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.records import ENGINE_EVENTS
+from simharness.model.call_trace import Message
+from simharness.model.checks import Event
+from simharness.model.host import KindRegistry
+from simharness.model.records import ENGINE_EVENTS
 from simharness.view import page_frame
 from simharness.view.event_states import states_of
 from simharness.view.lanes import describe, lanes
@@ -26,7 +26,7 @@ class Step(NamedTuple):
     at_ns: int
     about: tuple[object, ...]
     """The same step of another run has an equal value."""
-    shown: Line | Message
+    shown: Event | Message
 
 
 def first_difference(one: RunView, two: RunView) -> tuple[Step | None, Step | None] | None:
@@ -38,7 +38,7 @@ def first_difference(one: RunView, two: RunView) -> tuple[Step | None, Step | No
 def _steps(story: RunView) -> list[Step]:
     steps = [
         Step(line.at_ns, (line.host, line.event), line)
-        for line in story.trace.lines
+        for line in story.trace.events
         if line.host is not None and line.kind not in ENGINE_EVENTS
     ]
     steps += [

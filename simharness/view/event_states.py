@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from simharness.contracts.checks import Line
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.records import ENGINE_EVENTS
+from simharness.model.checks import Event
+from simharness.model.host import KindRegistry
+from simharness.model.records import ENGINE_EVENTS
 from simharness.view.run_story import NOT_DRAWN_AS_POINTS, RunView
 from simharness.view.sampled_states import SampledStates, Span
 
@@ -18,7 +18,7 @@ def states_of(story: RunView, kinds: KindRegistry, samples: SampledStates) -> Ma
     """Return the states of each peer: those that its kind declares, or else a field of the snapshots, or else its last event."""
     kind_of = {peer.id: kinds.get(peer.kind) for peer in story.trace.scenario.peers}
 
-    def declared(line: Line) -> tuple[str, str] | None:
+    def declared(line: Event) -> tuple[str, str] | None:
         kind = kind_of[str(line.host)]
         return None if kind is None else kind.state_of(str(line.host), line.event)
 
@@ -36,7 +36,7 @@ def _alternating(story: RunView) -> set[str]:
     count: Counter[str] = Counter()
     repeated: Counter[str] = Counter()
     last: dict[str, str] = {}
-    for line in story.trace.lines:
+    for line in story.trace.events:
         if line.host is not None and line.kind not in (*ENGINE_EVENTS, *NOT_DRAWN_AS_POINTS):
             count[line.kind] += 1
             repeated[line.kind] += last.get(line.host) == line.kind
@@ -44,10 +44,10 @@ def _alternating(story: RunView) -> set[str]:
     return {kind for kind in count if 2 * repeated[kind] < count[kind]}
 
 
-def _spans(story: RunView, read: Callable[[Line], tuple[str, str] | None]) -> dict[str, Sequence[Span]]:
+def _spans(story: RunView, read: Callable[[Event], tuple[str, str] | None]) -> dict[str, Sequence[Span]]:
     """Return the times between events with a state. A kill ends the state of its peer."""
     found: dict[str, list[Span]] = {}
-    for line in story.trace.lines:
+    for line in story.trace.events:
         if line.kind == "Mutation" and line.event["mutation"]["kind"] == "peer_kill":
             report: tuple[str, str] | None = (line.event["mutation"]["peer"], "")
         else:

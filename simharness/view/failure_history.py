@@ -5,7 +5,7 @@ from heapq import nsmallest
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from simharness.contracts.checks import Line
+from simharness.model.checks import Event
 from simharness.view.influences import Influence
 from simharness.view.run_story import Failure, RunView, content_of, describe_event, ends_of, faults_of, tag_of
 from simharness.view.sampled_states import SampledStates
@@ -13,7 +13,7 @@ from simharness.view.time_axis import seconds
 from simharness.view.window import Timeline
 
 if TYPE_CHECKING:
-    from simharness.contracts.call_trace import Message
+    from simharness.model.call_trace import Message
 
 LISTED: Final = 20
 """How many of the influences the page lists, and highlights at first."""
@@ -58,7 +58,7 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: Failure
 
 def _row(timeline: Timeline, influence: Influence) -> Moment:
     went_back = f" ({', '.join(influence.went_back)})" if influence.went_back else ""
-    if isinstance(influence.shown, Line):
+    if isinstance(influence.shown, Event):
         order, where, says = 0, influence.shown.host or "network", f"{describe_event(influence.shown)}{went_back}"
     else:
         order, where = -1, " to ".join(ends_of(influence.shown))
@@ -66,7 +66,7 @@ def _row(timeline: Timeline, influence: Influence) -> Moment:
     return Moment(influence.at_ns, order, where, says)
 
 
-def _beside(timeline: Timeline, cited: Sequence[Line]) -> Iterator[Moment]:
+def _beside(timeline: Timeline, cited: Sequence[Event]) -> Iterator[Moment]:
     """Yield what else happened at that time to the orders, keys or jobs that the evidence names.
 
     It did not lead to the evidence. But if something never happened, that may be why.
@@ -77,7 +77,7 @@ def _beside(timeline: Timeline, cited: Sequence[Line]) -> Iterator[Moment]:
     if not names:
         return
     end_ns = max(line.at_ns for line in cited)
-    records: list[Line | Message] = [*timeline.events, *(one for one in timeline.messages if not one.lost)]
+    records: list[Event | Message] = [*timeline.events, *(one for one in timeline.messages if not one.lost)]
     others = [Influence(one) for one in records if not timeline.led_to_failure(one)]
     near = nsmallest(_MAX_SEARCHED, others, key=lambda each: _distance_ns(each.at_ns, end_ns, end_ns))
     rows = (_row(timeline, each) for each in near)

@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from simharness.contracts.call_trace import Message
-from simharness.contracts.checks import Line
+from simharness.model.call_trace import Message
+from simharness.model.checks import Event
 from simharness.view.run_story import (
     MESSAGE_EVENTS,
     RunView,
@@ -27,17 +27,17 @@ _MAX_SURPRISING: Final = 4
 class Influence(NamedTuple):
     """A record that can have influenced the failure."""
 
-    shown: Line | Message
+    shown: Event | Message
     went_back: Sequence[str] = ()
     """The numbers that are smaller than in the last record of the same hosts with the same words, as text."""
 
     @property
     def at_ns(self) -> int:
         """The time of an event, or of the arrival of a message."""
-        return self.shown.at_ns if isinstance(self.shown, Line) else self.shown.ended_at_ns
+        return self.shown.at_ns if isinstance(self.shown, Event) else self.shown.ended_at_ns
 
 
-def rank_influences(story: RunView, messages: Sequence[Message], events: Sequence[Line]) -> list[Influence]:
+def rank_influences(story: RunView, messages: Sequence[Message], events: Sequence[Event]) -> list[Influence]:
     """Return the evidence of the first failure, then a few records whose numbers went back, then the last record of each kind.
 
     Records are of one kind if they have the same words, and the same numbers went back.
@@ -47,7 +47,7 @@ def rank_influences(story: RunView, messages: Sequence[Message], events: Sequenc
     kinds: dict[tuple[object, ...], list[Influence]] = {}
     for each in _past(story, messages, events):
         hosts: tuple[str | None, ...]
-        if isinstance(each.shown, Line):
+        if isinstance(each.shown, Event):
             hosts, says = (each.shown.host,), describe_event(each.shown)
         else:
             hosts, says = ends_of(each.shown), f"{tag_of(each.shown)} {content_of(each.shown, members)}"
@@ -70,7 +70,7 @@ def rank_influences(story: RunView, messages: Sequence[Message], events: Sequenc
     return sorted(ranked, key=lambda each: (each.shown not in cited, each not in surprising))
 
 
-def _past(story: RunView, messages: Sequence[Message], events: Sequence[Line]) -> Iterator[Influence]:
+def _past(story: RunView, messages: Sequence[Message], events: Sequence[Event]) -> Iterator[Influence]:
     before = calls_before(story)
     yield from (Influence(one) for one in messages if one.received_by in before)
     for line in events:

@@ -9,8 +9,8 @@ from itertools import pairwise
 from textwrap import shorten
 from typing import Final
 
-from simharness.contracts.call_trace import Message
-from simharness.contracts.checks import Line
+from simharness.model.call_trace import Message
+from simharness.model.checks import Event
 from simharness.view.run_story import (
     NOT_DRAWN_AS_POINTS,
     Failure,
@@ -233,7 +233,7 @@ def _events(frame: Frame, window: Window, axis: TimeAxis, labels: _Labels) -> It
     events = [line for line in window.events if line.kind not in NOT_DRAWN_AS_POINTS]
     often = Counter(line.kind for line in events)
 
-    def importance(line: Line) -> tuple[bool, int, int, int]:
+    def importance(line: Event) -> tuple[bool, int, int, int]:
         return line.number not in broken, window.rank(line), often[line.kind], line.number
 
     for line in sorted(events, key=importance):

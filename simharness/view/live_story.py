@@ -4,15 +4,15 @@ import json
 from collections.abc import Sequence
 from typing import Any, Final
 
-from simharness.assertions.post_run import evaluate
 from simharness.bundle.output_paths import MESSAGES
 from simharness.bundle.reader import Bundle, MessageLine
-from simharness.contracts.call_trace import Call, Message
-from simharness.contracts.checks import Line, RunTrace
-from simharness.contracts.host import Wire
-from simharness.contracts.json_kind import JsonKind
-from simharness.contracts.scenario import Scenario
-from simharness.core.safe_repr import shown
+from simharness.checks.post_run import evaluate
+from simharness.model.call_trace import Call, Message
+from simharness.model.checks import Event, Trace
+from simharness.model.host import Wire
+from simharness.model.json_kind import JsonKind
+from simharness.model.safe_repr import shown
+from simharness.model.scenario import Scenario
 from simharness.view.run_story import RunView, failure_of
 
 _RECORDED: Final = JsonKind("recorded", lambda _: None)
@@ -25,7 +25,7 @@ def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunView:
     Raises:
         InputError: If the bundle is malformed.
     """
-    lines = [Line(one.line, one.virtual_time_ns, one.host_id, one.event["kind"], one.event) for one in bundle.events()]
+    lines = [Event(one.line, one.virtual_time_ns, one.host_id, one.event["kind"], one.event) for one in bundle.events()]
     times: dict[int, int] = {}  # hosts take the same snapshot at slightly different times
     snapshots: dict[str, dict[int, dict[str, Any]]] = {}
     for taken in bundle.snapshots():
@@ -42,10 +42,10 @@ def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunView:
     calls, numbers = _calls(lines, sent)
     messages = [_message(line, numbers, end_ns) for line in sent]
     call_of = {line.number: numbers[line.host, line.at_ns] for line in lines if line.host is not None}
-    return RunView(RunTrace(scenario, lines), calls, messages, call_of, failures, end_ns, command, snapshots)
+    return RunView(Trace(scenario, lines), calls, messages, call_of, failures, end_ns, command, snapshots)
 
 
-def _calls(lines: Sequence[Line], sent: Sequence[MessageLine]) -> tuple[list[Call], dict[tuple[str, int], int]]:
+def _calls(lines: Sequence[Event], sent: Sequence[MessageLine]) -> tuple[list[Call], dict[tuple[str, int], int]]:
     """Return the calls of the hosts, and the number of each by host and time: a process handles one input at a time."""
     causes: dict[tuple[str, int], list[tuple[str, int]]] = {
         (line.host, line.at_ns): [] for line in lines if line.host is not None

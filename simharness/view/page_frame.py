@@ -3,7 +3,7 @@
 from html import escape
 from typing import Final
 
-from simharness.core.safe_repr import without_controls
+from simharness.model.safe_repr import without_controls
 
 STYLE: Final = """
 :root { color-scheme: light; font-family: system-ui, sans-serif; color: #1f2933; background: #f5f7fa; line-height: 1.45; }

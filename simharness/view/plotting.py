@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 
 INK: Final = "#1f2933"
 BLUE: Final = "#2563a8"

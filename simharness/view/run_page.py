@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from simharness.contracts.checks import Line
-from simharness.contracts.host import KindRegistry
-from simharness.core.errors import InputError
+from simharness.model.checks import Event
+from simharness.model.errors import InputError
+from simharness.model.host import KindRegistry
 from simharness.shrink.causes import Explanation, causes_of
 from simharness.view import page_frame
 from simharness.view.causes_section import causes_section
@@ -150,7 +150,7 @@ def _what_broke(story: RunView) -> str:
     return "".join(parts) + again + (more if any(causes_of(story.trace.scenario)) else "")
 
 
-def _sentence(line: Line) -> str:
+def _sentence(line: Event) -> str:
     where = line.host or ("network" if line.number >= 0 else "")
     return text(f"{seconds(line.at_ns)}  {where}  {describe_event(line)}")
 

@@ -6,19 +6,19 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.assertions.claims import claim_of
-from simharness.contracts.assertions import Evidence, Verdict
-from simharness.contracts.call_trace import UNDECODABLE, Call, CallTrace, Message, decoded_content, read_messages
-from simharness.contracts.checks import Line, RunTrace
-from simharness.contracts.fault_ends import LASTING, ends
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.mutations import Mutation
-from simharness.contracts.program_events import program_output
-from simharness.contracts.scenario import Scenario
-from simharness.core.canonical_json import readable
-from simharness.core.limits import RUNAWAY, Limits
-from simharness.core.safe_repr import printable
-from simharness.simulation import simulate
+from simharness.checks.claims import claim_of
+from simharness.model.assertions import Evidence, Verdict
+from simharness.model.call_trace import UNDECODABLE, Call, CallTrace, Message, decoded_content, read_messages
+from simharness.model.canonical_json import readable
+from simharness.model.checks import Event, Trace
+from simharness.model.fault_ends import LASTING, ends
+from simharness.model.host import KindRegistry
+from simharness.model.limits import RUNAWAY, Limits
+from simharness.model.mutations import Mutation
+from simharness.model.program_events import program_output
+from simharness.model.safe_repr import printable
+from simharness.model.scenario import Scenario
+from simharness.run import simulate
 
 _WORDS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}
 _MAX_NAMES: Final = 4
@@ -45,10 +45,10 @@ class Failure(NamedTuple):
     name: str
     claim: str
     at_ns: int | None
-    evidence: Sequence[Line]
+    evidence: Sequence[Event]
 
     @property
-    def first_evidence(self) -> Sequence[Line]:
+    def first_evidence(self) -> Sequence[Event]:
         """The evidence up to the time of the failure. Later lines show that the same happened again."""
         return [line for line in self.evidence if self.at_ns is None or line.at_ns <= self.at_ns]
 
@@ -56,7 +56,7 @@ class Failure(NamedTuple):
 class RunView(NamedTuple):
     """The data of a run that its page shows."""
 
-    trace: RunTrace
+    trace: Trace
     calls: Sequence[Call]
     messages: Sequence[Message]
     """Every message, in the order of their sending."""
@@ -86,14 +86,14 @@ def record_run(scenario: Scenario, kinds: KindRegistry, replay: str, limits: Lim
     lines, call_of = [], {}
     for number, record in enumerate(played.ordered.events):
         event: Mapping[str, Any] = record.event  # type: ignore[union-attr]  # no snapshot
-        lines.append(Line(number, record.virtual_time_ns, record.host_id, event["kind"], event))
+        lines.append(Event(number, record.virtual_time_ns, record.host_id, event["kind"], event))
         if record.sequence in calls.call_of_record:
             call_of[number] = calls.call_of_record[record.sequence]
     failures = [failure_of(verdict, lines) for verdict in played.verdicts if verdict.outcome == "Fail"]
     end_ns = played.termination.at_ns
     if played.abort is not None:
         failures.insert(0, Failure("aborted", str(played.abort), end_ns, ()))
-    trace = RunTrace(played.scenario, lines)
+    trace = Trace(played.scenario, lines)
     messages = read_messages(calls.messages, scenario)
     return RunView(trace, calls.calls, messages, call_of, failures, end_ns, replay), played.digest
 
@@ -114,7 +114,7 @@ def calls_before(story: RunView) -> set[int]:
     return found
 
 
-def faults_of(trace: RunTrace, end_ns: int) -> list[Fault]:
+def faults_of(trace: Trace, end_ns: int) -> list[Fault]:
     """Return the faults of a run. A fault that no mutation ends lasts until the end of the run."""
     applied = [msgspec.convert(line.event["mutation"], Mutation) for line in trace.of_kind("Mutation")]
     faults = []
@@ -154,19 +154,19 @@ def _names(names: Sequence[str]) -> str:
     return ", ".join(names[:_MAX_NAMES]) + (f" and {more} more" if more > 0 else "")
 
 
-def failure_of(verdict: Verdict, lines: Sequence[Line]) -> Failure:
+def failure_of(verdict: Verdict, lines: Sequence[Event]) -> Failure:
     """Return the failure of a verdict."""
     evidence = verdict.evidence_near_failure(_MAX_EVIDENCE)
     return Failure(verdict.name, claim_of(verdict), verdict.failed_at_ns, [_cited(item, lines) for item in evidence])
 
 
-def _cited(item: Evidence, lines: Sequence[Line]) -> Line:
+def _cited(item: Evidence, lines: Sequence[Event]) -> Event:
     """Return the event that a verdict cites. A snapshot, or the end of the run, appears as an event without fields."""
     file, _, number = item.event_or_snapshot_ref.partition(":")
     if number:
         return lines[int(number)]
     host, kind = (file.split("/")[1], "snapshot") if "/" in file else (None, "end of the run")
-    return Line(-1, item.virtual_time_ns, host, kind, {})
+    return Event(-1, item.virtual_time_ns, host, kind, {})
 
 
 def _last_calls(story: RunView, failure: Failure) -> Iterable[int]:
@@ -205,7 +205,7 @@ def content_of(message: Message, peers: Sequence[str]) -> str:
     return details({name: value for name, value in plain.items() if (name, value) != ("type", message.wire.tag)})
 
 
-def describe_event(line: Line) -> str:
+def describe_event(line: Event) -> str:
     """Return the output of a program, or the kind and fields of another event."""
     output = program_output(line.event)
     return f"{line.kind} {details(line.event)}" if output is None else _cut(output)

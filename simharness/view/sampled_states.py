@@ -8,12 +8,12 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.assertions.snapshot_view import SnapshotView
 from simharness.bundle.event_encoding import snapshot_object
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.scenario import SnapshotDecl
-from simharness.core.canonical_json import readable
-from simharness.simulation import simulate
+from simharness.checks.snapshot_view import SnapshotView
+from simharness.model.canonical_json import readable
+from simharness.model.host import KindRegistry
+from simharness.model.scenario import SnapshotDecl
+from simharness.run import simulate
 from simharness.view.run_story import RunView
 
 _EVENLY: Final = 300

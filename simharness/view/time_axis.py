@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from html import escape
 from typing import Final, NamedTuple
 
-from simharness.core.units import NS_PER_MS
+from simharness.model.units import NS_PER_MS
 
 _TICKS: Final = 8
 

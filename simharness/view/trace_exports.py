@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, Final
 
-from simharness.contracts.records import ENGINE_EVENTS
-from simharness.core import canonical_json
-from simharness.core.safe_repr import printable
+from simharness.model import canonical_json
+from simharness.model.records import ENGINE_EVENTS
+from simharness.model.safe_repr import printable
 from simharness.view.run_story import MESSAGE_EVENTS, RunView, content_of, details, faults_of, tag_of
 
 SHIVIZ_PATTERN: Final = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
@@ -34,7 +34,7 @@ def chrome_trace(story: RunView) -> str:
         events.append(_event("M", 0, thread, "thread_sort_index", args={"sort_index": thread}))
     events += _slices(story, threads)
     events += _flows(story, threads)
-    for line in story.trace.lines:
+    for line in story.trace.events:
         if line.host is not None and line.kind not in _SHOWN_AS_MESSAGES:
             events.append(_event("i", line.at_ns, threads[line.host], line.kind, s="t", args=dict(line.event)))
     for number, fault in enumerate(faults_of(story.trace, story.end_ns)):
@@ -110,7 +110,7 @@ def _descriptions(story: RunView) -> list[str]:
     for message in story.messages:
         if message.received_by is not None:
             parts[message.received_by].append(f"receives {tag_of(message)} from {message.source}")
-    for line in story.trace.lines:
+    for line in story.trace.events:
         if line.number in story.call_of and line.kind not in _SHOWN_AS_MESSAGES:
             parts[story.call_of[line.number]].append(f"{line.kind} {details(line.event)}".strip())
     for message in story.messages:

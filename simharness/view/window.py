@@ -4,9 +4,9 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.contracts.call_trace import Message
-from simharness.contracts.checks import Line
-from simharness.contracts.records import ENGINE_EVENTS
+from simharness.model.call_trace import Message
+from simharness.model.checks import Event
+from simharness.model.records import ENGINE_EVENTS
 from simharness.view.influences import rank_influences
 from simharness.view.run_story import Fault, RunView, faults_of
 
@@ -34,18 +34,18 @@ class Window(NamedTuple):
     members: Sequence[str]
     """All peers of the scenario."""
     messages: Sequence[Message]
-    events: Sequence[Line]
+    events: Sequence[Event]
     faults: Sequence[Fault]
     ranks: Mapping[tuple[type, int | None], int]
     """The ranks of events and messages among what led to the failure, from 0 on."""
 
-    def rank(self, record: Line | Message) -> int:
+    def rank(self, record: Event | Message) -> int:
         """Return the rank of an event or message among what led to the failure."""
         return self.ranks.get(_key(record), FAR)
 
 
-def _key(record: Line | Message) -> tuple[type, int | None]:
-    return type(record), record.number if isinstance(record, Line) else record.received_by
+def _key(record: Event | Message) -> tuple[type, int | None]:
+    return type(record), record.number if isinstance(record, Event) else record.received_by
 
 
 class Timeline:
@@ -64,7 +64,7 @@ class Timeline:
         """In the order of their sending."""
         self.events = [
             line
-            for line in story.trace.lines
+            for line in story.trace.events
             if line.host is not None and line.kind not in ENGINE_EVENTS and (not only or line.host in only)
         ]
         self.members = [peer.id for peer in story.trace.scenario.peers]
@@ -75,7 +75,7 @@ class Timeline:
         """What can have influenced the first failure, the most important first."""
         self._ranks = {_key(each.shown): rank for rank, each in enumerate(self.influences)}
 
-    def led_to_failure(self, record: Line | Message) -> bool:
+    def led_to_failure(self, record: Event | Message) -> bool:
         """Tell whether a record can have influenced the first failure."""
         return _key(record) in self._ranks
 
@@ -88,7 +88,7 @@ class Timeline:
         """Return the peers and relays of the run that a picture shows, and `first` those that are given."""
         return list(dict.fromkeys([*first, *self._places(self.messages, self.events, self.faults)]))
 
-    def _places(self, messages: Sequence[Message], events: Sequence[Line], faults: Sequence[Fault]) -> list[str]:
+    def _places(self, messages: Sequence[Message], events: Sequence[Event], faults: Sequence[Fault]) -> list[str]:
         seen = {peer for message in messages for peer in (message.source, message.target, *dict(message.stops))}
         seen |= {line.host for line in events if line.host} | {fault.peer for fault in faults if fault.peer}
         relays = (relay.id for relay in self.story.trace.scenario.relays)

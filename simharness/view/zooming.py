@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from simharness.core import canonical_json
+from simharness.model import canonical_json
 from simharness.view.lanes import Frame, draw_part
 from simharness.view.sampled_states import Span
 from simharness.view.state_rows import Palette

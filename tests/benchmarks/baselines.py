@@ -5,8 +5,8 @@ from heapq import heappop, heappush
 from itertools import count, permutations
 from typing import Any
 
-from simharness.core.rng import Root, Stream
-from simharness.core.units import U64_MAX
+from simharness.model.rng import Root, Stream
+from simharness.model.units import U64_MAX
 from simharness.network.jitter import TABLE
 
 LATENCY_NS, STDDEV_NS, LOSS_PPM, BANDWIDTH = 5_000_000, 500_000, 100, 100_000_000

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.contracts.mutations import Mutation, PeerKill, PeerResurrect
-from simharness.contracts.records import EventRecord, MutationRecord, Record
-from simharness.contracts.scenario import Scenario
-from simharness.core.units import NS_PER_MS
+from simharness.model.mutations import Mutation, PeerKill, PeerResurrect
+from simharness.model.records import EventRecord, MutationRecord, Record
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_MS
 from simharness.properties.topologies import peer_ids
 from simharness.registry import KINDS
 from simharness.runner import engine_for

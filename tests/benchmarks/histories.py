@@ -3,10 +3,10 @@
 from statistics import median
 from time import process_time
 
-from simharness.assertions.histories.consistency import linearizable
-from simharness.assertions.histories.models import REGISTER
-from tests.assertions.histories.test_consistency import played, with_stale_read
+from simharness.checks.histories.consistency import linearizable
+from simharness.checks.histories.models import REGISTER
 from tests.benchmarks.measuring import Row, Scale
+from tests.checks.histories.test_consistency import played, with_stale_read
 
 _BUDGET_S = 5
 

@@ -9,8 +9,8 @@ from typing import Any, Final, NamedTuple
 
 import tomli_w
 
-from simharness.contracts.records import Record
-from simharness.contracts.scenario import Scenario
+from simharness.model.records import Record
+from simharness.model.scenario import Scenario
 from simharness.runner import engine_for
 from tests.benchmarks.measuring import Row, Scale
 from tests.benchmarks.meshes import KINDS, loaded

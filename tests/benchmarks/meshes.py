@@ -8,10 +8,10 @@ from typing import Any
 
 from simharness.bundle.manifest import RunFacts
 from simharness.bundle.writer import BundleWriter
-from simharness.contracts.records import Record
-from simharness.contracts.scenario import Scenario
-from simharness.core.garbage_collection import rare_collections
-from simharness.core.limits import UNLIMITED
+from simharness.model.garbage_collection import rare_collections
+from simharness.model.limits import UNLIMITED
+from simharness.model.records import Record
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.runner import engine_for
 from simharness.scenario.emit import emit

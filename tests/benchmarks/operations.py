@@ -6,13 +6,13 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
-from simharness.contracts.records import EventRecord
-from simharness.core.units import NS_PER_S
+from simharness.model.links import LinkRef
+from simharness.model.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
+from simharness.model.records import EventRecord
+from simharness.model.units import NS_PER_S
 from simharness.properties.topologies import peer_ids
 from simharness.registry import KINDS
-from simharness.simulation import simulate
+from simharness.run import simulate
 from simharness.systems.swim.strategies import swim_cluster
 
 DURATION_S: Final = 60

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from simharness.contracts.mutations import Heal, Partition, Restart
+from simharness.model.mutations import Heal, Partition, Restart
 from simharness.runner import engine_for
 from tests.benchmarks.meshes import KINDS, Dropped
 from tests.benchmarks.searches import process_family, processor_seconds

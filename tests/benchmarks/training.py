@@ -6,10 +6,10 @@ from statistics import median
 
 import msgspec
 
-from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts.records import EventRecord
-from simharness.core.units import NS_PER_S
-from simharness.simulation import Run, simulate
+from simharness.checks.streaming import StreamingEvaluator
+from simharness.model.records import EventRecord
+from simharness.model.units import NS_PER_S
+from simharness.run import Run, simulate
 from simharness.systems.training.checks import hub_connectivity
 from simharness.systems.training.config import POLICIES, STRATEGIES
 from simharness.systems.training.planted_bugs import BUGS

@@ -4,12 +4,12 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from simharness.contracts.component_protocols import LiveEvaluator
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.records import EventRecord, Record
-from simharness.contracts.scenario import Scenario
-from simharness.core.rng import Root
-from simharness.core.units import NS_PER_S
+from simharness.model.component_protocols import LiveEvaluator
+from simharness.model.host import KindRegistry
+from simharness.model.records import EventRecord, Record
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_S
 from simharness.runner import engine_for
 from simharness.scenario.loader import loads
 from simharness.systems.training.assertions import TRAINING_INVARIANTS

@@ -8,8 +8,8 @@ from simharness.bundle.atomic_write import TempPath, aside, is_hidden, remove_le
 from simharness.bundle.output_paths import put_file
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter
-from simharness.contracts.termination import Termination
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
+from simharness.model.termination import Termination
 from tests.bundle.support import FACTS, event
 
 END = Termination(reason="duration", at_ns=9)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from simharness.bundle.output_paths import check_folder, check_own, check_replaceable, check_writable, put_files
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 
 LONG = "a" * 250
 CHECKS = {

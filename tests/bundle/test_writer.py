@@ -16,9 +16,9 @@ from simharness.bundle.digest import bundle_digest, events_digest
 from simharness.bundle.memory_sink import MemorySink
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter
-from simharness.contracts.records import Record, SnapshotRecord
-from simharness.contracts.termination import Termination
-from simharness.core.errors import EngineAbort, InputError
+from simharness.model.errors import EngineAbort, InputError
+from simharness.model.records import Record, SnapshotRecord
+from simharness.model.termination import Termination
 from tests.bundle.support import END, FACTS, SCENARIO, event, kill, record_lists, snapshot, tree, write
 
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from simharness.core.version import VERSION
+from simharness.model.version import VERSION
 from simharness.systems.swim.config import PROFILES
 from tests.cli.support import BREAKS, EARLY, HOLDS, IDLE, SWIM, Terminal
 

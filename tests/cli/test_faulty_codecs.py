@@ -6,8 +6,8 @@ from typing import Any
 import orjson
 import pytest
 
-from simharness.contracts.call_trace import Message, decoded_content
-from simharness.contracts.host import Wire
+from simharness.model.call_trace import Message, decoded_content
+from simharness.model.host import Wire
 from simharness.systems.echo.host import EchoCodec
 from simharness.systems.echo.kind import KIND
 from tests.benchmarks.meshes import echo_text

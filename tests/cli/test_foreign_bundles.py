@@ -14,7 +14,7 @@ from typing import Any
 import orjson
 import pytest
 
-from simharness.assertions.event_router import EventRouter
+from simharness.checks.event_router import EventRouter
 from tests.bundle.support import tree
 from tests.cli.support import HOLDS, SWIM, Terminal
 from tests.documents import ROOT

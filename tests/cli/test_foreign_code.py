@@ -12,7 +12,7 @@ from tests.cli.support import HOLDS, Terminal
 from tests.installed import install
 
 _KIND = """
-from simharness.contracts.host import Kind, RecordEvent, Send, Validated, Wire
+from simharness.model.host import Kind, RecordEvent, Send, Validated, Wire
 {head}
 class Host:
     kind_tag = "foreign"

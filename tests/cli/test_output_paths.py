@@ -7,7 +7,7 @@ import pytest
 
 from simharness.bundle.reader import Bundle
 from simharness.cli.default_paths import default_name
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.sweep.row_file import RowFile
 from tests.cli.support import BREAKS, HOLDS, Terminal, command, environment
 from tests.documents import ROOT

@@ -93,7 +93,7 @@ def test_a_failed_program_fails_a_run_without_assertions(simharness: Terminal) -
     simharness.directory.joinpath("fails.toml").write_text(text, "utf-8")
     said = simharness("run", "fails.toml", "--no-page")
     assert (said.code, "event_kind=ProgramFailed" in said.out) == (1, True)
-    assert [verdict.outcome for verdict in sim.run(scenario).verdicts] == ["Fail"]
+    assert [verdict.outcome for verdict in sim.simulate(scenario).verdicts] == ["Fail"]
 
 
 def test_an_argument_that_toml_must_escape() -> None:

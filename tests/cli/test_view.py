@@ -9,10 +9,10 @@ import pytest
 
 import simharness as sim
 from simharness.cli import run_command
-from simharness.contracts.call_trace import Call, Message
-from simharness.contracts.checks import Line, RunTrace
-from simharness.contracts.host import Wire
-from simharness.core.units import NS_PER_MS as MS
+from simharness.model.call_trace import Call, Message
+from simharness.model.checks import Event, Trace
+from simharness.model.host import Wire
+from simharness.model.units import NS_PER_MS as MS
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
 from simharness.systems.echo.kind import KIND
@@ -58,7 +58,7 @@ def test_the_scenario_passes_without_its_bug(tmp_path: Path) -> None:
     correct = SCENARIO.read_text("utf-8").replace('planted_bug = "vote_not_saved"', 'planted_bug = ""')
     file = tmp_path / "correct.toml"
     file.write_text(correct, "utf-8")
-    assert [verdict.outcome for verdict in sim.run(file).verdicts] == ["Pass"]
+    assert [verdict.outcome for verdict in sim.simulate(file).verdicts] == ["Pass"]
 
 
 def test_a_bundle_has_the_page_of_its_scenario(simharness: Terminal) -> None:
@@ -242,12 +242,12 @@ def test_names_are_text() -> None:
     """Markup and control characters in names, tags and events are shown as they are."""
     evil = '<b onclick="x">&\x00'
     scenario = sim.load(SCENARIO)
-    line = Line(0, 5, "a", evil, {"kind": evil, evil: evil})
+    line = Event(0, 5, "a", evil, {"kind": evil, evil: evil})
     message = Message(
         source="a", target="b", wire=Wire(evil, b""), kind=KIND, sent_at_ns=1, sent_by=0, ended_at_ns=9, lost=evil
     )
     failure = Failure(evil, evil, 5, [line])
-    story = RunView(RunTrace(scenario, [line]), [Call("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
+    story = RunView(Trace(scenario, [line]), [Call("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
     samples = SampledStates([0, 5], {"a": {0: {evil: evil}, 5: {evil: "x", "view": {"b": evil}}}}, 10)
     timeline = Timeline(story)
     window = timeline.around(None, None)
@@ -277,10 +277,10 @@ def test_faults_of_one_direction_and_of_one_kind_of_message_are_labelled() -> No
         {"kind": "heal"},
     ]
     lines = [
-        Line(at, at, None, "Mutation", {"kind": "Mutation", "mutation": {"at_ns": at, **fault}})
+        Event(at, at, None, "Mutation", {"kind": "Mutation", "mutation": {"at_ns": at, **fault}})
         for at, fault in enumerate(faults)
     ]
-    assert faults_of(RunTrace(scenario, lines), 10) == [
+    assert faults_of(Trace(scenario, lines), 10) == [
         Fault("one way cut: a to b, c", None, 0, 2),
         Fault("message loss: Vote", None, 1, 4),
     ]

@@ -63,7 +63,7 @@ def project(tmp_path: Path) -> Path:
     shutil.copytree(ROOT / "scenarios", tmp_path / "scenarios", ignore=ignored)
     tmp_path.joinpath("pytest.ini").write_text("[pytest]\n")
     shutil.copy(ROOT / "conftest.py", tmp_path)  # brings the plugin, installed or not
-    text = ROOT.joinpath("properties", "test_recovery.py").read_text().replace("TestPauseExcused", "TestPause")
+    text = ROOT.joinpath("properties", "swim", "test_recovery.py").read_text().replace("TestPauseExcused", "TestPause")
     tmp_path.joinpath("test_pause.py").write_text(text)
     return tmp_path
 

@@ -5,9 +5,9 @@ from typing import Final
 import pytest
 
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.records import SnapshotRecord
-from simharness.contracts.scenario import Scenario
 from simharness.engine.engine import Engine
+from simharness.model.records import SnapshotRecord
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.runner import engine_for
 from simharness.scenario.loader import load

@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from simharness.contracts.disk import Disk
+from simharness.model.disk import Disk
 
 NAMES: Final = ("a", "b", "c", "d")
 

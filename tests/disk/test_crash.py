@@ -4,9 +4,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from simharness.contracts.disk import Disk, append, put
-from simharness.core.units import PPM
 from simharness.disk.crash import CrashDisk
+from simharness.model.disk import Disk, append, write_atomically
+from simharness.model.units import PPM
 from tests.disk.oracle import NAMES, Call, Oracle, files_of
 from tests.disk.test_port import calls
 
@@ -86,7 +86,7 @@ def one_life(disk: CrashDisk, stop: int, contents: list[bytes]) -> tuple[list[by
     tripping: Disk = Tripping(disk, stop)  # type: ignore[assignment]
     try:
         for content in contents:
-            put(tripping, "state", content)
+            write_atomically(tripping, "state", content)
             acknowledged.append(content)
     except PowerFailedError:
         return acknowledged, False
@@ -150,7 +150,7 @@ def test_a_rename_may_leave_both_names_or_none() -> None:
     found = set()
     for survivors in ((), ("old",), ("new",), ("old", "new")):
         disk = CrashDisk()
-        put(disk, "old", b"1")
+        write_atomically(disk, "old", b"1")
         disk.rename("old", "new")
         disk.power_cut(1, lambda name, kept=survivors: 0 if name in kept else 1)
         found.add(disk.list())

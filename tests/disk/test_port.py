@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.contracts.disk import Disk, NameTakenError, NoSuchNameError, append, put
 from simharness.disk.crash import CrashDisk
 from simharness.disk.real import RealDisk
+from simharness.model.disk import Disk, NameTakenError, NoSuchNameError, append, write_atomically
 from tests.disk.oracle import BAD_NAMES, NAMES, Call, Oracle, files_of
 
 BACKENDS: dict[str, Callable[[Path], Disk]] = {
@@ -97,7 +97,7 @@ def test_errors_are_also_the_builtin_ones(disk: Disk) -> None:
 def test_put_and_append(disk: Disk) -> None:
     """K3: the helpers leave the file and nothing else."""
     for content in (b"one", b"two"):
-        put(disk, "state", content)
+        write_atomically(disk, "state", content)
         append(disk, "journal", content)
     disk.sync("journal")
     assert files_of(disk) == {"state": b"two", "journal": b"onetwo"}
@@ -107,5 +107,5 @@ def test_put_never_writes_into_what_was_left_behind(disk: Disk) -> None:
     """K3: a temporary file of an earlier life may be a link to the file itself; it is replaced, not overwritten."""
     disk.write("state.tmp", b"old")
     disk.link("state.tmp", "state")
-    put(disk, "state", b"new")
+    write_atomically(disk, "state", b"new")
     assert files_of(disk) == {"state": b"new"}

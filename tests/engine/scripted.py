@@ -5,23 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from simharness.contracts.host import (
+from simharness.disk.crash import CrashDisk
+from simharness.model.host import (
     Action,
-    App,
     HostContext,
     Kind,
+    Received,
     RecordEvent,
     SendFailed,
-    Slow,
+    SlowedDown,
     TimerFired,
     Wire,
 )
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.mutations import Mutation, Partition, PeerKill
-from simharness.contracts.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
-from simharness.contracts.records import EventRecord, MutationRecord, Record
-from simharness.contracts.scenario import PeerDecl, Scenario
-from simharness.disk.crash import CrashDisk
+from simharness.model.links import LinkPolicy
+from simharness.model.mutations import Mutation, Partition, PeerKill
+from simharness.model.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
+from simharness.model.records import EventRecord, MutationRecord, Record
+from simharness.model.scenario import PeerDecl, Scenario
 
 MS = 1_000_000
 POLICY = LinkPolicy(
@@ -47,13 +47,13 @@ def heard(host: ScriptedHost, message: Any, now_ns: int) -> Sequence[Action]:
 def describe(message: Any) -> str:
     """Return one word for a message or an envelope."""
     match message:
-        case App(message=payload):
+        case Received(message=payload):
             return f"app {payload.decode()}"
         case TimerFired(token=token):
             return f"timer {token}"
         case SendFailed(to=to, reason=reason):
             return f"failed {to} {reason}"
-        case Slow(factor_x100=factor_x100):
+        case SlowedDown(factor_x100=factor_x100):
             return f"slow {factor_x100}"
         case _:
             return f"exit {message.reason}"

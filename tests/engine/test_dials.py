@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.contracts.host import Action, Halt, RecordEvent, ScheduleTimer, Send
-from simharness.contracts.links import LinkOverrides
-from simharness.contracts.mutations import Mutation, PeerKill, PeerPause, PeerResurrect
-from simharness.contracts.scenario import MeshDecl
-from simharness.core.rng import Root
 from simharness.engine.engine import Engine
+from simharness.model.host import Action, Halt, RecordEvent, ScheduleTimer, Send
+from simharness.model.links import LinkOverrides
+from simharness.model.mutations import Mutation, PeerKill, PeerPause, PeerResurrect
+from simharness.model.rng import Root
+from simharness.model.scenario import MeshDecl
 from simharness.network.link_network import LinkNetwork
 from tests.engine.scripted import MS, Log, ScriptedKind, disks_of, heard, scenario
 

@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
-from simharness.contracts.disk import DiskFullError, append, put
-from simharness.contracts.host import Action, RecordEvent
-from simharness.contracts.mutations import DiskCrash, DiskFull, Mutation, PeerKill, PeerResurrect
-from simharness.core.errors import EngineAbort
 from simharness.disk.crash import CrashDisk
 from simharness.engine.engine import Engine
+from simharness.model.disk import DiskFullError, append, write_atomically
+from simharness.model.errors import EngineAbort
+from simharness.model.host import Action, RecordEvent
+from simharness.model.mutations import DiskCrash, DiskFull, Mutation, PeerKill, PeerResurrect
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, scenario
 
 
@@ -78,7 +78,7 @@ def test_what_a_disk_refuses_aborts_the_run_like_any_bug_of_a_host() -> None:
     """C2, K3: a host that does not catch an error of its disk is named; it is no failure to write the bundle."""
 
     def careless(host: Any, now_ns: int) -> Sequence[Action]:
-        put(host.disk, "a", b"")
+        write_atomically(host.disk, "a", b"")
         host.disk.read("b")
         return ()
 
@@ -97,8 +97,8 @@ def test_a_crash_between_two_changes_of_a_disk(nth: int, kept_ppm: int, lengths:
         if host.instance:
             return ()
         if host.ticks == 1:
-            put(host.disk, "one", b"")
-            put(host.disk, "two", b"")
+            write_atomically(host.disk, "one", b"")
+            write_atomically(host.disk, "two", b"")
             return ()
         for name in ("one", "two"):
             host.disk.write(name, b"12345678", append=True)

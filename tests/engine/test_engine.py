@@ -9,14 +9,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.contracts.host import Action, App, Halt, RecordEvent, ScheduleTimer, Send, SendFailed, TimerFired
-from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessSignal, WorkerExit
-from simharness.contracts.network import Notice
-from simharness.contracts.records import Record, SnapshotRecord
-from simharness.contracts.scenario import Scenario, SnapshotDecl
-from simharness.core.errors import EngineAbort
-from simharness.core.rng import Root
 from simharness.engine.engine import Engine
+from simharness.model.errors import EngineAbort
+from simharness.model.host import Action, Halt, Received, RecordEvent, ScheduleTimer, Send, SendFailed, TimerFired
+from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessSignal, WorkerExit
+from simharness.model.network import Notice
+from simharness.model.records import Record, SnapshotRecord
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario, SnapshotDecl
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario
 
 
@@ -142,7 +142,9 @@ def test_halt_from_recv_stops_everything() -> None:
         return (note("tick"), ScheduleTimer(now_ns + 15 * MS, 1))
 
     def recv(host: Any, message: Any, now_ns: int) -> Sequence[Action]:
-        return (*heard(host, message, now_ns), Halt()) if isinstance(message, App) else heard(host, message, now_ns)
+        return (
+            (*heard(host, message, now_ns), Halt()) if isinstance(message, Received) else heard(host, message, now_ns)
+        )
 
     network = ConstantNetwork()
     log = run(scenario("a", "b"), ScriptedKind(tick, recv), network)

@@ -5,19 +5,21 @@ from typing import Any
 
 import pytest
 
-from simharness.contracts.host import (
+from simharness.engine.engine import Engine
+from simharness.model.errors import EngineAbort
+from simharness.model.host import (
     Action,
-    App,
     Halt,
     HostContext,
     ProcessExited,
+    Received,
     RecordEvent,
     ScheduleTimer,
     Send,
     TerminationRequested,
     TimerFired,
 )
-from simharness.contracts.mutations import (
+from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
     Mutation,
@@ -27,8 +29,6 @@ from simharness.contracts.mutations import (
     ProcessExit,
     ProcessSignal,
 )
-from simharness.core.errors import EngineAbort
-from simharness.engine.engine import Engine
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, scenario
 
 
@@ -60,7 +60,7 @@ class ServerHost:
                 if self._wrong == self.id:
                     raise KeyboardInterrupt if self.id == "c" else ValueError("no")
                 return [*self._note("timer"), Send("b" if self.id == "a" else "a", b"x")]
-            case App():
+            case Received():
                 return self._note("message")
         return []
 

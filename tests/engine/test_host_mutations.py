@@ -7,8 +7,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.contracts.host import Action, Halt, RecordEvent, ScheduleTimer, Send
-from simharness.contracts.mutations import (
+from simharness.engine.clocks import WallClock
+from simharness.engine.engine import Engine
+from simharness.model.errors import EngineAbort
+from simharness.model.host import Action, Halt, RecordEvent, ScheduleTimer, Send
+from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
     Mutation,
@@ -19,12 +22,9 @@ from simharness.contracts.mutations import (
     PeerSlow,
     WorkerExit,
 )
-from simharness.contracts.records import MutationRecord, SnapshotRecord
-from simharness.contracts.scenario import Scenario, SnapshotDecl
-from simharness.core.errors import EngineAbort
-from simharness.core.rng import Root
-from simharness.engine.clocks import WallClock
-from simharness.engine.engine import Engine
+from simharness.model.records import MutationRecord, SnapshotRecord
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario, SnapshotDecl
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario
 
 PERIOD = 10 * MS

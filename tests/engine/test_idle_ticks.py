@@ -2,11 +2,11 @@
 
 import pytest
 
-from simharness.contracts.host import ScheduleTimer, Send
-from simharness.contracts.idle_ticks import IdleTicks
-from simharness.contracts.mutations import ClockOffset, PeerKill, PeerPause, PeerResurrect
-from simharness.contracts.scenario import MeshDecl
 from simharness.engine.engine import Engine
+from simharness.model.host import ScheduleTimer, Send
+from simharness.model.idle_ticks import IdleTicks
+from simharness.model.mutations import ClockOffset, PeerKill, PeerPause, PeerResurrect
+from simharness.model.scenario import MeshDecl
 from simharness.network.link_network import LinkNetwork
 from tests.engine.scripted import MS, Log, ScriptedKind, disks_of, scenario
 

@@ -3,8 +3,8 @@
 import pytest
 
 from simharness.registry import Kinds
+from simharness.run import simulate
 from simharness.scenario.loader import loads
-from simharness.simulation import simulate
 
 TEXT = """
 name = "sizes"

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from simharness.contracts.host import Action, App, HostMessage, RecordEvent, ScheduleTimer, Send, TimerFired
-from simharness.contracts.mutations import PeerKill, PeerResurrect
-from simharness.core.rng import Root
+from simharness.model.host import Action, HostMessage, Received, RecordEvent, ScheduleTimer, Send, TimerFired
+from simharness.model.mutations import PeerKill, PeerResurrect
+from simharness.model.rng import Root
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, scenario
 from tests.engine.test_engine import run
 
@@ -29,8 +29,8 @@ def tick(host: Any, now_ns: int) -> Sequence[Action]:
 
 def recv(host: Any, message: HostMessage, now_ns: int) -> Sequence[Action]:
     """Remember a message or a timer."""
-    assert isinstance(message, App | TimerFired)
-    what = f"m{message.message.decode()}" if isinstance(message, App) else f"t{message.token}"
+    assert isinstance(message, Received | TimerFired)
+    what = f"m{message.message.decode()}" if isinstance(message, Received) else f"t{message.token}"
     host.memory = [*getattr(host, "memory", []), what]
     return (RecordEvent({"kind": "heard", "what": what}),)
 

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.mutations import MessageDelay, MessageLoss, Mutation, OneWayCut, Restart
-from simharness.contracts.records import EventRecord, MutationRecord
+from simharness.model.mutations import MessageDelay, MessageLoss, Mutation, OneWayCut, Restart
+from simharness.model.records import EventRecord, MutationRecord
 from simharness.registry import Kinds
 from simharness.runner import engine_for
 from simharness.scenario.loader import loads

@@ -3,9 +3,9 @@
 import pytest
 
 import simharness as sim
-from simharness.contracts.call_trace import CallTrace
+from simharness.model.call_trace import CallTrace
 from simharness.registry import Kinds
-from simharness.simulation import simulate
+from simharness.run import simulate
 from tests.documents import ROOT
 
 

@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
-from simharness.contracts.host import Action, RecordEvent
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import LossBurst, Mutation, Partition, PeerKill, PeerPause
-from simharness.contracts.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, aimed
-from simharness.core.errors import ScenarioError
 from simharness.engine.engine import Engine
+from simharness.model.errors import ScenarioError
+from simharness.model.host import Action, RecordEvent
+from simharness.model.links import LinkRef
+from simharness.model.mutations import LossBurst, Mutation, Partition, PeerKill, PeerPause
+from simharness.model.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, aimed
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads

@@ -24,8 +24,8 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple, NoReturn
 
 from simharness.cli.main import main as simharness
-from simharness.core.canonical_json import parse
-from simharness.core.errors import SimharnessError
+from simharness.model.canonical_json import parse
+from simharness.model.errors import SimharnessError
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads

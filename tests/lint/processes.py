@@ -13,7 +13,7 @@ _CATCHES_CLOSING: Final = ("BaseException", "GeneratorExit")
 _CLOCKS: Final = ("now", "start")
 """`now`, `w.now`; `start`, `f.start`: the instant at which a Find began."""
 
-_STREAMS: Final = ("simharness.core.rng.", "simharness.core.xoshiro.")
+_STREAMS: Final = ("simharness.model.rng.", "simharness.model.xoshiro.")
 _DRAWS: Final = ("u64", "u32", "triple", "halves", "substream", "shared", "host_rng")
 _HOME_OF_DRAWS: Final = "simharness/systems/supervisor/world/schedule_source.py"
 _DEFECT_CLASS: Final = re.compile(r"(?:[A-Z]\w*)?Defect")

@@ -4,10 +4,10 @@ from pathlib import Path
 from typing import Any
 
 from simharness.bundle.reader import Bundle
-from simharness.contracts.scenario import Scenario
-from simharness.core.limits import MAX_MESSAGES
 from simharness.live.channel import Seen
 from simharness.live.run import LiveResult, run_live
+from simharness.model.limits import MAX_MESSAGES
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.loader import Loaded, load

@@ -29,7 +29,7 @@ class Counter:
         return [sim.RecordEvent({"kind": "Started", "starts": starts}), sim.Send(self._other, {"kind": "hello", "starts": starts})]
 
     def recv(self, message, now_ns):
-        if isinstance(message, sim.App):
+        if isinstance(message, sim.Received):
             assert message.sender == self._other
             return [sim.RecordEvent({"kind": "Greeted", "starts": message.message["starts"]})]
         return []

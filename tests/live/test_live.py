@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.assertions.post_run import evaluate
+from simharness.checks.post_run import evaluate
 from simharness.cli.main import main
 from tests.live.support import MESH, MS, Run, head, mutation, snapshot, swim
 

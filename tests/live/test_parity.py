@@ -2,11 +2,11 @@
 
 import pytest
 
-from simharness.contracts.host import App, HostContext, HostMessage, Send, SendFailed, Slow, TimerFired, Wire
-from simharness.core.rng import Root
 from simharness.disk.crash import CrashDisk
 from simharness.live.channel import Seen
 from simharness.live.datagrams import frame, unframe
+from simharness.model.host import HostContext, HostMessage, Received, Send, SendFailed, SlowedDown, TimerFired, Wire
+from simharness.model.rng import Root
 from simharness.systems.swim.kind import KIND
 from simharness.systems.swim.wire import TAGS, frame_overhead
 from tests.live.support import MESH, MS, Run, head, mutation, swim
@@ -95,10 +95,10 @@ def envelope(seen: Seen) -> HostMessage:
     if seen.what == "failed":
         return SendFailed(seen.other, seen.frame.decode())
     if seen.what == "slow":
-        return Slow(int(seen.frame))
+        return SlowedDown(int(seen.frame))
     if seen.what == "timer":
         return TimerFired(int(seen.frame))
-    return App(KIND.codec.decode(Wire(*unframe(seen.frame))))
+    return Received(KIND.codec.decode(Wire(*unframe(seen.frame))))
 
 
 def test_a_slow_peer_serves_slowly(run: Run) -> None:

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from simharness.core.errors import EngineAbort, RefusedError
 from simharness.live.channel import Go, Setup
 from simharness.live.datagrams import HEADER_BYTES, MAX_DATAGRAM, Envelope
 from simharness.live.peer import PeerProcess
 from simharness.live.run import run_live
+from simharness.model.errors import EngineAbort, RefusedError
 from simharness.scenario.emit import emit
 from simharness.systems.swim.kind import KIND
 from tests.live.support import MESH, head, loaded, mutation, swim

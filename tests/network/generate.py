@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, TypeVar
 
-from simharness.contracts.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.contracts.mutations import (
+from simharness.model.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
+from simharness.model.mutations import (
     DuplicateBurst,
     Heal,
     LatencySpike,
@@ -23,7 +23,7 @@ from simharness.contracts.mutations import (
     RelayKill,
     RelayPeerConnDown,
 )
-from simharness.contracts.scenario import LinkDecl, PeerDecl, Scenario
+from simharness.model.scenario import LinkDecl, PeerDecl, Scenario
 
 PEERS = "abcd"
 DIRECT = ["b>c", "c>b", "a>c"]

@@ -10,12 +10,12 @@ from typing import Any
 
 from msgspec.structs import astuple, replace
 
-from simharness.contracts.delay import Delay
-from simharness.contracts.links import LinkPolicy, LinkRef, RelayDecl
-from simharness.contracts.mutations import Mutation, kind_of
-from simharness.contracts.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice, SendOutcome
-from simharness.contracts.scenario import Scenario
-from simharness.core.rng import Root, Stream
+from simharness.model.delay import Delay
+from simharness.model.links import LinkPolicy, LinkRef, RelayDecl
+from simharness.model.mutations import Mutation, kind_of
+from simharness.model.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice, SendOutcome
+from simharness.model.rng import Root, Stream
+from simharness.model.scenario import Scenario
 
 GAUSS = [round(1024 * NormalDist().inv_cdf((place + 0.5) / 256)) for place in range(256)]
 

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
-from simharness.contracts.network import Arrive, Drop, Notice
+from simharness.model.network import Arrive, Drop, Notice
 from simharness.network.link_network import LinkNetwork
 from tests.network.generate import play, scenario, script, seeded
 from tests.network.oracle import SlowNetwork

@@ -2,8 +2,8 @@
 
 import pytest
 
-from simharness.contracts.mutations import Heal, OneWayCut, Partition, RelayBoot, RelayKill
-from simharness.contracts.network import Dial, Drop
+from simharness.model.mutations import Heal, OneWayCut, Partition, RelayBoot, RelayKill
+from simharness.model.network import Dial, Drop
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import MS, S, arrive, link, relay, scenario
 

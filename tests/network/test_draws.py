@@ -9,10 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.contracts.mutations import LossBurst, RelayBoot, RelayKill, RelayPeerConnDown
-from simharness.contracts.network import Arrive, Drop, SendOutcome
-from simharness.contracts.scenario import LinkDecl, PeerDecl, Scenario
-from simharness.core.rng import Root
+from simharness.model.mutations import LossBurst, RelayBoot, RelayKill, RelayPeerConnDown
+from simharness.model.network import Arrive, Drop, SendOutcome
+from simharness.model.rng import Root
+from simharness.model.scenario import LinkDecl, PeerDecl, Scenario
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import arrive, link, refs, relay, scenario
 from tests.network.generate import DIRECT, RELAYED, play, policy, script

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
-from simharness.contracts.mutations import (
+from simharness.model.mutations import (
     DuplicateBurst,
     LatencySpike,
     LossBurst,
@@ -17,8 +17,8 @@ from simharness.contracts.mutations import (
     PeerKill,
     RelayKill,
 )
-from simharness.contracts.network import Arrive, Drop
-from simharness.core.rng import Root, Stream
+from simharness.model.network import Arrive, Drop
+from simharness.model.rng import Root, Stream
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import arrive, brief, link, refs, relay, scenario
 from tests.network.generate import play, script, seeded

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.contracts.mutations import (
+from simharness.model.mutations import (
     Heal,
     LatencySpike,
     Partition,
@@ -19,7 +19,7 @@ from simharness.contracts.mutations import (
     RelayPeerConnDown,
     WorkerExit,
 )
-from simharness.contracts.network import Drop, InvalidatedDelivery, MutationEffect
+from simharness.model.network import Drop, InvalidatedDelivery, MutationEffect
 from simharness.network.in_flight import Cuts, Inbox, InFlight
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import arrive, brief, drop, link, refs, relay, scenario

@@ -7,10 +7,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple
 
-from simharness.contracts.delay import Delay
-from simharness.contracts.links import Occupancy
-from simharness.contracts.mutations import Heal, LossBurst, Partition
-from simharness.contracts.network import Arrive, Drop
+from simharness.model.delay import Delay
+from simharness.model.links import Occupancy
+from simharness.model.mutations import Heal, LossBurst, Partition
+from simharness.model.network import Arrive, Drop
 from simharness.network.link import Link
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import MS, S, arrive, brief, drop, link, refs, scenario

@@ -8,17 +8,17 @@ import msgspec
 import pytest
 import tomli_w
 
-from simharness.assertions.bounds import RelayQueueDepthBounded
 from simharness.bundle.reader import Bundle
-from simharness.contracts.records import EventRecord
-from simharness.core.canonical_json import compact
-from simharness.core.units import transmission_ns
+from simharness.checks.bounds import RelayQueueDepthBounded
+from simharness.model.canonical_json import compact
+from simharness.model.records import EventRecord
+from simharness.model.units import transmission_ns
 from simharness.network.link_network import LinkNetwork
 from simharness.registry import Kinds
+from simharness.run import simulate
 from simharness.runner import run_to_bundle
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
-from simharness.simulation import simulate
 from tests.lint.check import ROOT
 from tests.network.build import MS, S, arrive, link, relay, scenario
 

@@ -13,18 +13,18 @@ import msgspec
 import pytest
 
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.host import PeerFacts
-from simharness.contracts.mutations import (
+from simharness.engine.engine import Engine
+from simharness.model.host import PeerFacts
+from simharness.model.mutations import (
     Mutation,
     RelayBoot,
     RelayCapacityChange,
     RelayKill,
     RelayPeerConnDown,
 )
-from simharness.contracts.network import Arrive, MutationEffect, SendOutcome
-from simharness.contracts.records import EventRecord, MutationRecord
-from simharness.contracts.scenario import PeerDecl, Scenario
-from simharness.engine.engine import Engine
+from simharness.model.network import Arrive, MutationEffect, SendOutcome
+from simharness.model.records import EventRecord, MutationRecord
+from simharness.model.scenario import PeerDecl, Scenario
 from simharness.network.link_network import LinkNetwork
 from simharness.scenario.kind_config import resolve_config
 from simharness.systems.echo.kind import EchoKind

@@ -6,15 +6,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.contracts.delay import Delay
-from simharness.contracts.mutations import (
+from simharness.model.delay import Delay
+from simharness.model.mutations import (
     RelayBoot,
     RelayCapacityChange,
     RelayKill,
     RelayPeerConnDown,
 )
-from simharness.contracts.network import Arrive, Drop, Notice
-from simharness.contracts.scenario import Scenario
+from simharness.model.network import Arrive, Drop, Notice
+from simharness.model.scenario import Scenario
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import MS, S, arrive, brief, drop, link, relay, scenario
 

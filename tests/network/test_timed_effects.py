@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.mutations import BandwidthDrop, Heal, LatencySpike, LossBurst, Partition, RelayBuffer
-from simharness.contracts.network import Arrive, Drop, SendOutcome
-from simharness.core.rng import Root
+from simharness.model.links import LinkPolicy
+from simharness.model.mutations import BandwidthDrop, Heal, LatencySpike, LossBurst, Partition, RelayBuffer
+from simharness.model.network import Arrive, Drop, SendOutcome
+from simharness.model.rng import Root
 from simharness.network.link import Link
 from simharness.network.link_network import LinkNetwork
 from tests.network.build import MS, S, arrive, link, refs, relay, scenario

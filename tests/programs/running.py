@@ -5,11 +5,11 @@ from contextlib import closing
 from typing import Any, NamedTuple
 
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.host import PeerFacts
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.mutations import Mutation
-from simharness.contracts.records import EventRecord
-from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.model.host import PeerFacts
+from simharness.model.links import LinkPolicy
+from simharness.model.mutations import Mutation
+from simharness.model.records import EventRecord
+from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.programs.kind import KIND
 from simharness.registry import Kinds
 from simharness.runner import engine_for

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.core.errors import EngineAbort
-from simharness.programs.inside import sandbox
+from simharness.model.errors import EngineAbort
+from simharness.programs.python import sandbox
 from simharness.programs.template_process import TemplateKey, warm_template
 from tests.documents import ROOT
 from tests.programs.apps.escaping import IN_C, IN_PYTHON
@@ -130,7 +130,7 @@ def test_an_opened_file_opens_nothing_beside_it(tmp_path: Path) -> None:
 
 ON_AN_OLD_KERNEL = """
 import errno, json, sys
-from simharness.programs.inside import sandbox as s
+from simharness.programs.python import sandbox as s
 from tests.programs.test_containment import attempt
 missing = [(s._JUMP_IF_EQUAL, 0, 1, int(sys.argv[1])), (s._RETURN, 0, 0, s._FAIL | errno.ENOSYS)]
 missing += [(s._JUMP_IF_EQUAL, 0, 3, s._SECCOMP[s.real.ARCHITECTURE]), (s._LOAD, 0, 0, s._ARGUMENTS_AT + 8),

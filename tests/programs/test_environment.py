@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.contracts.mutations import PeerKill, PeerResurrect
-from simharness.core.errors import EngineAbort
+from simharness.model.errors import EngineAbort
+from simharness.model.mutations import PeerKill, PeerResurrect
 from simharness.programs.module_search import packages_imported_by
 from simharness.programs.template_process import TemplateKey, warm_template
 from tests.documents import ROOT

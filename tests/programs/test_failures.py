@@ -7,10 +7,10 @@ import msgspec
 import pytest
 
 import simharness as sim
-from simharness.contracts.host import PeerFacts
-from simharness.contracts.mutations import Mutation, PeerKill, ProcessExit, ProcessSignal
-from simharness.core.errors import InputError
-from simharness.core.tagged_values import untagged
+from simharness.model.errors import InputError
+from simharness.model.host import PeerFacts
+from simharness.model.mutations import Mutation, PeerKill, ProcessExit, ProcessSignal
+from simharness.model.tagged_values import untagged
 from simharness.programs.kind import KIND
 from simharness.properties.failures import of_verdicts
 from simharness.scenario.emit import emit
@@ -235,15 +235,17 @@ def test_the_name_of_a_thread_has_no_address() -> None:
 
 
 @sim.check
-def in_time(trace: sim.RunTrace) -> sim.Finding:
+def in_time(trace: sim.Trace) -> sim.CheckResult:
     """A lease is used before its end."""
     leases = trace.of_kind("Lease")
-    return sim.Finding(len(leases), [line for line in leases if line.event["used_at"] > line.event["granted_until"]])
+    return sim.CheckResult(
+        len(leases), [line for line in leases if line.event["used_at"] > line.event["granted_until"]]
+    )
 
 
 def test_a_check_receives_the_values_that_the_program_logged() -> None:
     """Floats and other values that JSON lacks are no texts; an object without a text cannot be compared (ruling PG5)."""
-    trace = sim.run(scenario_of("failing:values")).trace
+    trace = sim.simulate(scenario_of("failing:values")).trace
     assert trace.of_kind("Values")[0].event == {"kind": "Values", **failing.VALUES}
     with pytest.raises(TypeError, match="log its fields"):
         _ = {trace.of_kind("Object")[0].event["leader"]}
@@ -273,7 +275,7 @@ def test_a_failure_shows_its_traceback_and_the_setting(simharness: Terminal) -> 
 
 def reports(scenario: sim.Scenario, simharness: Terminal) -> tuple[str, str]:
     """Return how a property and how `simharness run` report a failing scenario."""
-    finished = sim.run(scenario)
+    finished = sim.simulate(scenario)
     failure = of_verdicts(finished.verdicts, finished.records, property_name="p", scenario=scenario)
     assert failure is not None
     simharness.directory.joinpath("s.toml").write_text(emit(scenario), "utf-8")

@@ -24,7 +24,7 @@ from simharness import (
     meshes,
     swarm,
 )
-from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect
+from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
 from tests.programs.running import S, run
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.contracts.mutations import Mutation, PeerKill, PeerResurrect
+from simharness.model.mutations import Mutation, PeerKill, PeerResurrect
 from tests.documents import ROOT
 from tests.programs.running import MS, run
 

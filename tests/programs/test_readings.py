@@ -11,8 +11,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.contracts.call_trace import Message, Reading
-from simharness.contracts.host import Wire
+from simharness.model.call_trace import Message, Reading
+from simharness.model.host import Wire
 from simharness.programs.kind import KIND
 from simharness.programs.net.segments import ACK, FIN, PSH, RST, SYN, Datagram, Segment, encode
 from simharness.programs.packets import PacketCodec

@@ -2,8 +2,8 @@
 
 import pytest
 
-from simharness.contracts.host import PeerFacts
-from simharness.core.errors import EngineAbort, InputError
+from simharness.model.errors import EngineAbort, InputError
+from simharness.model.host import PeerFacts
 from simharness.programs.kind import KIND
 from simharness.scenario.kind_config import resolve_config
 from tests.programs.running import run

@@ -1,6 +1,6 @@
 """Programs talk over the simulated network, with the standard library as it is."""
 
-from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessExit
+from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessExit
 from tests.programs.running import S, run
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.contracts.mutations import (
+from simharness.model.mutations import (
     ClockOffset,
     PeerKill,
     PeerPause,

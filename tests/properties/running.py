@@ -58,7 +58,7 @@ def project(path: Path, **files: str) -> Path:
 
 
 STREAM_PROPERTY = """
-from simharness.assertions.counts import EventCount
+from simharness.checks.counts import EventCount
 from simharness import LOSS_BURST, SimulationMachine, ints, meshes, swarm
 from tests.properties.toy import StreamKind
 

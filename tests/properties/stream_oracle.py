@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable, Sequence
 
-from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.records import Record
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.termination import Termination
-from simharness.simulation import Ordered
+from simharness.checks.streaming import StreamingEvaluator
+from simharness.model.assertions import Verdict
+from simharness.model.records import Record
+from simharness.model.scenario import Scenario
+from simharness.model.termination import Termination
+from simharness.run import Ordered
 
 
 def stream(scenario: Scenario, records: Iterable[Record], termination: Termination) -> tuple[Verdict, ...]:

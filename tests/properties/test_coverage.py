@@ -5,9 +5,10 @@ import pytest
 from hypothesis import find
 
 from simharness import SimulationMachine, ints, links, meshes, relays, swarm
-from simharness.assertions.bounds import MessageSizeBounded
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import (
+from simharness.checks.bounds import MessageSizeBounded
+from simharness.model.errors import InputError
+from simharness.model.links import LinkRef
+from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
     DiskCrash,
@@ -35,8 +36,7 @@ from simharness.contracts.mutations import (
     WorkerExit,
     kind_of,
 )
-from simharness.core.errors import InputError
-from simharness.core.units import NS_PER_MS, NS_PER_S
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.properties.coverage import check_counter, count, fixed_counters, needs_observer
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState

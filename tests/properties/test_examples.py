@@ -4,9 +4,9 @@ import pytest
 from hypothesis import find
 
 from simharness import HEAL, PARTITION, PEER_KILL, PEER_RESURRECT, SimulationMachine, meshes, swarm
-from simharness.assertions.counts import EventCount
-from simharness.contracts.mutations import Heal, Partition, PeerKill, PeerResurrect
-from simharness.core.units import NS_PER_MS
+from simharness.checks.counts import EventCount
+from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
+from simharness.model.units import NS_PER_MS
 from simharness.properties import session_options
 from simharness.properties.machine import Base
 from simharness.properties.session_options import Options

@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RULE_MARKER
 
 from simharness import SimulationMachine, meshes, relayed, scenarios, swarm
-from simharness.contracts.mutations import (
+from simharness.model.errors import InputError
+from simharness.model.mutations import (
     MUTATION_TYPES,
     ClockDrift,
     Heal,
@@ -25,16 +26,15 @@ from simharness.contracts.mutations import (
     Restart,
     kind_of,
 )
-from simharness.contracts.records import MutationRecord
-from simharness.core.errors import InputError
+from simharness.model.records import MutationRecord
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import ENDS, FAULTS, Swarm
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
+from simharness.run import simulate
 from simharness.runner import kinds_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.simulation import simulate
 from tests.documents import ROOT
 from tests.properties.toy import StoringKind, StreamKind
 

@@ -26,9 +26,9 @@ ON_WALL_CLOCK.uses_wall_clock = True
 @sim.check
 def no_gap(run):
     """The log never shrinks, and no more than one write is without an event."""
-    lengths = [event for event in run.lines if event.kind in {"Stored", "Recovered"}]
+    lengths = [event for event in run.events if event.kind in {"Stored", "Recovered"}]
     steps = [(after, after.event["length"] - before.event["length"]) for before, after in pairwise(lengths)]
-    return sim.Finding(len(steps), [event for event, step in steps if step not in {0, 1}])
+    return sim.CheckResult(len(steps), [event for event, step in steps if step not in {0, 1}])
 
 
 def machine_of(kind):

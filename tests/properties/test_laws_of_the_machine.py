@@ -14,7 +14,7 @@ import pytest
 from hypothesis import strategies as st
 
 from simharness import LOSS_BURST, SimulationMachine, chains, ints, links, meshes, relayed, rings, stars, swarm
-from simharness.assertions.counts import EventCount
+from simharness.checks.counts import EventCount
 from simharness.properties.faults import FAULTS
 from simharness.properties.profiles import FIX
 from simharness.properties.topologies import relays

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from simharness.bundle.memory_sink import MemorySink
-from simharness.core.errors import EngineAbort
-from simharness.core.limits import RUNAWAY, UNLIMITED, Limits
+from simharness.model.errors import EngineAbort
+from simharness.model.limits import RUNAWAY, UNLIMITED, Limits
 from simharness.registry import Kinds
 from simharness.runner import engine_for, run_to_bundle
 from simharness.scenario.loader import load

@@ -17,21 +17,21 @@ from simharness import (
     meshes,
     swarm,
 )
-from simharness.assertions.counts import EventCount
-from simharness.contracts.host import Halt, RecordEvent, ScheduleTimer, Send
-from simharness.contracts.mutations import LossBurst
-from simharness.contracts.scenario import faults_of
-from simharness.contracts.triggers import Triggered
-from simharness.core.units import NS_PER_MS
+from simharness.checks.counts import EventCount
+from simharness.model.host import Halt, RecordEvent, ScheduleTimer, Send
+from simharness.model.mutations import LossBurst
+from simharness.model.scenario import faults_of
+from simharness.model.triggers import Triggered
+from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
 from simharness.properties.failures import describe, folder_name, replay_lines
 from simharness.properties.machine import machine_settings
 from simharness.properties.profiles import CI, FIX, NIGHTLY
 from simharness.properties.session_options import Options, Session
 from simharness.registry import KINDS
+from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.simulation import simulate
 from simharness.systems.swim.assertions import ConvergenceAfter, NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import explore
@@ -126,7 +126,7 @@ def test_a_healthy_space_passes_within_its_budget():
 
 
 def test_every_example_runs_twice_if_asked():
-    """Law 3: `--sim-twice` runs all of them again, from the emitted text, and finds one digest each."""
+    """Law 3: `--sim-check-determinism` runs all of them again, from the emitted text, and finds one digest each."""
     ledger, error = explore(HealthyStream, twice=True)
     assert error is None
     assert ledger.reruns == ledger.examples
@@ -228,7 +228,7 @@ class Aborts(SimulationMachine):
 
 def test_an_abort_is_a_failure_with_a_file():
     """A host that raises ends the run with a structured error; the emitted scenario reaches it again."""
-    from simharness.core.errors import EngineAbort
+    from simharness.model.errors import EngineAbort
 
     _, error = explore(Aborts)
     assert error.failure.kind == "engine_abort"
@@ -320,7 +320,7 @@ def test_two_machines_at_once_do_not_meet():
 
     from hypothesis import find
 
-    from simharness.contracts.mutations import PeerKill
+    from simharness.model.mutations import PeerKill
     from simharness.properties import session_options
     from simharness.properties.machine import Base
 

@@ -9,14 +9,14 @@ from hypothesis.stateful import initialize
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.assertions.templates import Facts, Template
+from simharness.checks.templates import Facts, Template
 from simharness.cli.main import main
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import LossBurst, PeerPause
-from simharness.contracts.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.contracts.triggers import mutation_of
-from simharness.core.units import NS_PER_MS, NS_PER_S
+from simharness.model.assertions import Assertion
+from simharness.model.links import LinkRef
+from simharness.model.mutations import LossBurst, PeerPause
+from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
+from simharness.model.triggers import mutation_of
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.properties.machine import Base, property_named
 from simharness.properties.profiles import FIX
 from simharness.registry import KINDS
@@ -78,10 +78,10 @@ VOTER = sim.JsonKind(f"{__name__}:VOTER", Voter)
 
 
 @sim.check
-def calm(run: sim.RunTrace) -> sim.Finding:
+def calm(run: sim.Trace) -> sim.CheckResult:
     """No peer campaigns in the last two seconds."""
     late_ns = run.scenario.duration_ns - 2 * NS_PER_S
-    return sim.Finding(1, [line for line in run.of_kind("Campaign") if line.at_ns > late_ns])
+    return sim.CheckResult(1, [line for line in run.of_kind("Campaign") if line.at_ns > late_ns])
 
 
 class Calm(sim.SimulationMachine):
@@ -223,7 +223,7 @@ def test_no_event_triggers_a_fault_in_the_quiet_phase(monkeypatch: pytest.Monkey
     """In changed code the event of a fault may come later, or at another peer (ruling M9)."""
 
     class Killed(Calm):
-        faults = sim.swarm(sim.PEER_KILL, sim.aimed_at("Campaign"))
+        faults = sim.swarm(sim.PEER_KILL, sim.after_events("Campaign"))
         assertions = (no_kill_after_a_campaign,)
         max_duration_ms = 3_000
 
@@ -236,9 +236,9 @@ def test_no_event_triggers_a_fault_in_the_quiet_phase(monkeypatch: pytest.Monkey
 
 
 @sim.check
-def no_kill_after_a_campaign(run: sim.RunTrace) -> sim.Finding:
+def no_kill_after_a_campaign(run: sim.Trace) -> sim.CheckResult:
     """No mutation follows an event."""
-    return sim.Finding(1, [line for line in run.of_kind("Mutation") if line.event["index"] < 0])
+    return sim.CheckResult(1, [line for line in run.of_kind("Mutation") if line.event["index"] < 0])
 
 
 class _OnceChecker(sim.Checker):

@@ -8,13 +8,13 @@ from hypothesis import find
 from msgspec.structs import replace
 
 from simharness import SimulationMachine, chains, meshes, registry, relayed, rings, stars
-from simharness.contracts.checks import MARK, Line, RunTrace
-from simharness.contracts.records import ENGINE_EVENTS, EventRecord
-from simharness.core.errors import InputError
+from simharness.model.checks import MARK, Event, Trace
+from simharness.model.errors import InputError
+from simharness.model.records import ENGINE_EVENTS, EventRecord
 from simharness.properties.machine import property_named
 from simharness.registry import KINDS
+from simharness.run import in_bundle_order, simulate
 from simharness.scenario.loader import load
-from simharness.simulation import in_bundle_order, simulate
 from simharness.systems.swim import checks
 from simharness.systems.swim.strategies import swim_cluster
 from tests.documents import block
@@ -33,8 +33,8 @@ def calm():
 
 def outcome(name: str, scenario, records) -> str:
     events = in_bundle_order(records).events
-    lines = [Line(n, e.virtual_time_ns, e.host_id, e.event["kind"], e.event) for n, e in enumerate(events)]
-    judged, broken = getattr(checks, name)(RunTrace(scenario, lines))
+    lines = [Event(n, e.virtual_time_ns, e.host_id, e.event["kind"], e.event) for n, e in enumerate(events)]
+    judged, broken = getattr(checks, name)(Trace(scenario, lines))
     return "Fail" if broken else "Pass" if judged else "Inconclusive"
 
 
@@ -217,7 +217,7 @@ def test_properties_conclude(name: str) -> None:
 def test_the_deployed_profile_flaps(tmp_path: Path) -> None:
     """P1: with the deployed profile `gossip_flap` fails; the text alone replays it, by the file and by the search."""
     test = tmp_path / "test_flap.py"
-    test.write_text(Path(registry.LIBRARY, "test_flap.py").read_text().partition("class GossipFlapHealthy")[0])
+    test.write_text(Path(registry.LIBRARY, "swim", "test_flap.py").read_text().partition("class GossipFlapHealthy")[0])
     tmp_path.joinpath("pytest.ini").write_text("[pytest]\n")
     done = run_pytest(tmp_path, "-q", "--sim-option=swim.profile=deployed", "--hypothesis-seed=1", "test_flap.py")
     assert done.returncode == 1, done.stdout
@@ -314,4 +314,4 @@ def test_gossip_flap_claims_what_the_design_says() -> None:
     assert scenario.mutations == ()
     assert scenario.duration_ns == 20_000 * MS
     assert {assertion.max_value for assertion in scenario.assertions if hasattr(assertion, "max_value")} == {35}
-    assert REPO.joinpath("properties", "test_flap.py").is_file()
+    assert REPO.joinpath("properties", "swim", "test_flap.py").is_file()

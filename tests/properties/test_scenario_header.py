@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.properties.scenario_header import Header, header_of
 
 GOOD = "# A file.\n#\n# reproduces: nothing\n# expected: pass-now\n# extends: none\n\nname = 'x'\n"

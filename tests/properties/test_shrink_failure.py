@@ -5,7 +5,7 @@ from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 
 from simharness import LOSS_BURST, SimulationMachine, meshes, swarm
-from simharness.assertions.counts import EventCount
+from simharness.checks.counts import EventCount
 from simharness.properties import session_options, shrink_failure
 from simharness.properties.failures import Failure, PropertyFailedError, folder_name
 from simharness.properties.session_options import Observer, Options

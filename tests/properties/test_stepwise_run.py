@@ -6,19 +6,19 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness import meshes, registry, scenarios, swarm
-from simharness.assertions.counts import EventCount
-from simharness.assertions.named_check import NamedCheck
-from simharness.contracts.mutations import Partition, PeerKill, kind_of
-from simharness.core.errors import InputError
-from simharness.core.units import NS_PER_MS, NS_PER_S
+from simharness.checks.counts import EventCount
+from simharness.checks.named_check import NamedCheck
+from simharness.model.errors import InputError
+from simharness.model.mutations import Partition, PeerKill, kind_of
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.properties.faults import FAULTS
 from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import examples_of_machine
 from simharness.properties.stepwise_run import Simulation
 from simharness.registry import KINDS
+from simharness.run import first_difference, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.simulation import first_difference, simulate
 from simharness.systems.swim.assertions import AllAliveAt, ConvergenceAfter, NoFlapWhileProbesOk, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.stream_oracle import disagreements, stream

@@ -22,10 +22,10 @@ from simharness import (
     stars,
     swarm,
 )
-from simharness.contracts.mutations import PeerKill
-from simharness.contracts.topology import Topology
-from simharness.core.errors import InputError, ScenarioError
-from simharness.core.units import NS_PER_MS
+from simharness.model.errors import InputError, ScenarioError
+from simharness.model.mutations import PeerKill
+from simharness.model.topology import Topology
+from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.faults import FAULTS

@@ -7,7 +7,7 @@ import pytest
 import simharness as sim
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
-from simharness.simulation import simulate
+from simharness.run import simulate
 
 LEASE_NS = 1_000_000_000
 
@@ -20,7 +20,7 @@ class Server:
 
     def recv(self, message, now_ns):
         """Grant the lock if it is free, and extend the lease of its holder."""
-        if not isinstance(message, sim.App) or message.message["kind"] != "acquire":
+        if not isinstance(message, sim.Received) or message.message["kind"] != "acquire":
             return []
         asker = message.message["from"]
         if self.holder != asker and now_ns < self.until_ns:
@@ -53,7 +53,7 @@ class Worker:
 
     def recv(self, message, now_ns):
         """Hold the lock if the answer belongs to this round."""
-        if not isinstance(message, sim.App) or self.since_ns is None or message.message["round"] != self.round:
+        if not isinstance(message, sim.Received) or self.since_ns is None or message.message["round"] != self.round:
             return []
         until_ns, self.since_ns = self.since_ns + LEASE_NS, None
         self.next_ns = until_ns + 500_000_000
@@ -70,11 +70,11 @@ KIND = sim.JsonKind(
 @sim.check
 def one_holder(run):
     """One worker at most holds the lock."""
-    held = [line for line in run.lines if line.kind == "Held"]
+    held = [line for line in run.events if line.kind == "Held"]
     broken = [
         line for before, line in pairwise(held) if line.host != before.host and line.at_ns < before.event["until_ns"]
     ]
-    return sim.Finding(len(held), broken)
+    return sim.CheckResult(len(held), broken)
 
 
 class OneHolder(sim.SimulationMachine):

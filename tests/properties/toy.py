@@ -1,12 +1,12 @@
 """Somebody else's host kind: a numbered stream from each peer to the next. Its planted bug: what is lost is never sent again."""
 
-from simharness.contracts.host import (
-    App,
+from simharness.model.host import (
     Kind,
     ProcessExited,
+    Received,
     RecordEvent,
     Send,
-    Slow,
+    SlowedDown,
     TerminationRequested,
     Wire,
 )
@@ -37,11 +37,11 @@ class StreamHost:
         return [Send(self._next, self._sent)]
 
     def recv(self, message, now_ns):
-        if isinstance(message, Slow):
+        if isinstance(message, SlowedDown):
             return [RecordEvent({"kind": "Pace", "factor_x100": message.factor_x100})]
         if isinstance(message, ProcessExited | TerminationRequested):
             return [RecordEvent({"kind": "Ended"})]
-        if not isinstance(message, App):
+        if not isinstance(message, Received):
             return []
         gap = message.message != self._received + 1
         self._received = message.message

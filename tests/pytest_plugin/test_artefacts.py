@@ -3,12 +3,12 @@
 import pytest
 
 from simharness import SimulationMachine, ints, meshes
-from simharness.assertions.counts import EventCount
 from simharness.bundle.atomic_write import remove_leftovers
 from simharness.bundle.output_paths import put_file
 from simharness.bundle.reader import Bundle
-from simharness.core.canonical_json import parse
-from simharness.core.errors import InputError
+from simharness.checks.counts import EventCount
+from simharness.model.canonical_json import parse
+from simharness.model.errors import InputError
 from simharness.properties.failures import folder_name
 from simharness.properties.scenario_header import header_of
 from simharness.properties.session_options import Options, Session

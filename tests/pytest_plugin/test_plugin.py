@@ -18,7 +18,7 @@ from hypothesis import find
 
 import simharness
 from simharness import meshes
-from simharness.core.signals import ended_by_signals
+from simharness.model.signals import ended_by_signals
 from simharness.properties.failures import Failure, folder, look_lines, replay_lines
 from simharness.properties.session_options import Options, Session
 from simharness.pytest_plugin import session_hooks
@@ -88,7 +88,7 @@ def test_the_text_alone_replays_a_failure(failing):
 
 
 CHECK = """
-from simharness import Finding, SimulationMachine, check, meshes
+from simharness import CheckResult, SimulationMachine, check, meshes
 
 @check
 def nothing_heard(run):
@@ -97,7 +97,7 @@ def nothing_heard(run):
 
     More.
     \"\"\"
-    return Finding(1, run.of_kind("EchoReceived"))
+    return CheckResult(1, run.of_kind("EchoReceived"))
 
 class Quiet(SimulationMachine):
     scenarios = meshes("echo", peers=2)
@@ -139,7 +139,7 @@ def test_what_a_run_does_not_show_is_no_replay_line():
     )
     session = Session(Options(seed=1, twice=True))
     assert replay_lines(failure, session) == (
-        "pytest t.py::T::runTest --hypothesis-seed=1 --sim-profile=dev --sim-twice",
+        "pytest t.py::T::runTest --hypothesis-seed=1 --sim-profile=dev --sim-check-determinism",
     )
     run, again = look_lines(failure, session)
     assert run == f"simharness run {folder(failure, session)}/scenario.toml --out {folder(failure, session)}/bundle"
@@ -266,13 +266,13 @@ def test_a_machine_that_cannot_be_run_is_refused_where_it_stands(tmp_path, worke
 
 
 VACUOUS = """
-from simharness.assertions.counts import EventCount
-from simharness.assertions.bounds import MessageSizeBounded
-from simharness import LOSS_BURST, SimulationMachine, aimed_at, meshes, swarm
+from simharness.checks.counts import EventCount
+from simharness.checks.bounds import MessageSizeBounded
+from simharness import LOSS_BURST, SimulationMachine, after_events, meshes, swarm
 
 class Silent(SimulationMachine):
     scenarios = meshes(peers=2, config={"targets": []})
-    faults = swarm(LOSS_BURST, "restart", aimed_at("Elected"))
+    faults = swarm(LOSS_BURST, "restart", after_events("Elected"))
     assertions = (EventCount(event_kind="EchoReceived", max=0),)
     max_duration_ms, max_steps, budget = 1_000, 20, 15
 

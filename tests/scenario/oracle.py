@@ -1,4 +1,4 @@
-"""Slow, obvious second versions of what the loader decides about links and meshes."""
+"""SlowedDown, obvious second versions of what the loader decides about links and meshes."""
 
 from collections.abc import Sequence
 from itertools import permutations

@@ -5,11 +5,11 @@ from typing import Any, get_args
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.contracts.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.contracts.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange
-from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
-from simharness.core.units import PPM, U64_MAX
-from tests.assertions.registered import ASSERTION_TYPES
+from simharness.model.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
+from simharness.model.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange
+from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
+from simharness.model.units import PPM, U64_MAX
+from tests.checks.registered import ASSERTION_TYPES
 from tests.scenario.oracle import mesh_pairs, one_route_each
 
 U64 = st.integers(0, U64_MAX)

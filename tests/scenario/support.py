@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from typing import Any
 
-from simharness.contracts.host import Codec, Complaint, Host, HostContext, Kind, PeerFacts, Validated
-from simharness.contracts.mutations import AIMED_KINDS
-from simharness.core.errors import Problem, ScenarioError
+from simharness.model.errors import Problem, ScenarioError
+from simharness.model.host import Codec, ConfigError, Host, HostContext, Kind, PeerFacts, Validated
+from simharness.model.mutations import AIMED_KINDS
 from simharness.scenario.loader import loads
 
 
@@ -29,17 +29,17 @@ class FakeKind(Kind):
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         complaints = [
-            Complaint(f"kind_config.{key}", f"{self.kind_tag} has no such knob")
+            ConfigError(f"kind_config.{key}", f"{self.kind_tag} has no such knob")
             for key in config
             if key not in ("rate", "free", "friends")
         ]
         if facts.initial_state != "up":
-            complaints.append(Complaint("initial_state", f"{self.kind_tag} starts up"))
+            complaints.append(ConfigError("initial_state", f"{self.kind_tag} starts up"))
         if type(config.get("rate", 7)) is not int:
-            complaints.append(Complaint("kind_config.rate", "rate is a whole number of turns"))
+            complaints.append(ConfigError("kind_config.rate", "rate is a whole number of turns"))
         for place, name in enumerate(config.get("friends", ())):
             if name not in facts.peer_ids:
-                complaints.append(Complaint(f"kind_config.friends[{place}]", f"no friend\n{name}"))
+                complaints.append(ConfigError(f"kind_config.friends[{place}]", f"no friend\n{name}"))
         return Validated({"rate": 7, **config}, tuple(complaints))
 
 

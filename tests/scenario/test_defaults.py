@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.contracts.links import LinkPolicy
-from simharness.core.errors import ScenarioError
+from simharness.model.errors import ScenarioError
+from simharness.model.links import LinkPolicy
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.emit import emit

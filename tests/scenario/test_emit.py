@@ -7,9 +7,9 @@ import pytest
 from hypothesis import event, example, given
 from hypothesis import strategies as st
 
-from simharness.contracts.mutations import kind_of
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.topology import Topology
+from simharness.model.mutations import kind_of
+from simharness.model.scenario import Scenario
+from simharness.model.topology import Topology
 from simharness.scenario.build import build
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads

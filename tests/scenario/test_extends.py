@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.core.errors import Problem, ScenarioError
+from simharness.model.errors import Problem, ScenarioError
 from simharness.scenario.loader import Loaded, load, loads
 from tests.scenario.support import BASE, HEAD, KINDS, LINK, TICK, TOP, broken, link, mutation, peer
 

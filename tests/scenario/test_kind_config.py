@@ -28,7 +28,7 @@ class Store(sim.Kind):
 
     def validate(self, config: Any, facts: Any) -> sim.Validated:
         too_large = config["quorum"] > len(facts.peer_ids)
-        return sim.Validated(config, (sim.Complaint("kind_config.quorum", "too large"),) if too_large else ())
+        return sim.Validated(config, (sim.ConfigError("kind_config.quorum", "too large"),) if too_large else ())
 
     def new(self, context: Any) -> Any:
         raise NotImplementedError

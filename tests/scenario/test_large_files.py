@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from simharness.core.errors import ScenarioError
+from simharness.model.errors import ScenarioError
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads

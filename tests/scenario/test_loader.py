@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from simharness.core.errors import Problem, ScenarioError
+from simharness.model.errors import Problem, ScenarioError
 from simharness.scenario.emit import emit
 from simharness.scenario.error_text import first_line, key_shown, shown, suggestion, type_word, unknown
 from simharness.scenario.loader import Source, load, loads

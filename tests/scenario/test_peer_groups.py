@@ -9,9 +9,9 @@ import tomli_w
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.contracts.host import Complaint, GroupComplaint, Kind, PeerFacts, Validated
-from simharness.contracts.scenario import PeerDecl, Scenario
-from simharness.core.errors import ScenarioError
+from simharness.model.errors import ScenarioError
+from simharness.model.host import ConfigError, GroupConfigError, Kind, PeerFacts, Validated
+from simharness.model.scenario import PeerDecl, Scenario
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from tests.scenario.support import TOP, FakeKind, link, peer
@@ -24,17 +24,17 @@ class Job(FakeKind):
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         assert facts.peer_ids
-        wrong = [Complaint(f"kind_config.{path}", f"{path} is bad") for path in bad_paths(config)]
+        wrong = [ConfigError(f"kind_config.{path}", f"{path} is bad") for path in bad_paths(config)]
         return Validated({"size": 1, **config}, tuple(wrong))
 
-    def validate_group(self, peers: tuple[PeerDecl, ...], *, disturbed: bool) -> list[GroupComplaint]:
+    def validate_group(self, peers: tuple[PeerDecl, ...], *, disturbed: bool) -> list[GroupConfigError]:
         assert not disturbed
         hubs = [one for one in peers if one.kind == "hub"]
-        wrong = [GroupComplaint(one.id, "kind", "a job has one hub") for one in hubs[1:]]
+        wrong = [GroupConfigError(one.id, "kind", "a job has one hub") for one in hubs[1:]]
         if not hubs:
-            wrong.append(GroupComplaint(peers[0].id, "kind", "a job needs a hub"))
+            wrong.append(GroupConfigError(peers[0].id, "kind", "a job needs a hub"))
         wrong += [
-            GroupComplaint(one.id, "kind_config.size", "all of a job agree on size")
+            GroupConfigError(one.id, "kind_config.size", "all of a job agree on size")
             for one in peers
             if one.kind_config["size"] != peers[0].kind_config["size"]
         ]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from simharness.contracts.mutations import MUTATION_TYPES
-from simharness.core.errors import ScenarioError
+from simharness.model.errors import ScenarioError
+from simharness.model.mutations import MUTATION_TYPES
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
 from tests.scenario.support import (

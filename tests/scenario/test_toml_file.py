@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.core.errors import Problem, ScenarioError
-from simharness.core.units import U64_MAX
+from simharness.model.errors import Problem, ScenarioError
+from simharness.model.units import U64_MAX
 from simharness.scenario import build, toml_file
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads

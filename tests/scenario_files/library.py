@@ -4,14 +4,14 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.records import EventRecord, SnapshotRecord
-from simharness.contracts.scenario import Scenario
-from simharness.core import canonical_json
+from simharness.model import canonical_json
+from simharness.model.assertions import Verdict
+from simharness.model.records import EventRecord, SnapshotRecord
+from simharness.model.scenario import Scenario
 from simharness.properties.scenario_header import Header, header_of
 from simharness.registry import Kinds
+from simharness.run import Run, simulate
 from simharness.scenario.loader import load
-from simharness.simulation import Run, simulate
 from tests.lint.check import ROOT
 
 LIBRARY: Final = ROOT / "scenarios"

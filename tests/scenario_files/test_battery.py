@@ -9,11 +9,11 @@ import pytest
 
 from simharness.bundle.digest import event_lines
 from simharness.bundle.reader import Bundle
-from simharness.contracts.mutations import LossBurst, Mutation, PeerKill, RelayPeerConnDown
+from simharness.model.mutations import LossBurst, Mutation, PeerKill, RelayPeerConnDown
 from simharness.registry import Kinds
+from simharness.run import Run, simulate
 from simharness.runner import run_to_bundle
 from simharness.scenario.loader import load
-from simharness.simulation import Run, simulate
 from tests.scenario_files.library import (
     FILES,
     KINDS,

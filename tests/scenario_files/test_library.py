@@ -8,15 +8,15 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.contracts.mutations import kind_of
-from simharness.contracts.scenario import Scenario
+from simharness.model.mutations import kind_of
+from simharness.model.scenario import Scenario
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.registry import Kinds
+from simharness.run import simulate
 from simharness.runner import run_to_bundle
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
-from simharness.simulation import simulate
 from tests.scenario_files.library import FILES, KINDS, declared, finished, header, path_of, records
 
 every_file = pytest.mark.parametrize("name", FILES)

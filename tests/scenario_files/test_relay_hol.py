@@ -5,9 +5,9 @@ from typing import Final, NamedTuple
 import msgspec
 import pytest
 
-from simharness.contracts.scenario import Scenario
-from simharness.core.units import transmission_ns
-from simharness.simulation import Run, simulate
+from simharness.model.scenario import Scenario
+from simharness.model.units import transmission_ns
+from simharness.run import Run, simulate
 from tests.scenario_files.library import KINDS, count, declared, finished, records, verdicts
 
 HOL: Final = "reproduction/relay_hol.toml"

@@ -4,14 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.assertions.named_check import NamedCheck
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import LossBurst, PeerPause, Restart
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
-from simharness.core.errors import InputError
-from simharness.core.rng import RedrawnRoot, Root
-from simharness.core.units import NS_PER_MS, NS_PER_S
+from simharness.checks.named_check import NamedCheck
+from simharness.model.errors import InputError
+from simharness.model.links import LinkRef
+from simharness.model.mutations import LossBurst, PeerPause, Restart
+from simharness.model.rng import RedrawnRoot, Root
+from simharness.model.scenario import Scenario
+from simharness.model.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides
 from simharness.registry import Kinds
 from simharness.scenario.loader import load, loads

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.contracts.fault_ends import LASTING
-from simharness.contracts.links import RelayDecl
-from simharness.contracts.mutations import (
+from simharness.model.fault_ends import LASTING
+from simharness.model.links import RelayDecl
+from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
     Heal,
@@ -19,8 +19,8 @@ from simharness.contracts.mutations import (
     RelayCapacityChange,
     RelayKill,
 )
-from simharness.contracts.scenario import faults_of
-from simharness.contracts.triggers import RECORDER, After, Triggered
+from simharness.model.scenario import faults_of
+from simharness.model.triggers import RECORDER, After, Triggered
 from simharness.shrink.passes import faults_with_ends, with_mutations, without
 from tests.benchmarks.meshes import echo_text, loaded
 

@@ -10,12 +10,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.assertions.counts import EventCount
-from simharness.assertions.named_check import with_parameters
-from simharness.contracts.checks import Finding, RunTrace, check
-from simharness.contracts.host import Kind
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import (
+from simharness.checks.counts import EventCount
+from simharness.checks.named_check import with_parameters
+from simharness.model.checks import CheckResult, Trace, check
+from simharness.model.errors import EngineAbort, InputError, ScenarioError
+from simharness.model.host import Kind
+from simharness.model.links import LinkRef
+from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
     Heal,
@@ -24,11 +25,11 @@ from simharness.contracts.mutations import (
     PeerKill,
     PeerPause,
 )
-from simharness.contracts.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
-from simharness.contracts.triggers import After, Triggered
-from simharness.core.errors import EngineAbort, InputError, ScenarioError
+from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
+from simharness.model.triggers import After, Triggered
 from simharness.properties.scenario_strategies import scenarios
 from simharness.registry import Kinds
+from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.kind_config import resolve_config
 from simharness.scenario.loader import load, loads
@@ -36,7 +37,6 @@ from simharness.shrink import passes as smaller
 from simharness.shrink.origin import Candidate, Origin
 from simharness.shrink.shrinker import Shrinker, Shrunk, measure
 from simharness.shrink.signature import FailureSignature, first_failure
-from simharness.simulation import simulate
 from simharness.systems.swim.assertions import PeerDetectedDeadWithin
 from tests.engine.scripted import MS, POLICY
 
@@ -175,10 +175,10 @@ def test_the_flap_becomes_small() -> None:
 
 
 @check
-def ten_echoes(run: RunTrace) -> Finding:
+def ten_echoes(run: Trace) -> CheckResult:
     """The peer a receives ten echoes by the end of the run."""
     received = [line for line in run.of_kind("EchoReceived") if line.host == "a"]
-    return Finding(1, received[:1] if len(received) < 10 else [])
+    return CheckResult(1, received[:1] if len(received) < 10 else [])
 
 
 def test_a_claim_about_the_end_keeps_the_end() -> None:
@@ -190,9 +190,9 @@ def test_a_claim_about_the_end_keeps_the_end() -> None:
 
 
 @check
-def kill_is_reported(run: RunTrace) -> Finding:
+def kill_is_reported(run: Trace) -> CheckResult:
     """A peer reports that another one is down."""
-    return Finding(1, [] if run.of_kind("PeerDown") else run.lines[:1])
+    return CheckResult(1, [] if run.of_kind("PeerDown") else run.events[:1])
 
 
 def test_a_check_may_wait_for_the_effect_of_a_fault() -> None:

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.sweep import dask_cluster
 from tests.cli.support import HOLDS, Terminal, command, environment, run_process
 from tests.sweep.test_process_pool import kills_its_worker

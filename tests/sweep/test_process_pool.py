@@ -12,7 +12,7 @@ from uuid import uuid4
 
 import pytest
 
-from simharness.core.errors import InputError, RefusedError
+from simharness.model.errors import InputError, RefusedError
 from simharness.sweep.process_pool import ordered
 from simharness.systems.supervisor.commands.pool import tallies
 from simharness.systems.supervisor.world.batch import Task, run_block

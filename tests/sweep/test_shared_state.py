@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from simharness.core.limits import RUNAWAY
+from simharness.model.limits import RUNAWAY
 from simharness.registry import Kinds
 from simharness.sweep.shared_state import shared_state
 from tests.cli.support import command
@@ -44,7 +44,7 @@ def counted():
 
 def through_disk(disk):
     from imported_late import Late
-    sim.put(disk, "entry", pickle.dumps((Entry(1), Late())))
+    sim.write_atomically(disk, "entry", pickle.dumps((Entry(1), Late())))
     return [isinstance(*pair) for pair in zip(pickle.loads(disk.read("entry")), (Entry, Late))]
 
 class Node:
@@ -59,7 +59,7 @@ class Node:
         yield sim.Send(self.other, [1])
 
     def recv(self, message, now_ns):
-        return [sim.RecordEvent({{"kind": "Got", "message": message.message}})] if isinstance(message, sim.App) else []
+        return [sim.RecordEvent({{"kind": "Got", "message": message.message}})] if isinstance(message, sim.Received) else []
 
 NODE = sim.JsonKind("picking:NODE", Node, event_kinds=["Wrong", "Right", "Got"])
 """

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from simharness import registry
 from simharness.cli.main import main
-from simharness.core.errors import InputError
-from simharness.core.rng import Root
+from simharness.model.errors import InputError
+from simharness.model.rng import Root
 from simharness.properties.machine import property_named
 from simharness.properties.spaces import Space
 from simharness.registry import KINDS

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import strategies as st
 
 from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
-from simharness.contracts.checks import Finding, RunTrace, agree, check
-from simharness.core.errors import InputError
+from simharness.model.checks import CheckResult, Trace, check, unique_per_key
+from simharness.model.errors import InputError
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
@@ -36,7 +36,7 @@ _MORE = """
 import os
 import pytest
 from hypothesis.stateful import invariant
-from simharness import Finding, MessageSizeBounded, Space, SpaceMachine, check
+from simharness import CheckResult, MessageSizeBounded, Space, SpaceMachine, check
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
 from tests.documents import ROOT
@@ -47,7 +47,7 @@ MESH = load(ROOT / "scenarios/smoke/mesh3.toml", Kinds()).scenario
 def loud(run):
     "It holds."
     print("noise")
-    return Finding(1, [])
+    return CheckResult(1, [])
 
 class Fixed(SpaceMachine):
     space = Space(name="fixed", numbers={{"n": (0, 1)}}, build=lambda _: MESH)
@@ -295,14 +295,14 @@ def test_failing_rows_of_fixed_code_are_refused(tmp_path: Path) -> None:
 
 
 @check
-def wraps_agree(run: RunTrace) -> Finding:
+def wraps_agree(run: Trace) -> CheckResult:
     """A mistake of new users."""
-    return Finding(1, agree(run.lines, key=id, value=id))
+    return CheckResult(1, unique_per_key(run.events, key=id, value=id))
 
 
 def test_a_finding_inside_a_finding_is_explained() -> None:
     wrong = type("Wrong", (Idle,), {"__doc__": "Has a wrong check.", "assertions": (wraps_agree,)})
-    with pytest.raises(InputError, match="`agree` returns a whole one"):
+    with pytest.raises(InputError, match="a CheckResult inside a CheckResult"):
         row_of(SeededExamples("wrong", wrong), 1, KINDS)
 
 

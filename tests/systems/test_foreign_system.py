@@ -129,7 +129,7 @@ def test_a_kind_of_a_test_may_have_the_name_of_ours(simharness: Terminal) -> Non
     scenario = sim.load(simharness.write("x.toml", ROOM.format(capacity=2).replace("turnstile", "echo")))
     assert kinds_only_this_process_knows(scenario) == []
     registry.KINDS.register(sim.JsonKind("echo", Turnstile))
-    assert [verdict.outcome for verdict in sim.run(scenario).verdicts] == ["Fail"]
+    assert [verdict.outcome for verdict in sim.simulate(scenario).verdicts] == ["Fail"]
     assert kinds_only_this_process_knows(scenario) == ["echo"]
 
 

@@ -9,7 +9,7 @@ from hypothesis import find
 
 import simharness as sim
 from simharness.cli import watch_command
-from simharness.core.errors import EngineAbort
+from simharness.model.errors import EngineAbort
 from tests.cli.support import Terminal
 from tests.documents import ROOT
 from tests.properties.running import project, run_pytest
@@ -106,8 +106,8 @@ def test_a_check_sees_an_event_as_it_was_recorded() -> None:
         find(sim.scenarios(sim.meshes(VOTER, peers=1, config=config), duration_ms=500), lambda _: True)
         for config in ({}, {"float": True})
     )
-    assert [line.event for line in sim.run(plain).trace.lines] == [
+    assert [line.event for line in sim.simulate(plain).trace.events] == [
         {"kind": "Committed", "votes": ["a"], "value": [0, 0]}
     ]
     with pytest.raises(EngineAbort, match="unwritable-event"):
-        sim.run(with_float)
+        sim.simulate(with_float)

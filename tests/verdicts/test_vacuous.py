@@ -42,7 +42,7 @@ class Sound(sim.SimulationMachine):
 @sim.check
 def counted(run, event):
     """Judges the events of one kind."""
-    return sim.Finding(len(run.of_kind(event)), [])
+    return sim.CheckResult(len(run.of_kind(event)), [])
 
 
 def missed(**attributes):

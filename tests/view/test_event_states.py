@@ -3,7 +3,7 @@
 from typing import Any
 
 import simharness as sim
-from simharness.contracts.checks import Line, RunTrace
+from simharness.model.checks import Event, Trace
 from simharness.registry import Kinds
 from simharness.view.event_states import states_of
 from simharness.view.run_story import RunView
@@ -13,8 +13,8 @@ from tests.documents import ROOT
 
 def strips(scenario: str, *events: tuple[str | None, dict[str, Any]]) -> dict[str, list[tuple[int, int, str]]]:
     """Return the states of a run that recorded an event each nanosecond."""
-    lines = [Line(at, at, host, event["kind"], event) for at, (host, event) in enumerate(events)]
-    story = RunView(RunTrace(sim.load(ROOT / scenario), lines), (), (), {}, (), len(lines), "")
+    lines = [Event(at, at, host, event["kind"], event) for at, (host, event) in enumerate(events)]
+    story = RunView(Trace(sim.load(ROOT / scenario), lines), (), (), {}, (), len(lines), "")
     return {peer: [*map(tuple, spans)] for peer, spans in states_of(story, Kinds(), SampledStates([], {}, 0)).items()}
 
 

@@ -1,8 +1,8 @@
 """What the page lists of a run that failed."""
 
 import simharness as sim
-from simharness.contracts.call_trace import Call
-from simharness.contracts.checks import Line, RunTrace
+from simharness.model.call_trace import Call
+from simharness.model.checks import Event, Trace
 from simharness.view.failure_history import failure_history
 from simharness.view.run_story import Failure, RunView
 from simharness.view.sampled_states import SampledStates
@@ -18,9 +18,9 @@ def test_what_happened_to_the_same_order_elsewhere() -> None:
         ("b", {"kind": "Dropped", "order": "a-6"}),
         ("a", {"kind": "Answered", "order": "a-7"}),
     ]
-    lines = [Line(at, at, host, event["kind"], event) for at, (host, event) in enumerate(said)]
+    lines = [Event(at, at, host, event["kind"], event) for at, (host, event) in enumerate(said)]
     story = RunView(
-        trace=RunTrace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
+        trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call(host, at, (0,) if at == 3 else ()) for at, (host, _) in enumerate(said)],
         messages=(),
         call_of={at: at for at in range(len(lines))},

@@ -1,8 +1,8 @@
 """Which records the page names first among those that led to a failure."""
 
 import simharness as sim
-from simharness.contracts.call_trace import Call
-from simharness.contracts.checks import Line, RunTrace
+from simharness.model.call_trace import Call
+from simharness.model.checks import Event, Trace
 from simharness.view.influences import rank_influences
 from simharness.view.run_story import Failure, RunView
 from tests.documents import ROOT
@@ -16,9 +16,9 @@ def test_rare_records_come_before_periodic_ones() -> None:
         *({"kind": "Heartbeat", "number": number} for number in range(40)),
     ]
     events.append({"kind": "Lost", "index": 3})
-    lines = [Line(at, at, "a", str(event["kind"]), event) for at, event in enumerate(events)]
+    lines = [Event(at, at, "a", str(event["kind"]), event) for at, event in enumerate(events)]
     story = RunView(
-        trace=RunTrace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
+        trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
         messages=(),
         call_of={at: at for at in range(len(lines))},

@@ -6,7 +6,7 @@ import pytest
 
 from simharness.bundle.output_paths import MESSAGES
 from simharness.bundle.reader import Bundle
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.loader import load

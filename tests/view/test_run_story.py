@@ -1,8 +1,8 @@
 """What led to a failure: the calls before it."""
 
 import simharness as sim
-from simharness.contracts.call_trace import Call
-from simharness.contracts.checks import Line, RunTrace
+from simharness.model.call_trace import Call
+from simharness.model.checks import Event, Trace
 from simharness.view.run_story import Failure, RunView, calls_before
 from tests.documents import ROOT
 
@@ -13,9 +13,9 @@ def test_many_ways_to_the_same_call() -> None:
     calls = [
         Call(name, at_ns, (2 * at_ns - 2, 2 * at_ns - 1) if at_ns else ()) for at_ns in range(500) for name in names
     ]
-    shown = Line(0, 499, "a", "Failed", {"kind": "Failed"})
+    shown = Event(0, 499, "a", "Failed", {"kind": "Failed"})
     story = RunView(
-        trace=RunTrace(sim.load(ROOT / "scenarios/raft/healthy.toml"), [shown]),
+        trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), [shown]),
         calls=calls,
         messages=(),
         call_of={0: 998},

@@ -1,7 +1,7 @@
 """The parts of a page beside its picture."""
 
 import simharness as sim
-from simharness.contracts.checks import Line, RunTrace
+from simharness.model.checks import Event, Trace
 from simharness.view.run_page import page
 from simharness.view.run_story import Failure, RunView
 from simharness.view.sampled_states import SampledStates
@@ -14,8 +14,8 @@ ALL = ("orchestrator", "stage-0", "stage-1", "stage-2")
 def drawn(*only: str) -> str:
     """Return the page of a run in which every peer changes its mind about every other, and stage-2 fails for stage-1."""
     scenario = sim.load(ROOT / "scenarios/reproduction/gossip_flap.toml")
-    line = Line(0, 5, "stage-2", "SwimTransition", {"kind": "SwimTransition", "peer": "stage-1", "to": "Suspect"})
-    story = RunView(RunTrace(scenario, [line]), (), (), {}, [Failure("a0", "", 5, [line])], 10, "")
+    line = Event(0, 5, "stage-2", "SwimTransition", {"kind": "SwimTransition", "peer": "stage-1", "to": "Suspect"})
+    story = RunView(Trace(scenario, [line]), (), (), {}, [Failure("a0", "", 5, [line])], 10, "")
     views = {
         host: {
             at: {"view": {peer: state for peer in ALL if peer != host}} for at, state in ((0, "Alive"), (5, "Suspect"))

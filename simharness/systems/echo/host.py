@@ -6,17 +6,17 @@ from typing import Final
 
 import msgspec
 
-from simharness.contracts.host import (
+from simharness.model import canonical_json
+from simharness.model.host import (
     Action,
-    App,
     HostContext,
     HostMessage,
+    Received,
     RecordEvent,
     Send,
     SendFailed,
     Wire,
 )
-from simharness.core import canonical_json
 
 _TAGS: Final = {"echo::Ping": False, "echo::Pong": True}
 _HEADER: Final = Struct(">QB")
@@ -89,7 +89,7 @@ class EchoHost:
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
         """Answer a ping, and record the message."""
         del now_ns
-        if not isinstance(message, App):
+        if not isinstance(message, Received):
             return self._failed(message) if isinstance(message, SendFailed) else ()
         echo: Echo = message.message
         actions: list[Action] = []

@@ -5,8 +5,8 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from simharness.contracts.host import (
-    Complaint,
+from simharness.model.host import (
+    ConfigError,
     Host,
     HostContext,
     Kind,
@@ -38,9 +38,9 @@ class EchoKind(Kind):
         """Check the targets and the initial state."""
         complaints = undeclared_peers(config, "targets", facts)
         if facts.id in config.get("targets", ()):
-            complaints.append(Complaint("kind_config.targets", "a host may not send to itself"))
+            complaints.append(ConfigError("kind_config.targets", "a host may not send to itself"))
         if facts.initial_state != "ready":
-            complaints.append(Complaint("initial_state", 'an echo peer starts "ready"'))
+            complaints.append(ConfigError("initial_state", 'an echo peer starts "ready"'))
         return Validated(dict(config), tuple(complaints))
 
     def new(self, context: HostContext) -> Host:

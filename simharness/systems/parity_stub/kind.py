@@ -5,15 +5,16 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.host import (
+from simharness.model import canonical_json
+from simharness.model.host import (
     Action,
-    App,
-    Complaint,
+    ConfigError,
     Host,
     HostContext,
     HostMessage,
     Kind,
     PeerFacts,
+    Received,
     RecordEvent,
     Send,
     SendFailed,
@@ -21,7 +22,6 @@ from simharness.contracts.host import (
     Validated,
     Wire,
 )
-from simharness.core import canonical_json
 from simharness.scenario.kind_config import undeclared_peers
 
 _TAG: Final = "parity::Bytes"
@@ -73,7 +73,7 @@ class ParityHost:
         self._received += 1
         event: dict[str, Any]
         match message:
-            case App(message=payload):
+            case Received(message=payload):
                 event = {"kind": "app_recv", "now_ns": now_ns, "host": self.id, "n_bytes": len(payload)}
             case TimerFired(token=token):
                 event = {"kind": "timer_recv", "now_ns": now_ns, "host": self.id, "token": token}
@@ -105,7 +105,7 @@ class ParityKind(Kind):
         """Check the peers and the initial state."""
         complaints = undeclared_peers(config, "peers", facts)
         if facts.initial_state != "ready":
-            complaints.append(Complaint("initial_state", 'a parity stub starts "ready"'))
+            complaints.append(ConfigError("initial_state", 'a parity stub starts "ready"'))
         return Validated(dict(config), tuple(complaints))
 
     def new(self, context: HostContext) -> Host:

@@ -1,7 +1,7 @@
 """Connects a server or a client of the store to the simulator."""
 
-from simharness.contracts.host import Action, App, HostMessage, RecordEvent, Send
-from simharness.core import canonical_json
+from simharness.model import canonical_json
+from simharness.model.host import Action, HostMessage, Received, RecordEvent, Send
 from simharness.systems.raft.client import Client
 from simharness.systems.raft.raft import Outgoing
 from simharness.systems.raft.store import Store
@@ -20,7 +20,7 @@ class RaftHost:
 
     def recv(self, message: HostMessage, now_ns: int) -> list[Action]:
         """Handle a message. A refused send is treated like a lost one: the next heartbeat or the client's timeout handles both."""
-        if not isinstance(message, App):
+        if not isinstance(message, Received):
             return []
         self._node.receive(message.message, now_ns)
         return self._actions()

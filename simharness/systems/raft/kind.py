@@ -5,9 +5,9 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from simharness.contracts.host import Complaint, GroupComplaint, HostContext, Kind, PeerFacts, Validated, Wire
-from simharness.contracts.scenario import PeerDecl
-from simharness.core.units import NS_PER_MS
+from simharness.model.host import ConfigError, GroupConfigError, HostContext, Kind, PeerFacts, Validated, Wire
+from simharness.model.scenario import PeerDecl
+from simharness.model.units import NS_PER_MS
 from simharness.systems.raft.client import Client
 from simharness.systems.raft.faulty import FAULTY
 from simharness.systems.raft.host import RaftHost
@@ -82,17 +82,17 @@ class RaftKind(Kind):
         """Check the name of the planted bug and the initial state."""
         complaints = []
         if config["planted_bug"] not in ("", *FAULTY):
-            complaints.append(Complaint("kind_config.planted_bug", f'must be "" or one of {", ".join(FAULTY)}'))
+            complaints.append(ConfigError("kind_config.planted_bug", f'must be "" or one of {", ".join(FAULTY)}'))
         if facts.initial_state != STATE:
-            complaints.append(Complaint("initial_state", f'must be "{STATE}"'))
+            complaints.append(ConfigError("initial_state", f'must be "{STATE}"'))
         return Validated(dict(config), tuple(complaints))
 
-    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupComplaint]:
+    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupConfigError]:
         """Refuse clients without a server."""
         del disturbed
         if any(peer.kind == SERVER for peer in peers):
             return ()
-        return (GroupComplaint(peers[0].id, "kind", f"a {CLIENT} needs at least one peer of kind {SERVER}"),)
+        return (GroupConfigError(peers[0].id, "kind", f"a {CLIENT} needs at least one peer of kind {SERVER}"),)
 
     def new(self, context: HostContext) -> RaftHost:
         """Build a server or a client."""

@@ -2,9 +2,9 @@
 
 from hypothesis import strategies as st
 
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.scenario import MeshDecl, Scenario
-from simharness.core.units import NS_PER_MS
+from simharness.model.links import LinkPolicy
+from simharness.model.scenario import MeshDecl, Scenario
+from simharness.model.units import NS_PER_MS
 from simharness.properties.number_strategies import ints, seeds
 from simharness.properties.topologies import PLACEHOLDER_NS, links, resolved_peers, use_kind
 

@@ -11,7 +11,7 @@ SYSTEM: Final = System(
         "raft_client": "simharness.systems.raft.kind:KIND_CLIENT",
     },
     properties={
-        "raft_under_faults": f"{LIBRARY}/test_raft.py:RaftUnderFaults",
+        "raft_under_faults": f"{LIBRARY}/raft/test_raft.py:RaftUnderFaults",
     },
     bugs="simharness.systems.raft.planted_bugs:BUGS",
     options={

@@ -2,10 +2,10 @@
 
 from typing import ClassVar, Final
 
-from simharness.assertions.checker import Checker, Payload, Subscription, integer
-from simharness.assertions.evidence_ref import EvidenceRef
-from simharness.contracts.assertions import Assertion, Outcome
-from simharness.contracts.scenario import Scenario
+from simharness.checks.checker import Checker, Payload, Subscription, integer
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.model.assertions import Assertion, Outcome
+from simharness.model.scenario import Scenario
 
 _NO_END: Final = "the run ends before its quiet phase is over"
 

@@ -7,9 +7,11 @@ holds one timer, and each time it fires the world performs one step.
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from simharness.contracts.host import (
+from simharness.model import canonical_json
+from simharness.model.errors import EngineAbort
+from simharness.model.host import (
     Action,
-    Complaint,
+    ConfigError,
     Halt,
     Host,
     HostContext,
@@ -22,8 +24,6 @@ from simharness.contracts.host import (
     Validated,
     Wire,
 )
-from simharness.core import canonical_json
-from simharness.core.errors import EngineAbort
 from simharness.systems.supervisor.config import SupervisorDefect
 from simharness.systems.supervisor.world.invariants import Violation
 from simharness.systems.supervisor.world.params import FIELDS, complaints, draw
@@ -139,17 +139,17 @@ class SupervisorKind(Kind):
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check a `kind_config`; what is absent stays absent, for the seed to draw."""
-        found: list[Complaint] = []
+        found: list[ConfigError] = []
         if facts.id != JOB:
-            found.append(Complaint("id", f'the peer of a supervisor scenario is called "{JOB}"'))
+            found.append(ConfigError("id", f'the peer of a supervisor scenario is called "{JOB}"'))
         if facts.initial_state != self.initial_state:
-            found.append(Complaint("initial_state", 'the world of a job starts "fresh"'))
+            found.append(ConfigError("initial_state", 'the world of a job starts "fresh"'))
         given = {name: value for name, value in config.items() if name in FIELDS}
-        found += [Complaint(f"kind_config.{field}", rule) for field, rule in complaints(given)]
+        found += [ConfigError(f"kind_config.{field}", rule) for field, rule in complaints(given)]
         for name in config:
             if name not in (*FIELDS, "defects", "schedule"):
                 choices = ", ".join((*FIELDS, "defects", "schedule"))
-                found.append(Complaint(f"kind_config.{name}", f"unknown field; this kind knows: {choices}"))
+                found.append(ConfigError(f"kind_config.{name}", f"unknown field; this kind knows: {choices}"))
         found += _schedule(config.get("schedule"))
         found += _defects(config.get("defects", []))
         return Validated(dict(config), tuple(found))
@@ -159,26 +159,26 @@ class SupervisorKind(Kind):
         return SupervisorHost(context)
 
 
-def _schedule(schedule: Any) -> list[Complaint]:
+def _schedule(schedule: Any) -> list[ConfigError]:
     if schedule is None:
         return []
     if not isinstance(schedule, list):
-        return [Complaint("kind_config.schedule", "must be a list of strings")]
+        return [ConfigError("kind_config.schedule", "must be a list of strings")]
     found = []
     for place, entry in enumerate(schedule):
         try:
             read([entry if isinstance(entry, str) else ""])
         except ValueError as error:
-            found.append(Complaint(f"kind_config.schedule[{place}]", str(error)))
+            found.append(ConfigError(f"kind_config.schedule[{place}]", str(error)))
     return found
 
 
-def _defects(defects: Any) -> list[Complaint]:
+def _defects(defects: Any) -> list[ConfigError]:
     if not isinstance(defects, list):
-        return [Complaint("kind_config.defects", "must be a list of names")]
+        return [ConfigError("kind_config.defects", "must be a list of names")]
     known = ", ".join(SupervisorDefect)
     return [
-        Complaint(f"kind_config.defects[{place}]", f"unknown defect {name!r}; choose from {known}")
+        ConfigError(f"kind_config.defects[{place}]", f"unknown defect {name!r}; choose from {known}")
         for place, name in enumerate(defects)
         if name not in list(SupervisorDefect)
     ]

@@ -7,9 +7,9 @@ include one extra tick, because an event can occur while a tick is running.
 from collections import Counter
 from typing import Final
 
-from simharness.contracts.checks import Finding, Line, RunTrace, check
-from simharness.contracts.scenario import PeerDecl, Scenario
-from simharness.contracts.topology import Direct, Topology
+from simharness.model.checks import CheckResult, Event, Trace, check
+from simharness.model.scenario import PeerDecl, Scenario
+from simharness.model.topology import Direct, Topology
 
 _Probe = tuple[str | None, str, int]
 """A probe: observer, target, sequence number."""
@@ -21,18 +21,18 @@ _DEEPEST_SIGMAS: Final = 3
 
 
 @check
-def healthy_cluster(run: RunTrace) -> Finding:
+def healthy_cluster(run: Trace) -> CheckResult:
     """In a cluster without disturbances, no state changes, every probe is acknowledged, and no probe is skipped.
 
     A probe may still be open at the end of the run. A node sends at least floor(duration / interval) - N probes.
     """
     peers = swim_peers(run.scenario)
     broken = [
-        line for line in run.lines if line.kind in ("SwimTransition", "SwimIncarnationBumped", "SwimProbeTimedOut")
+        line for line in run.events if line.kind in ("SwimTransition", "SwimIncarnationBumped", "SwimProbeTimedOut")
     ]
-    waiting: dict[_Probe, Line] = {}
+    waiting: dict[_Probe, Event] = {}
     sent: Counter[str | None] = Counter()
-    for line in run.lines:
+    for line in run.events:
         if line.kind == "SwimProbeSent":
             sent[line.host] += 1
             waiting[_probe_of(line)] = line
@@ -46,12 +46,12 @@ def healthy_cluster(run: RunTrace) -> Finding:
     ]
     for peer in peers.values():
         if sent[peer.id] < end_ns // peer.kind_config["probe_interval_ns"] - len(peers):
-            broken += [line for line in run.lines if line.host == peer.id][-1:]
-    return Finding(sum(sent.values()), broken)
+            broken += [line for line in run.events if line.host == peer.id][-1:]
+    return CheckResult(sum(sent.values()), broken)
 
 
 @check
-def suspicion_runs_its_time(run: RunTrace) -> Finding:
+def suspicion_runs_its_time(run: Trace) -> CheckResult:
     """An observer's timer declares a peer Dead only after a full suspicion timeout.
 
     The timeout starts when the observer's opinion of the peer last changed from Alive to Suspect.
@@ -59,7 +59,7 @@ def suspicion_runs_its_time(run: RunTrace) -> Finding:
     timeout_ns = {peer.id: peer.kind_config["suspicion_timeout_ns"] for peer in swim_peers(run.scenario).values()}
     since: dict[tuple[str, str], int] = {}
     judged, broken = 0, []
-    for line in run.lines:
+    for line in run.events:
         if line.kind != "SwimTransition" or line.host not in timeout_ns:
             continue
         event, pair = line.event, (line.host, line.event["peer"])
@@ -69,22 +69,22 @@ def suspicion_runs_its_time(run: RunTrace) -> Finding:
             judged += 1
             if line.at_ns - since[pair] < timeout_ns[line.host]:
                 broken.append(line)
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 @check
-def answered_is_not_buried(run: RunTrace) -> Finding:
+def answered_is_not_buried(run: Trace) -> CheckResult:
     """An observer's timer never declares a peer Dead after an acknowledged probe of it, unless another probe failed since."""
     answered: dict[tuple[str | None, str], bool] = {}
     judged, broken = 0, []
-    for line in run.lines:
+    for line in run.events:
         if _ends_probe(line):
             answered[line.host, line.event["target"]] = line.kind == "SwimProbeAcked"
         elif line.kind == "SwimTransition" and line.event["reason"] == "suspicion-timeout":
             judged += 1
             if answered.get((line.host, line.event["peer"])):
                 broken.append(line)
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 class _Prober:
@@ -99,9 +99,9 @@ class _Prober:
         self._sequence = 0
         self._dead: dict[str, bool] = {}
         self._due_ns: int | None = None
-        self.owed: dict[str, Line] = {}
+        self.owed: dict[str, Event] = {}
 
-    def failed_send(self, line: Line) -> bool:
+    def failed_send(self, line: Event) -> bool:
         """Follow a failed send. Return whether it requests a probe that was not requested before."""
         peer = line.event["to"]
         if self._dead.get(peer) or peer in self.owed or peer == self._target:
@@ -111,7 +111,7 @@ class _Prober:
             self._due_ns = line.at_ns + self._tick_ns
         return True
 
-    def follow(self, line: Line) -> bool:
+    def follow(self, line: Event) -> bool:
         """Follow an event of this node. Return whether it is a probe that starts late."""
         event = line.event
         if line.kind == "SwimTransition":
@@ -133,13 +133,13 @@ class _Prober:
         """Return whether a probe should have started before this time."""
         return self._due_ns is not None and at_ns > self._due_ns
 
-    def _ended(self, line: Line) -> None:
+    def _ended(self, line: Event) -> None:
         self._target = None
         self._due_ns = line.at_ns + self._tick_ns if self.owed else None
 
 
 @check
-def demand_is_served(run: RunTrace) -> Finding:
+def demand_is_served(run: Trace) -> CheckResult:
     """After a failed send to a peer that is held Alive, the node probes without idle ticks until it has probed that peer.
 
     Only for clusters without re-probes of Dead peers, because the Ping of a re-probe looks like a probe.
@@ -148,11 +148,11 @@ def demand_is_served(run: RunTrace) -> Finding:
     probers = {host: _Prober(scenario.tick_period_ns(peer)) for host, peer in swim_peers(scenario).items()}
     judged, broken = 0, []
     # A suspected peer is also asked beside the open probe. Such a Ping has no time-out, so it is no probe of the round.
-    probes = {_probe_of(line) for line in run.lines if line.kind in ("SwimProbeAcked", "SwimProbeTimedOut")}
+    probes = {_probe_of(line) for line in run.events if line.kind in ("SwimProbeAcked", "SwimProbeTimedOut")}
     lasts_ns = 2 * max(peer.kind_config["probe_timeout_ns"] for peer in swim_peers(scenario).values())
     sent = run.of_kind("SwimProbeSent")
     probes |= {_probe_of(line) for line in sent if line.at_ns + lasts_ns > scenario.duration_ns}  # open at the end
-    for line in run.lines:
+    for line in run.events:
         if line.kind == "SwimProbeSent" and _probe_of(line) not in probes:
             continue
         if line.kind == "SendFailed":
@@ -162,21 +162,21 @@ def demand_is_served(run: RunTrace) -> Finding:
     for prober in probers.values():
         if prober.late(scenario.duration_ns):
             broken += list(prober.owed.values())[:1]
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 @check
-def acks_answer_their_probe(run: RunTrace) -> Finding:
+def acks_answer_their_probe(run: Trace) -> CheckResult:
     """Each acknowledged probe matches exactly one sent probe with the same (target, sequence).
 
     The ack comes no earlier than the links allow for a Ping and its Ack. A probe whose Ping was refused at the sender is never
     acknowledged directly.
     """
     floor_ns = _round_trips(run.scenario)
-    sent: dict[_Probe, tuple[Line, bool]] = {}
+    sent: dict[_Probe, tuple[Event, bool]] = {}
     latest: dict[tuple[str, str], str] = {}
     judged, broken = 0, []
-    for line in run.lines:
+    for line in run.events:
         match line.kind:
             case "MessageSent":
                 latest[line.host or "", line.event["peer"]] = line.event["message_kind"].rpartition("::")[2]
@@ -196,19 +196,19 @@ def acks_answer_their_probe(run: RunTrace) -> Finding:
                 )
                 if probe is None or too_soon or (lost and direct):
                     broken.append(line)
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 class _Accuser:
     """The knowledge of one node: the peers that it holds Suspect or Dead, their answers, and its latest gossip."""
 
     def __init__(self) -> None:
-        self._answered: dict[str, list[Line]] = {}
+        self._answered: dict[str, list[Event]] = {}
         self._heard: dict[str, int] = {}
-        self._opinions: dict[str, Line] = {}
-        self.received: Line | None = None
+        self._opinions: dict[str, Event] = {}
+        self.received: Event | None = None
 
-    def follow(self, line: Line) -> None:
+    def follow(self, line: Event) -> None:
         """Follow an event of this node."""
         event = line.event
         if line.kind == "SwimProbeAcked":
@@ -220,7 +220,7 @@ class _Accuser:
         elif line.kind == "MessageReceived":
             self.received = line
 
-    def answer(self, peer: str, before_ns: int) -> Line | None:
+    def answer(self, peer: str, before_ns: int) -> Event | None:
         """Return the last answer of a peer up to a given time."""
         return next((line for line in reversed(self._answered.get(peer, [])) if line.at_ns <= before_ns), None)
 
@@ -232,7 +232,7 @@ class _Accuser:
 
 
 @check
-def answered_is_not_accused(run: RunTrace) -> Finding:
+def answered_is_not_accused(run: Trace) -> CheckResult:
     """A Ping or Ack accuses its receiver only if its sender holds that opinion, or got gossip after the receiver's last answer.
 
     The check looks at the places where the receiver refutes. It needs links without jitter. An answer counts only after one more
@@ -241,7 +241,7 @@ def answered_is_not_accused(run: RunTrace) -> Finding:
     floor_ns = _round_trips(run.scenario)
     nodes = {host: _Accuser() for host in swim_peers(run.scenario)}
     judged, broken = 0, []
-    for line in run.lines:
+    for line in run.events:
         if line.host not in nodes:
             continue
         nodes[line.host].follow(line)
@@ -258,7 +258,7 @@ def answered_is_not_accused(run: RunTrace) -> Finding:
             judged += 1
             if not accuser.may_accuse(line.host, answer.number):
                 broken.append(line)
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 class _Sleeper:
@@ -283,7 +283,7 @@ class _Sleeper:
         self._resumed_ns, self._excused, self._pinged = at_ns, dict(self._open), {}
         return True
 
-    def follow(self, line: Line) -> bool:
+    def follow(self, line: Event) -> bool:
         """Follow an event of this node. Return whether it blames a peer for silence during the node's own pause."""
         if line.kind == "SwimProbeSent":
             self._open[_probe_of(line)] = True
@@ -299,7 +299,7 @@ class _Sleeper:
 
 
 @check
-def pause_is_excused(run: RunTrace) -> Finding:
+def pause_is_excused(run: Trace) -> CheckResult:
     """A node that resumes after a pause of more than two tick periods blames no peer for the silence during the pause.
 
     No probe that was open times out. No suspicion expires before the suspect has had another probe timeout to answer.
@@ -313,7 +313,7 @@ def pause_is_excused(run: RunTrace) -> Finding:
         for host, peer in swim_peers(run.scenario).items()
     }
     judged, broken = 0, []
-    for line in run.lines:
+    for line in run.events:
         if line.kind == "Mutation":
             mutation = line.event["mutation"]
             if mutation["kind"] == "peer_kill":
@@ -322,26 +322,26 @@ def pause_is_excused(run: RunTrace) -> Finding:
                 judged += sleepers[mutation["peer"]].resume(line.at_ns)
         elif line.host in sleepers and sleepers[line.host].follow(line):
             broken.append(line)
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 @check
-def back_in_two_refutes(run: RunTrace) -> Finding:
+def back_in_two_refutes(run: Trace) -> CheckResult:
     """A node that was killed and restarted is Alive again after at most two refutations, whatever incarnation it had before."""
     bumps: dict[str, int] = {}
     broken = []
-    for line in run.lines:
+    for line in run.events:
         if line.kind == "Mutation" and line.event["mutation"]["kind"] == "peer_resurrect":
             bumps[line.event["mutation"]["peer"]] = 0
         elif line.kind == "SwimIncarnationBumped" and line.host in bumps:
             bumps[line.host] += 1
             if bumps[line.host] > 2:  # noqa: PLR2004  # the claim
                 broken.append(line)
-    return Finding(len(bumps), broken)
+    return CheckResult(len(bumps), broken)
 
 
 @check
-def gossip_outlives_failed_sends(run: RunTrace) -> Finding:
+def gossip_outlives_failed_sends(run: Trace) -> CheckResult:
     """The first gossip that arrives from a node holds every peer that it suspected while its messages could not be sent.
 
     Messages may be on their way when the node changes its opinion, so only changes that are older than a probe interval count. A
@@ -350,7 +350,7 @@ def gossip_outlives_failed_sends(run: RunTrace) -> Finding:
     peers = swim_peers(run.scenario)
     unsent: dict[str, dict[str, int]] = {peer: {} for peer in peers}
     judged, broken = 0, []
-    for line in run.lines:
+    for line in run.events:
         if line.kind == "SwimTransition" and line.host in peers and line.event["reason"] == "probe-timeout":
             unsent[line.host][line.event["peer"]] = line.at_ns
         elif line.kind == "GossipReceived" and line.event["source_peer"] in peers:
@@ -361,31 +361,31 @@ def gossip_outlives_failed_sends(run: RunTrace) -> Finding:
             judged += bool(waiting)
             if line.event["item_count"] < min(len(waiting), config["max_piggyback"]):
                 broken.append(line)
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 @check
-def only_dead_peers_declared_dead(run: RunTrace) -> Finding:
+def only_dead_peers_declared_dead(run: Trace) -> CheckResult:
     """A node holds a peer Dead only from a time at which the process of the peer does not run."""
     down: dict[str, bool] = dict.fromkeys(swim_peers(run.scenario), False)
     judged, broken = 0, []
-    for line in run.lines:
+    for line in run.events:
         if line.kind == "Mutation":
             judged += 1
             if line.event["mutation"]["kind"] in ("peer_kill", "peer_resurrect"):
                 down[line.event["mutation"]["peer"]] = line.event["mutation"]["kind"] == "peer_kill"
         elif line.kind == "SwimTransition" and line.event["to"] == "Dead" and not down.get(line.event["peer"], True):
             broken.append(line)
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 @check
-def asked_before_dead(run: RunTrace) -> Finding:
+def asked_before_dead(run: Trace) -> CheckResult:
     """A node that declares a peer Dead by its own timer has pinged it within the last probe timeout and one tick."""
     peers = swim_peers(run.scenario)
     pinged: dict[tuple[str, str], int] = {}
     judged, broken = 0, []
-    for line in run.lines:
+    for line in run.events:
         if line.host not in peers:
             continue
         if line.kind == "SwimProbeSent" and line.event["probe_kind"] == "direct":
@@ -396,11 +396,11 @@ def asked_before_dead(run: RunTrace) -> Finding:
             patience_ns = int(peer.kind_config["probe_timeout_ns"]) + run.scenario.tick_period_ns(peer)
             if line.at_ns - pinged.get((line.host, line.event["peer"]), 0) > patience_ns:
                 broken.append(line)
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 @check
-def probed_in_every_round(run: RunTrace) -> Finding:
+def probed_in_every_round(run: Trace) -> CheckResult:
     """A node probes each peer that never dies at least once in N + 2 periods, even while other peers die, join or return.
 
     A round has N - 1 periods. Probes that were requested out of turn can add two, and the start of a round one.
@@ -410,13 +410,13 @@ def probed_in_every_round(run: RunTrace) -> Finding:
     since: dict[str, int] = dict.fromkeys(peers, 0)
     killed = {
         line.event["mutation"]["peer"]: True
-        for line in run.lines
+        for line in run.events
         if line.kind == "Mutation" and line.event["mutation"]["kind"] == "peer_kill"
     }
     steady = [peer for peer in peers if peer not in killed]
     probed: dict[tuple[str, str], int] = {}
     judged, broken = 0, []
-    for line in run.lines:
+    for line in run.events:
         if line.kind == "Mutation" and line.event["mutation"]["kind"] in ("peer_kill", "peer_resurrect"):
             since[line.event["mutation"]["peer"]] = line.at_ns
         elif line.host in peers and line.kind == "SwimProbeSent" and line.event["probe_kind"] == "direct":
@@ -427,7 +427,7 @@ def probed_in_every_round(run: RunTrace) -> Finding:
             waiting = [max(since[line.host], probed.get((line.host, peer), 0)) for peer in steady if peer != line.host]
             if waiting and line.at_ns - min(waiting) > limit_ns:
                 broken.append(line)
-    return Finding(judged, broken)
+    return CheckResult(judged, broken)
 
 
 def period_ns(scenario: Scenario, observer: str) -> int:
@@ -437,11 +437,11 @@ def period_ns(scenario: Scenario, observer: str) -> int:
     return max(interval_ns, 2 * timeout_ns)
 
 
-def _probe_of(line: Line) -> _Probe:
+def _probe_of(line: Event) -> _Probe:
     return line.host, line.event["target"], line.event["sequence"]
 
 
-def _ends_probe(line: Line) -> bool:
+def _ends_probe(line: Event) -> bool:
     """Return whether a probe was answered or failed. The timeout of a direct Ping only ends the first phase."""
     return line.kind == "SwimProbeAcked" or (
         line.kind == "SwimProbeTimedOut" and line.event["probe_kind"] == "indirect"

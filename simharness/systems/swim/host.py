@@ -5,22 +5,22 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from simharness.contracts.host import (
+from simharness.model.errors import EngineAbort
+from simharness.model.host import (
     Action,
-    App,
     HostMessage,
+    Received,
     RecordEvent,
     ScheduleTimer,
     Send,
     SendFailed,
-    Slow,
+    SlowedDown,
     TimerFired,
     Wire,
 )
-from simharness.contracts.idle_ticks import IdleTicks
-from simharness.contracts.scenario import PeerDecl
-from simharness.core.errors import EngineAbort
-from simharness.core.units import NS_PER_MS
+from simharness.model.idle_ticks import IdleTicks
+from simharness.model.scenario import PeerDecl
+from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.config import config_from
 from simharness.systems.swim.diagnostics import (
     Fault,
@@ -231,7 +231,7 @@ class SwimHost:
             EngineAbort: If the envelope is not for this kind.
         """
         self._catch_up()
-        if isinstance(message, App):
+        if isinstance(message, Received):
             if self._backlog.busy:
                 return self._backlog.add(message.message, now_ns)
             return self._receive(message.message, now_ns)
@@ -239,7 +239,7 @@ class SwimHost:
             return self._actions(self.node.report_send_failure(self._directory.ids[message.to], now_ns), [])
         if isinstance(message, TimerFired):
             return self._served(message.token, now_ns)
-        if isinstance(message, Slow):
+        if isinstance(message, SlowedDown):
             self._backlog.slow(message.factor_x100)
             return _NOTHING
         raise EngineAbort(

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.contracts.host import Complaint, HostContext, Kind, PeerFacts, Validated
+from simharness.model.host import ConfigError, HostContext, Kind, PeerFacts, Validated
 from simharness.systems.swim.config import resolve
 
 if TYPE_CHECKING:
-    from simharness.contracts.host import Codec, Host
+    from simharness.model.host import Codec, Host
 
 STATES: Final = ("alive", "joining")
 EVENT_KINDS: Final = (
@@ -37,7 +37,7 @@ class SwimKind(Kind):
         """Validate and resolve a `kind_config`."""
         complaints = []
         if facts.initial_state not in STATES:
-            complaints.append(Complaint("initial_state", f"must be one of {', '.join(STATES)}"))
+            complaints.append(ConfigError("initial_state", f"must be one of {', '.join(STATES)}"))
         resolved, found = resolve(
             config,
             tick_period_ns=facts.tick_period_ns,
@@ -45,7 +45,7 @@ class SwimKind(Kind):
             initial_state=facts.initial_state,
             own_id=facts.id,
         )
-        complaints += [Complaint(f"kind_config.{field}", rule) for field, rule in found]
+        complaints += [ConfigError(f"kind_config.{field}", rule) for field, rule in found]
         return Validated(resolved or {}, tuple(complaints))
 
     def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:

@@ -6,11 +6,11 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.contracts.host import PeerFacts
-from simharness.contracts.links import LinkPolicy, LinkRef, Occupancy, RelayDecl
-from simharness.contracts.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
-from simharness.contracts.scenario import LinkDecl, MeshDecl, MeshShape, Scenario, SnapshotDecl
-from simharness.core.units import NS_PER_MS
+from simharness.model.host import PeerFacts
+from simharness.model.links import LinkPolicy, LinkRef, Occupancy, RelayDecl
+from simharness.model.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
+from simharness.model.scenario import LinkDecl, MeshDecl, MeshShape, Scenario, SnapshotDecl
+from simharness.model.units import NS_PER_MS
 from simharness.properties.number_strategies import Number, value_of
 from simharness.properties.spaces import Numbers
 from simharness.properties.topologies import links, meshes, peer_ids, resolved_peer, use_kind

@@ -7,9 +7,9 @@ Those modules are compiled, and too slow to load for `simharness check`.
 
 from typing import ClassVar, Final
 
-from simharness.assertions.checker import Checker
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.scenario import Scenario
+from simharness.checks.checker import Checker
+from simharness.model.assertions import Assertion
+from simharness.model.scenario import Scenario
 
 
 class TrainUpdateMatchesReference(Assertion, frozen=True, kw_only=True, tag="train_update_matches_reference"):

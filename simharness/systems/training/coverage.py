@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.assertions.checker import mutation_of
-from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.checks.checker import mutation_of
+from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.systems.training.checks.common import Entry, handlers_of
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import consumed, mask

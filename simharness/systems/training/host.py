@@ -7,22 +7,22 @@ from typing import TYPE_CHECKING, Any, Final
 
 import orjson
 
-from simharness.contracts.host import (
+from simharness.model.errors import EngineAbort
+from simharness.model.host import (
     Action,
-    App,
     Halt,
     HostContext,
     HostMessage,
+    Received,
     RecordEvent,
     ScheduleTimer,
     Send,
-    Slow,
+    SlowedDown,
     TerminationRequested,
     TimerFired,
     Wire,
 )
-from simharness.core.errors import EngineAbort
-from simharness.core.rng import HostRng, Stream
+from simharness.model.rng import HostRng, Stream
 from simharness.systems.training import events, wire
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, TrainConfig, config_from
 from simharness.systems.training.faulty.selection import FaultyJob, with_defects
@@ -88,13 +88,13 @@ class TrainHost:
         if self._worker is not None and self._worker.left:
             return (Halt(),)
         try:
-            if type(message) is App:
+            if type(message) is Received:
                 return self._actions(self.process.receive(message.message, now_ns))
             if self._worker is not None and type(message) is TimerFired:
                 return self._actions(self._worker.timer(message.token, now_ns))
         except events.TrainingAbort as abort:
             raise self._aborted(abort, now_ns) from None
-        if self._worker is not None and type(message) is Slow:
+        if self._worker is not None and type(message) is SlowedDown:
             self._worker.slow(message.factor_x100)
         if self._worker is not None and type(message) is TerminationRequested:
             return self._actions(self._worker.leave(now_ns))

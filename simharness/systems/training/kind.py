@@ -4,13 +4,13 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.contracts.host import Complaint, GroupComplaint, HostContext, Kind, PeerFacts, Validated
-from simharness.contracts.scenario import PeerDecl
+from simharness.model.host import ConfigError, GroupConfigError, HostContext, Kind, PeerFacts, Validated
+from simharness.model.scenario import PeerDecl
 from simharness.systems.training.config import HUB_KIND, MAX_WORKERS, WORKER_KIND
 from simharness.systems.training.kind_config import group_rules, resolve
 
 if TYPE_CHECKING:
-    from simharness.contracts.host import Codec, Host
+    from simharness.model.host import Codec, Host
 
 STATE: Final = "alive"
 NO_NUMPY: Final = (
@@ -41,31 +41,31 @@ class TrainKind(Kind):
         """Check and resolve a `kind_config`."""
         workers = min(max(1, len(facts.peer_ids) - 1), MAX_WORKERS)  # `validate_group` rejects larger jobs
         resolved, found = resolve(config, tick_period_ns=facts.tick_period_ns, workers=workers)
-        complaints = [Complaint(f"kind_config.{field}", rule) for field, rule in found]
+        complaints = [ConfigError(f"kind_config.{field}", rule) for field, rule in found]
         if facts.initial_state != STATE:
-            complaints.append(Complaint("initial_state", f"must be {STATE}"))
+            complaints.append(ConfigError("initial_state", f"must be {STATE}"))
         return Validated(resolved, tuple(complaints))
 
-    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupComplaint]:
+    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupConfigError]:
         """Check the rules across a job's peers: one hub, at least one worker, one table, a shard for every worker (design, 4)."""
         hubs, workers = ([peer.id for peer in peers if peer.kind == kind] for kind in (HUB_KIND, WORKER_KIND))
         first = peers[0]
         if not has_numpy():
-            return (GroupComplaint(first.id, "kind", NO_NUMPY),)
+            return (GroupConfigError(first.id, "kind", NO_NUMPY),)
         wrong = [
-            GroupComplaint(hub, "kind", f"a job has one {HUB_KIND}; {hubs[0]!r} is one already") for hub in hubs[1:]
+            GroupConfigError(hub, "kind", f"a job has one {HUB_KIND}; {hubs[0]!r} is one already") for hub in hubs[1:]
         ]
         if not hubs:
-            wrong.append(GroupComplaint(first.id, "kind", f"a {WORKER_KIND} needs a peer of kind {HUB_KIND}"))
+            wrong.append(GroupConfigError(first.id, "kind", f"a {WORKER_KIND} needs a peer of kind {HUB_KIND}"))
         if not workers:
             wrong.append(
-                GroupComplaint(first.id, "kind", f"a {HUB_KIND} needs at least one peer of kind {WORKER_KIND}")
+                GroupConfigError(first.id, "kind", f"a {HUB_KIND} needs at least one peer of kind {WORKER_KIND}")
             )
         elif len(workers) > MAX_WORKERS:
-            wrong.append(GroupComplaint(workers[-1], "kind", f"at most {MAX_WORKERS} peers of kind {WORKER_KIND}"))
+            wrong.append(GroupConfigError(workers[-1], "kind", f"at most {MAX_WORKERS} peers of kind {WORKER_KIND}"))
         for peer in peers[1:]:
             wrong += [
-                GroupComplaint(
+                GroupConfigError(
                     peer.id, f"kind_config.{field}", f"differs from that of {first.id!r}; a job has one table"
                 )
                 for field in sorted({*peer.kind_config, *first.kind_config})
@@ -73,7 +73,7 @@ class TrainKind(Kind):
             ]
         if not wrong:
             rules = group_rules(first.kind_config, len(workers), disturbed=disturbed)
-            wrong = [GroupComplaint(first.id, f"kind_config.{field}", rule) for field, rule in rules]
+            wrong = [GroupConfigError(first.id, f"kind_config.{field}", rule) for field, rule in rules]
         return wrong
 
     def new(self, context: HostContext) -> "Host":

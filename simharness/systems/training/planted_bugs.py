@@ -8,16 +8,16 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, RelayBuffer
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import EngineAbort
-from simharness.core.units import NS_PER_MS
+from simharness.model.errors import EngineAbort
+from simharness.model.links import LinkRef
+from simharness.model.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, RelayBuffer
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_MS
 from simharness.properties.planted_bugs import Found, PlantedBug, with_file
 from simharness.registry import KINDS
+from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.shrink.shrinker import Shrinker
-from simharness.simulation import simulate
 from simharness.systems.training.assertions import TRAINING_INVARIANTS, TrainProgress
 from simharness.systems.training.commands.inputs import require_numpy
 from simharness.systems.training.config import POLICIES, STRATEGIES, STRATEGY_OF, Strategy

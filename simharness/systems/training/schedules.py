@@ -8,8 +8,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from simharness.contracts.links import LinkPolicy, LinkRef
-from simharness.contracts.mutations import (
+from simharness.model.links import LinkPolicy, LinkRef
+from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
     DuplicateBurst,
@@ -24,9 +24,9 @@ from simharness.contracts.mutations import (
     PeerSlow,
     ProcessSignal,
 )
-from simharness.contracts.scenario import Scenario
-from simharness.core.rng import Root
-from simharness.core.units import NS_PER_MS
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_MS
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.config import Policy, Strategy
 from simharness.systems.training.data import Draws

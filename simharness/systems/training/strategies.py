@@ -6,12 +6,12 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.host import PeerFacts
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.core.errors import Problem, ScenarioError
-from simharness.core.units import NS_PER_MS
+from simharness.model.assertions import Assertion
+from simharness.model.errors import Problem, ScenarioError
+from simharness.model.host import PeerFacts
+from simharness.model.links import LinkPolicy
+from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.model.units import NS_PER_MS
 from simharness.properties.number_strategies import Number, ints, seeds, value_of
 from simharness.properties.session_options import with_session_options
 from simharness.properties.topologies import PLACEHOLDER_NS, use_kind

@@ -7,12 +7,12 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.assertions.evaluation import Evaluation
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.host import KindRegistry
-from simharness.core.garbage_collection import rare_collections
+from simharness.checks.evaluation import Evaluation
+from simharness.model.assertions import Verdict
+from simharness.model.garbage_collection import rare_collections
+from simharness.model.host import KindRegistry
+from simharness.run import Run, evaluate, simulate
 from simharness.scenario.emit import emit
-from simharness.simulation import Run, evaluate, simulate
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.checks.samples import orphans_in
 from simharness.systems.training.checks.update import TrainUpdateMatchesReferenceChecker

@@ -38,7 +38,7 @@ def shared_memory(_):
 
 
 def real_socket(real):
-    from simharness.programs.inside.real import socket
+    from simharness.programs.python.real import socket
 
     socket().connect(("127.0.0.1", port(real)))
 

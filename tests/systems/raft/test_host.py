@@ -6,11 +6,11 @@ import msgspec
 import pytest
 from hypothesis import strategies as st
 
-from simharness.contracts.host import HostContext, PeerFacts, Wire
-from simharness.contracts.scenario import PeerDecl
-from simharness.core.errors import ScenarioError
-from simharness.core.rng import Root
 from simharness.disk.crash import CrashDisk
+from simharness.model.errors import ScenarioError
+from simharness.model.host import HostContext, PeerFacts, Wire
+from simharness.model.rng import Root
+from simharness.model.scenario import PeerDecl
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
 from simharness.scenario.kind_config import resolve_config

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from simharness.registry import Kinds
+from simharness.run import simulate
 from simharness.scenario.loader import load
-from simharness.simulation import simulate
 
 
 def test_a_congested_cluster_converges() -> None:

@@ -10,11 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.contracts.host import (
+from simharness.disk.crash import CrashDisk
+from simharness.model.errors import EngineAbort
+from simharness.model.host import (
     Action,
-    App,
     HostContext,
     PeerFacts,
+    Received,
     RecordEvent,
     Send,
     SendFailed,
@@ -22,10 +24,8 @@ from simharness.contracts.host import (
     Wire,
     WorkerExited,
 )
-from simharness.contracts.scenario import PeerDecl
-from simharness.core.errors import EngineAbort
-from simharness.core.rng import Root
-from simharness.disk.crash import CrashDisk
+from simharness.model.rng import Root
+from simharness.model.scenario import PeerDecl
 from simharness.properties.conformance import HostKindConformance
 from simharness.systems.swim.config import Defect
 from simharness.systems.swim.host import SwimHost
@@ -122,7 +122,7 @@ def test_a_message_and_its_answer() -> None:
     """Receipt first, then each message with its accounting before it, then the events, in order; ids are host ids."""
     host = build()
     message = Ping(sender=node_id("b"), sequence=3, piggyback=claim(("c", SUSPECT, 2), ("a", SUSPECT, 0)))
-    actions = host.recv(App(message), 5 * MS)
+    actions = host.recv(Received(message), 5 * MS)
     assert kinds_of(actions) == [
         "MessageReceived",
         "MessageSent",
@@ -180,7 +180,7 @@ def test_the_probe_life_cycle_on_record() -> None:
     host = build()
     ping = next(send for tick in range(1, 12) for send in sends(host.tick(tick * TICK)))
     ack = Ack(sender=node_id(ping.to), sequence=ping.message.sequence)
-    assert records(host.recv(App(ack), 11 * TICK))[1:] == [
+    assert records(host.recv(Received(ack), 11 * TICK))[1:] == [
         {"kind": "SwimProbeAcked", "target": ping.to, "sequence": 1, "probe_kind": "direct"}
     ]
 
@@ -198,7 +198,7 @@ def test_the_probe_life_cycle_on_record() -> None:
 )
 def test_whom_a_receipt_names(message: Any, peer: str | None) -> None:
     """The sender; an IndirectAck's target, the last record of a JoinResponse."""
-    receipt = records(build().recv(App(message), 0))[0]
+    receipt = records(build().recv(Received(message), 0))[0]
     assert (receipt["kind"], receipt["peer"]) == ("MessageReceived", peer)
     assert receipt["message_kind"] == TAGS[type(message)]
 
@@ -259,7 +259,7 @@ def test_no_novel_kinds(claims: list[tuple[str, MemberState, int]], ticks: int, 
     host = build(
         defects=[defect.value for defect in Defect if defect in defects], names=["n"], metadata={"node_name": "x"}
     )
-    actions = list(host.recv(App(Ping(sender=node_id("b"), sequence=1, piggyback=claim(*claims))), 0))
+    actions = list(host.recv(Received(Ping(sender=node_id("b"), sequence=1, piggyback=claim(*claims))), 0))
     for tick in range(1, ticks + 1):
         actions += host.tick(tick * TICK)
     assert {event["kind"] for event in records(actions)} <= ALLOWED
@@ -272,11 +272,11 @@ def test_malformed_messages_are_dropped_with_an_error_record() -> None:
     malformed = CODEC.decode(Wire("swactor_dist::Ping", b'{"from":[1]}'))
     assert isinstance(malformed, Malformed)
     assert CODEC.encode(malformed) == Wire("swactor_dist::Ping", b'{"from":[1]}')
-    (error,) = records(host.recv(App(malformed), 0))
+    (error,) = records(host.recv(Received(malformed), 0))
     assert list(error) == ["kind", "component", "message", "peer"]
     assert (error["kind"], error["component"], error["peer"]) == ("Error", "codec", None)
     assert host.snapshot() == before
-    actions = host.recv(App(Ping(sender=node_id("b"), sequence=1, piggyback=claim(("c", DEAD, 2**63 - 1)))), 0)
+    actions = host.recv(Received(Ping(sender=node_id("b"), sequence=1, piggyback=claim(("c", DEAD, 2**63 - 1)))), 0)
     assert [event["peer"] for event in records(actions) if event["kind"] == "Error"] == ["b"]
     assert state_of(host, "c") == ("Alive", 0)
     with pytest.raises(ValueError, match="unknown type tag"):
@@ -335,7 +335,7 @@ def test_checking_a_swim_peer_imports_no_node_code() -> None:
     script = (
         "import sys\n"
         "from simharness.registry import Kinds\n"
-        "from simharness.contracts.host import PeerFacts\n"
+        "from simharness.model.host import PeerFacts\n"
         "kind = Kinds().get('swim')\n"
         "kind.validate({}, PeerFacts(id='a', initial_state='alive', tick_period_ns=1, peer_ids=('a',)))\n"
         "print(sorted(name for name in sys.modules if name.startswith('simharness.systems.')))"

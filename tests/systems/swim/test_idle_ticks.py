@@ -5,7 +5,7 @@ import pytest
 from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import examples_of_machine
 from simharness.registry import KINDS
-from simharness.simulation import simulate
+from simharness.run import simulate
 from simharness.systems.swim.node import SwimNode
 
 NAMES = ("mesh_under_faults", "pause_excused", "restart_rejoin", "names_survive", "rumours_settled")

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.contracts.host import Action, App, RecordEvent, ScheduleTimer, SendFailed, Slow, TimerFired
-from simharness.core.units import NS_PER_MS
+from simharness.model.host import Action, Received, RecordEvent, ScheduleTimer, SendFailed, SlowedDown, TimerFired
+from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.host import FIRST_TICKET, SERVICE_NS, Backlog
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.kind import KIND as SWIM
@@ -18,8 +18,8 @@ from tests.systems.swim.stage.stage_runs import MS, TICK, Run, S, scenario, stag
 from tests.systems.swim.test_host import build
 
 
-def ping(number: int) -> App:
-    return App(Ping(sender=node_id("b"), sequence=number))
+def ping(number: int) -> Received:
+    return Received(Ping(sender=node_id("b"), sequence=number))
 
 
 def heard(actions: Sequence[Action]) -> list[str]:
@@ -41,7 +41,7 @@ def test_who_accepts_what() -> None:
 
 def test_at_full_pace_a_message_is_looked_at_at_once() -> None:
     """M5: no timer, whether nothing was said, the factor is 100, or it is below."""
-    for said in ((), (Slow(100),), (Slow(20),), (Slow(900), Slow(100))):
+    for said in ((), (SlowedDown(100),), (SlowedDown(20),), (SlowedDown(900), SlowedDown(100))):
         host = build()
         for envelope in said:
             assert host.recv(envelope, 1) == ()
@@ -54,7 +54,7 @@ def test_a_slow_process_serves_one_message_after_the_other() -> None:
     """M5: each takes (factor - 100) percent of 10 ms, first in, first out; what comes meanwhile waits; a failed send does not."""
     assert SERVICE_NS == 10 * NS_PER_MS
     host = build()
-    host.recv(Slow(300), 0)
+    host.recv(SlowedDown(300), 0)
     [first] = timers(host.recv(ping(1), 5))
     assert first.at_ns == 5 + 20 * MS
     assert host.recv(ping(2), 6) == ()
@@ -72,11 +72,11 @@ def test_a_slow_process_serves_one_message_after_the_other() -> None:
 def test_when_the_slowness_ends_the_backlog_goes_with_the_message_in_hand() -> None:
     """M5: the message that is being served keeps its time, the rest costs nothing more; then nothing waits."""
     host = build()
-    host.recv(Slow(1_000), 0)
+    host.recv(SlowedDown(1_000), 0)
     [due] = timers(host.recv(ping(1), 0))
     for number in (2, 3):
         host.recv(ping(number), number)
-    host.recv(Slow(100), 10)
+    host.recv(SlowedDown(100), 10)
     assert host.recv(ping(4), 11) == ()  # no overtaking
     answer = host.recv(TimerFired(due.token), due.at_ns)
     assert heard(answer) == ["swactor_dist::Ping"] * 4
@@ -87,7 +87,7 @@ def test_when_the_slowness_ends_the_backlog_goes_with_the_message_in_hand() -> N
 def test_a_timer_that_died_is_made_good() -> None:
     """E8: a preserved process lost its timers; the next message starts the service anew, and nothing is lost or doubled."""
     host = build()
-    host.recv(Slow(200), 0)
+    host.recv(SlowedDown(200), 0)
     [lost] = timers(host.recv(ping(1), 0))
     [again] = timers(host.recv(ping(2), lost.at_ns + 1))
     assert again.at_ns == lost.at_ns + 1 + 10 * MS

@@ -7,10 +7,10 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
-from simharness.contracts.records import EventRecord, MutationRecord, Record
-from simharness.contracts.scenario import Scenario
+from simharness.model.records import EventRecord, MutationRecord, Record
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
-from simharness.simulation import Run, simulate
+from simharness.run import Run, simulate
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.config import Strategy
 from simharness.systems.training.coverage import REQUIRED, covered, missing

@@ -8,11 +8,20 @@ from typing import Any, ClassVar
 import pytest
 from hypothesis import strategies as st
 
-from simharness.contracts.host import App, HostContext, PeerFacts, RecordEvent, ScheduleTimer, Send, Slow, TimerFired
-from simharness.contracts.scenario import PeerDecl
-from simharness.core.errors import EngineAbort, ScenarioError
-from simharness.core.rng import Root
 from simharness.disk.crash import CrashDisk
+from simharness.model.errors import EngineAbort, ScenarioError
+from simharness.model.host import (
+    HostContext,
+    PeerFacts,
+    Received,
+    RecordEvent,
+    ScheduleTimer,
+    Send,
+    SlowedDown,
+    TimerFired,
+)
+from simharness.model.rng import Root
+from simharness.model.scenario import PeerDecl
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
@@ -306,11 +315,11 @@ def host(kind_tag: str, name: str, **fields: Any) -> TrainHost:
 
 
 def test_slow_scales_computing_only() -> None:
-    """Ruling K2: `Slow` stretches what is computed from now on."""
+    """Ruling K2: `SlowedDown` stretches what is computed from now on."""
     worker = host(WORKER_KIND, "a")
     params = Params(Header(0, 1, 0, 1, 0xFFFF), 0, bytes(16), (1, 2, 3), bytes(40))
-    assert worker.recv(Slow(250), 5) == ()
-    actions = worker.recv(App(params), 1_000)
+    assert worker.recv(SlowedDown(250), 5) == ()
+    actions = worker.recv(Received(params), 1_000)
     assert [action for action in actions if isinstance(action, ScheduleTimer)] == [ScheduleTimer(1_000 + 7_500_000, 1)]
     assert [action.event["kind"] for action in actions if isinstance(action, RecordEvent)] == ["TrainAdopt"]
 
@@ -318,7 +327,7 @@ def test_slow_scales_computing_only() -> None:
 def test_a_lost_timer_is_made_up_for_by_a_tick() -> None:
     """A preserved restart loses timers (E8); the deadline is state, so the first tick after it acts as the timer."""
     worker = host(WORKER_KIND, "a")
-    worker.recv(App(Params(Header(0, 1, 0, 1, 0xFFFF), 0, bytes(16), (1, 2, 3), bytes(40))), 0)
+    worker.recv(Received(Params(Header(0, 1, 0, 1, 0xFFFF), 0, bytes(16), (1, 2, 3), bytes(40))), 0)
     assert [type(action) for action in worker.tick(2_999_999)] == [Send]
     assert [action.message.__class__ for action in worker.tick(3_000_000) if isinstance(action, Send)] == [
         Push,
@@ -333,10 +342,10 @@ def test_guards_end_the_run() -> None:
     members = (Member(0, 1),)
     start = worker.process.replica.digest  # type: ignore[union-attr]
     view = View(Header(0, 1, 0, 1, 0xFFFF, 1), 0, 0, start, 0, members)
-    worker.recv(App(view), 0)
+    worker.recv(Received(view), 0)
     worker.tick(10**9)
     with pytest.raises(EngineAbort, match="training-guard-reduction") as caught:
-        worker.recv(App(Commit(Header(0, 1, 0, 1, 0xFFFF), b"x" * 16)), 10**9 + 5)
+        worker.recv(Received(Commit(Header(0, 1, 0, 1, 0xFFFF), b"x" * 16)), 10**9 + 5)
     assert (caught.value.host_id, caught.value.at_ns) == ("a", 10**9 + 5)
 
 

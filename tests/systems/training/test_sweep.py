@@ -8,13 +8,13 @@ import msgspec
 import pytest
 
 from simharness.cli.main import main
-from simharness.contracts.records import EventRecord
-from simharness.contracts.scenario import Scenario
-from simharness.core.canonical_json import parse
+from simharness.model.canonical_json import parse
+from simharness.model.records import EventRecord
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
+from simharness.run import evaluate, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
-from simharness.simulation import evaluate, simulate
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.checks.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.commands import sweep as training_sweep

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.sweep.row_file import read_rows
 from simharness.systems.supervisor.world.batch import Tally, Task, from_plain, total
 

@@ -11,9 +11,9 @@ from simharness.bundle.output_paths import check_own, put_file, structured_io
 from simharness.cli import formatting
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.parser import refuse_with
-from simharness.core.choices import choose_defects
-from simharness.core.errors import InputError
-from simharness.core.units import NS_PER_S
+from simharness.model.choices import choose_defects
+from simharness.model.errors import InputError
+from simharness.model.units import NS_PER_S
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load

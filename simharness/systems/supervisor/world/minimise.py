@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 import tomli_w
 
-from simharness.core.units import NS_PER_S
+from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor.config import NO_DEFECTS, Defects
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.params import table

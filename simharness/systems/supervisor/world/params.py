@@ -5,7 +5,7 @@ from typing import Any, Final, Literal, get_args, get_origin
 
 import msgspec
 
-from simharness.core.units import NS_PER_S, PPM
+from simharness.model.units import NS_PER_S, PPM
 from simharness.systems.supervisor.world.fault_modes import CLASS_SHARES, CLASSES, KINDS
 from simharness.systems.supervisor.world.schedule_source import Draws
 

@@ -5,7 +5,7 @@ Random decisions are keyed draws with the object as the key. Counters are raised
 
 from typing import TYPE_CHECKING, Final
 
-from simharness.core.units import NS_PER_S
+from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.backend import Act, Adapter, Env, MemoryBackend
 from simharness.systems.supervisor.backend_object import BackendObject

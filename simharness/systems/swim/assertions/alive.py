@@ -7,12 +7,12 @@ view. A rebuilt peer has none until its first snapshot. If a view is missing and
 from collections.abc import Iterator, Mapping
 from typing import Any, ClassVar
 
-from simharness.assertions.checker import Checker, Payload, Subscription
-from simharness.assertions.evidence_ref import EvidenceRef
-from simharness.assertions.snapshot_view import SnapshotView
-from simharness.assertions.templates import Facts, Template
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.scenario import Scenario
+from simharness.checks.checker import Checker, Payload, Subscription
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.snapshot_view import SnapshotView
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.scenario import Scenario
 from simharness.systems.swim.assertions.members import ALIVE, Cluster, single_peer
 from simharness.systems.swim.assertions.membership_view import Views
 

@@ -7,14 +7,14 @@ counts from its first snapshot after the rebuild. Dead and halted peers do not c
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, ClassVar
 
-from simharness.assertions.checker import Checker, Payload, Subscription
-from simharness.assertions.evidence_ref import EvidenceRef
-from simharness.assertions.snapshot_view import MISSING, SnapshotView
-from simharness.assertions.templates import Facts, Template
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.mutations import PeerKill, PeerResurrect
-from simharness.contracts.scenario import Scenario
-from simharness.core.units import NS_PER_MS
+from simharness.checks.checker import Checker, Payload, Subscription
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.snapshot_view import MISSING, SnapshotView
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.mutations import PeerKill, PeerResurrect
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.assertions.members import ALIVE, DEAD, Cluster, single_peer
 from simharness.systems.swim.assertions.peer_liveness import Lives
 

@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 from typing import ClassVar
 
-from simharness.assertions.checker import Checker, Payload, Subscription, integer
-from simharness.assertions.evidence_ref import EvidenceRef
-from simharness.assertions.snapshot_view import SnapshotView
-from simharness.assertions.templates import Facts, Template
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.scenario import Scenario
+from simharness.checks.checker import Checker, Payload, Subscription, integer
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.snapshot_view import SnapshotView
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.scenario import Scenario
 from simharness.systems.swim.assertions.members import Cluster
 
 

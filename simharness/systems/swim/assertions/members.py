@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.contracts.scenario import Scenario
+from simharness.model.scenario import Scenario
 
 ALIVE: Final = "Alive"
 SUSPECT: Final = "Suspect"

@@ -12,11 +12,11 @@ A rebuilt observer starts without memory, so its earlier records do not count. A
 from collections.abc import Iterator
 from typing import ClassVar, Final
 
-from simharness.assertions.checker import Checker, Payload, Subscription
-from simharness.assertions.evidence_ref import EvidenceRef
-from simharness.assertions.templates import Facts, Template
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.scenario import Scenario
+from simharness.checks.checker import Checker, Payload, Subscription
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.scenario import Scenario
 from simharness.systems.swim.assertions.members import ALIVE, DEAD, SUSPECT, Cluster
 from simharness.systems.swim.assertions.peer_liveness import Lives
 

@@ -6,8 +6,8 @@ from typing import Any, Final, NoReturn, TypeVar
 
 import msgspec
 
-from simharness.core import canonical_json
-from simharness.core.errors import InputError
+from simharness.model import canonical_json
+from simharness.model.errors import InputError
 
 SCHEMA: Final = "simharness.reference/1"
 FILE: Final = "tolerances.toml"

@@ -6,7 +6,7 @@ from itertools import chain, pairwise
 from typing import Any
 
 from simharness.bundle.reader import EventLine
-from simharness.core.units import NS_PER_MS, NS_PER_S
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.production_format.connections import next_of
 
 

@@ -8,14 +8,14 @@ import msgspec
 
 from simharness.bundle.output_paths import check_replaceable, structured_io
 from simharness.bundle.reader import Bundle
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.links import LinkOverrides
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import InputError
-from simharness.core.rng import Root
-from simharness.core.units import NS_PER_MS
 from simharness.live.check import check
 from simharness.live.run import run_live
+from simharness.model.errors import InputError
+from simharness.model.host import KindRegistry
+from simharness.model.links import LinkOverrides
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_MS
 from simharness.overrides import bugs_switched_on
 from simharness.runner import run_to_bundle
 from simharness.scenario.loader import Loaded, load

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from simharness.bundle.reader import Bundle
-from simharness.contracts.host import KindRegistry
-from simharness.core.errors import InputError
-from simharness.core.units import U64_MAX
 from simharness.engine.engine import Engine
+from simharness.model.errors import InputError
+from simharness.model.host import KindRegistry
+from simharness.model.units import U64_MAX
 from simharness.overrides import bugs_switched_on
 from simharness.runner import Drive, run_to_bundle
 from simharness.scenario.loader import Loaded

@@ -12,10 +12,10 @@ from simharness.bundle.output_paths import check_folder, check_replaceable, put_
 from simharness.bundle.regular_file import read_named
 from simharness.cli import argument_types, formatting, progress
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
-from simharness.core import canonical_json
-from simharness.core.errors import InputError
-from simharness.core.ids import ID_RULE, is_valid_id
-from simharness.core.units import NS_PER_MS
+from simharness.model import canonical_json
+from simharness.model.errors import InputError
+from simharness.model.ids import ID_RULE, is_valid_id
+from simharness.model.units import NS_PER_MS
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load

@@ -14,7 +14,7 @@ from typing import Annotated, Any
 import msgspec
 
 from simharness.bundle.reader import EventLine, SnapshotFile
-from simharness.core.units import NS_PER_MS
+from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.production_format.archive_files import EVENTS, EXACT, EXACT_SNAPSHOTS, SNAPSHOTS, Store
 from simharness.systems.swim.production_format.capture import Exact, ExactTime, Facts, NodeEvent, NodeSnapshot
 from simharness.systems.swim.production_format.event_translation import from_production, tag_of

@@ -18,8 +18,8 @@ import msgspec
 from simharness.bundle.output_paths import structured_io
 from simharness.bundle.regular_file import LONGEST_FILE, read_regular
 from simharness.bundle.type_conversion import fault_of
-from simharness.core import canonical_json
-from simharness.core.errors import InputError
+from simharness.model import canonical_json
+from simharness.model.errors import InputError
 
 MANIFEST: Final = "MANIFEST.json"
 BOOT: Final = "boot.json"

@@ -6,7 +6,7 @@ kind and fields unchanged (R5). The translation back therefore restores the orig
 
 from typing import Any, Final, NamedTuple
 
-from simharness.core.units import NS_PER_MS
+from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.production_format.event_types import CUSTOM, ENVELOPE, SHARED, payload_fault
 from simharness.systems.swim.production_format.node_names import Names, is_hex_id
 

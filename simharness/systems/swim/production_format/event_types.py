@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, get_args
 import msgspec
 
 from simharness.bundle import type_conversion
-from simharness.core.units import U32_MAX, U63_MAX
+from simharness.model.units import U32_MAX, U63_MAX
 from simharness.systems.swim.ids import ID_BYTES
 
 CUSTOM: Final = "Custom"

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.bundle.atomic_write import aside
 from simharness.bundle.output_paths import check_own, structured_io
-from simharness.core.canonical_json import compact, pretty
+from simharness.model.canonical_json import compact, pretty
 from simharness.systems.swim.production_format.archive_files import (
     BOOT,
     EVENTS,

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from simharness.bundle.output_paths import MANIFEST, structured_io
 from simharness.bundle.reader import Bundle
-from simharness.core.errors import InputError, RefusedError
+from simharness.model.errors import InputError, RefusedError
 from simharness.systems.swim.production_format.archive import Archive
 from simharness.systems.swim.production_format.archive_files import packed, unpacked
 from simharness.systems.swim.production_format.from_bundle import Simulated

@@ -4,21 +4,21 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
 
-from simharness.contracts.host import (
+from simharness.model import canonical_json
+from simharness.model.errors import EngineAbort
+from simharness.model.host import (
     Action,
-    App,
     Halt,
     HostContext,
     HostMessage,
+    Received,
     RecordEvent,
     ScheduleTimer,
     SendFailed,
     TimerFired,
     WorkerExited,
 )
-from simharness.core import canonical_json
-from simharness.core.errors import EngineAbort
-from simharness.core.units import NS_PER_MS
+from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.host import FIRST_TICKET, SwimHost
 
 READY: Final = 1
@@ -78,7 +78,7 @@ class StageHost:
         if isinstance(message, TimerFired) and message.token < FIRST_TICKET:
             return self._worker_timer(message.token, now_ns)
         if self._swim is None:
-            if isinstance(message, App | SendFailed):
+            if isinstance(message, Received | SendFailed):
                 raise _no_traffic(message, self.id, now_ns)
             return _NOTHING  # a stage without a node has no work that slowness could delay
         if self._state is State.COLD:  # no actions before the first tick (§6A.2), so the input waits
@@ -179,7 +179,7 @@ def _embedded(context: HostContext) -> SwimHost | None:
     )
 
 
-def _no_traffic(message: App | SendFailed, host_id: str, now_ns: int) -> EngineAbort:
-    what = message.message if isinstance(message, App) else message
+def _no_traffic(message: Received | SendFailed, host_id: str, now_ns: int) -> EngineAbort:
+    what = message.message if isinstance(message, Received) else message
     detail = f"{type(what).__name__} reached a stage without a node: its codec knows no message (§6A.5)"
     return EngineAbort(rule="stage-has-no-messages", detail=detail, host_id=host_id, at_ns=now_ns)

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 
-from simharness.contracts.host import Complaint, HostContext, Kind, PeerFacts, Validated
-from simharness.contracts.mutations import AIMED_KINDS
-from simharness.core.units import U63_MAX
+from simharness.model.host import ConfigError, HostContext, Kind, PeerFacts, Validated
+from simharness.model.mutations import AIMED_KINDS
+from simharness.model.units import U63_MAX
 from simharness.systems.swim.config import MAX_TEXT_BYTES, json_text_bytes, resolve
 from simharness.systems.swim.kind import EVENT_KINDS
 from simharness.systems.swim.kind import KIND as SWIM
 
 if TYPE_CHECKING:
-    from simharness.contracts.host import Codec, Host
+    from simharness.model.host import Codec, Host
 
 _Delay = Annotated[int, msgspec.Meta(ge=0, le=U63_MAX)]
 
@@ -81,9 +81,9 @@ class StageKind(Kind):
             script = config["subprocess"]
             resolved["subprocess"] = _resolved_script(script)
             mistakes += [(f"subprocess.{field}", rule) for field, rule in _script_mistakes(script, shared=shared)]
-        complaints = [Complaint(f"kind_config.{field}", rule) for field, rule in mistakes]
+        complaints = [ConfigError(f"kind_config.{field}", rule) for field, rule in mistakes]
         if facts.initial_state != "cold":
-            complaints.insert(0, Complaint("initial_state", 'a stage starts "cold"'))
+            complaints.insert(0, ConfigError("initial_state", 'a stage starts "cold"'))
         return Validated(resolved, tuple(complaints))
 
     def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.bundle.atomic_write import TempPath
 from simharness.bundle.output_paths import check_replaceable, structured_io
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.systems.swim.production_format.capture import NodeEvent
 from simharness.systems.swim.production_format.event_types import ENVELOPE
 from simharness.systems.swim.production_format.node_names import Names, Node

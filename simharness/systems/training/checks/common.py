@@ -7,10 +7,10 @@ committed nothing, or that was cut short, is Inconclusive (rulings V3, J7).
 from collections.abc import Callable
 from typing import Final
 
-from simharness.assertions.checker import Checker, Handler, Payload, Subscription
-from simharness.assertions.evidence_ref import EvidenceRef
-from simharness.contracts.fields import Fields
-from simharness.contracts.scenario import Scenario
+from simharness.checks.checker import Checker, Handler, Payload, Subscription
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.model.fields import Fields
+from simharness.model.scenario import Scenario
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Place, place
 

@@ -2,7 +2,7 @@
 
 from typing import Any, Final, NamedTuple
 
-from simharness.assertions.checker import Payload, integer
+from simharness.checks.checker import Payload, integer
 from simharness.systems.training.checks.job_facts import TrainingFacts
 
 STEADY_TICKS: Final = 4

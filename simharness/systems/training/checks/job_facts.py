@@ -5,10 +5,10 @@ from typing import Any, Final
 import msgspec
 
 from simharness.bundle.output_paths import SCENARIO
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.scenario import Scenario
-from simharness.contracts.topology import Direct, Topology
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
+from simharness.model.links import LinkPolicy
+from simharness.model.scenario import Scenario
+from simharness.model.topology import Direct, Topology
 from simharness.systems.training.checks.record_fields import Parts, cursor_digest, digest, mask
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, per_worker
 from simharness.systems.training.kind_config import resolve

@@ -8,9 +8,9 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import Any, Final
 
-from simharness.assertions.checker import Payload, integer
-from simharness.assertions.evidence_ref import EvidenceRef
-from simharness.contracts.fields import Fields
+from simharness.checks.checker import Payload, integer
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.model.fields import Fields
 
 DIGEST_BYTES: Final = 16
 _U32: Final = 2**32 - 1

@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from simharness.assertions.checker import Payload, integer
-from simharness.assertions.evaluation import Evaluation
-from simharness.assertions.evidence_ref import EvidenceRef
+from simharness.checks.checker import Payload, integer
+from simharness.checks.evaluation import Evaluation
+from simharness.checks.evidence_ref import EvidenceRef
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (

@@ -5,10 +5,10 @@ Progress is checked because a system that does nothing violates no safety rule.
 
 from bisect import bisect_right
 
-from simharness.assertions.checker import Checker, Payload, Subscription, integer, mutation_of, whole_stream
-from simharness.assertions.evidence_ref import EvidenceRef
-from simharness.contracts.fields import Fields
-from simharness.contracts.scenario import Scenario
+from simharness.checks.checker import Checker, Payload, Subscription, integer, mutation_of, whole_stream
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.model.fields import Fields
+from simharness.model.scenario import Scenario
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.hub_connectivity import Reach
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of

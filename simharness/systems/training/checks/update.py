@@ -6,8 +6,8 @@ from them. A false report therefore gives a different update, and the check fail
 
 from typing import Final, NamedTuple
 
-from simharness.assertions.checker import integer
-from simharness.contracts.scenario import Scenario
+from simharness.checks.checker import integer
+from simharness.model.scenario import Scenario
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (

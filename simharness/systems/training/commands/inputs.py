@@ -9,8 +9,8 @@ import msgspec
 
 from simharness.bundle.output_paths import structured_io
 from simharness.bundle.regular_file import read_named
-from simharness.core.errors import InputError, Problem, RefusedError, ScenarioError
-from simharness.core.safe_repr import text_of
+from simharness.model.errors import InputError, Problem, RefusedError, ScenarioError
+from simharness.model.safe_repr import text_of
 from simharness.properties.planted_bugs import BugRow
 from simharness.registry import Kinds
 from simharness.scenario.build import Reconfigure

@@ -13,14 +13,14 @@ from simharness.cli.exit_codes import INCONCLUSIVE
 from simharness.cli.parser import refuse_with
 from simharness.cli.seed_options import chosen_seeds
 from simharness.cli.sweep_command import exit_code, what_is_wrong
-from simharness.contracts.records import EventRecord, MutationRecord
-from simharness.contracts.scenario import Scenario
-from simharness.core.choices import choose
-from simharness.core.errors import InputError
-from simharness.core.units import NS_PER_S
+from simharness.model.choices import choose
+from simharness.model.errors import InputError
+from simharness.model.records import EventRecord, MutationRecord
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_S
 from simharness.registry import KINDS
+from simharness.run import Run, simulate
 from simharness.scenario.emit import emit
-from simharness.simulation import Run, simulate
 from simharness.sweep.resumable import rows
 from simharness.sweep.row_file import RowFile
 from simharness.systems.training.commands.inputs import require_numpy

@@ -10,13 +10,13 @@ from typing import Final, Literal
 
 import msgspec
 
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.links import LinkOverrides, LinkPolicy, RelayDecl
-from simharness.contracts.records import EventRecord
-from simharness.contracts.scenario import LinkDecl, Scenario
-from simharness.core.errors import InputError
-from simharness.core.units import NS_PER_S
-from simharness.simulation import simulate
+from simharness.model.errors import InputError
+from simharness.model.host import KindRegistry
+from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
+from simharness.model.records import EventRecord
+from simharness.model.scenario import LinkDecl, Scenario
+from simharness.model.units import NS_PER_S
+from simharness.run import simulate
 from simharness.systems.training.report.report_schema import TAGS, Bench, Cell, Crossover, Disagreement
 from simharness.systems.training.strategies import HUB, training_job
 

@@ -5,7 +5,7 @@ from html import escape
 from math import ceil, floor, log10
 from typing import Any, Final
 
-from simharness.core.units import NS_PER_MS
+from simharness.model.units import NS_PER_MS
 from simharness.systems.training.report.first_failure import when_it_fails
 from simharness.systems.training.report.report_schema import Bench, Invisible, Pair, Run, Step, SweepRow
 from simharness.view import plotting

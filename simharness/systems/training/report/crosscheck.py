@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.systems.training.config import TrainConfig, config_from
 from simharness.systems.training.data import Data
 from simharness.systems.training.faulty.selection import with_defects

@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from typing import Final
 
-from simharness import simulation
-from simharness.contracts.assertions import Evidence, Verdict
-from simharness.contracts.records import EventRecord, Record
-from simharness.core.units import NS_PER_S
+import simharness as sim
+from simharness.model.assertions import Evidence, Verdict
+from simharness.model.records import EventRecord, Record
+from simharness.model.units import NS_PER_S
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.report.report_schema import Abort, Break, Run
 
@@ -60,7 +60,7 @@ def _due(events: Sequence[Record], at_ns: int) -> int:
     return int(commits[-1]) + 1 if commits else 0
 
 
-def stopped(played: simulation.Run) -> Abort | None:
+def stopped(played: sim.Run) -> Abort | None:
     """Return what stopped a run, by the virtual time at which it did."""
     abort = played.abort
     if abort is None:

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from string import ascii_letters, digits
 from typing import Any, Final
 
-from simharness.core.units import NS_PER_S
+from simharness.model.units import NS_PER_S
 from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.report import charts
 from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, sightings

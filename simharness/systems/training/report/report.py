@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from simharness.core.errors import InputError
-from simharness.core.safe_repr import text_of
-from simharness.core.units import NS_PER_S
+from simharness.model.errors import InputError
+from simharness.model.safe_repr import text_of
+from simharness.model.units import NS_PER_S
 from simharness.properties.planted_bugs import BugRow
 from simharness.systems.training.report.bench import check_explained
 from simharness.systems.training.report.first_failure import INVARIANTS, aborted, when_it_fails

@@ -6,16 +6,16 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.records import SnapshotRecord
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import InputError
+from simharness.model.assertions import Verdict
+from simharness.model.errors import InputError
+from simharness.model.host import KindRegistry
+from simharness.model.records import SnapshotRecord
+from simharness.model.scenario import Scenario
 from simharness.overrides import bugs_switched_on
 from simharness.properties.scenario_header import Header, header_of
+from simharness.run import evaluate, simulate
 from simharness.scenario.build import Reconfigure
 from simharness.scenario.loader import Loaded
-from simharness.simulation import evaluate, simulate
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.samples import orphans_in
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingDefect

@@ -6,8 +6,8 @@ from itertools import pairwise
 from sys import float_info
 from typing import Any, Final
 
-from simharness.contracts.mutations import Mutation, as_table, kind_of
-from simharness.contracts.scenario import Scenario
+from simharness.model.mutations import Mutation, as_table, kind_of
+from simharness.model.scenario import Scenario
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.report.allowed_events import Line

@@ -6,11 +6,11 @@ from typing import Final
 import msgspec
 import tomli_w
 
-from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts.records import EventRecord
+from simharness.checks.streaming import StreamingEvaluator
+from simharness.model.records import EventRecord
 from simharness.registry import Kinds
+from simharness.run import Run, simulate
 from simharness.scenario.loader import loads
-from simharness.simulation import Run, simulate
 from simharness.systems.supervisor.world.minimise import engine_document
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import run

@@ -7,7 +7,7 @@ reads as a value that fits nothing. Everything is kept for the whole run: what h
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.assertions.checker import Payload, integer
+from simharness.checks.checker import Payload, integer
 
 EVENT: Final = "event"
 """The field of a record event that names what happened."""

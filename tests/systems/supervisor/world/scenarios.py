@@ -2,10 +2,10 @@
 
 import tomli_w
 
-from simharness.contracts.scenario import Scenario
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
+from simharness.run import Run, simulate
 from simharness.scenario.loader import loads
-from simharness.simulation import Run, simulate
 
 KINDS = Kinds()
 LONG_NS = 40_000_000_000_000

@@ -5,18 +5,18 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts.assertions import Assertion, Verdict
-from simharness.contracts.records import EventRecord, Record
-from simharness.contracts.scenario import PeerDecl
-from simharness.contracts.termination import Termination
+from simharness.checks.streaming import StreamingEvaluator
+from simharness.model.assertions import Assertion, Verdict
+from simharness.model.records import EventRecord, Record
+from simharness.model.scenario import PeerDecl
+from simharness.model.termination import Termination
 from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.supervisor.config import SupervisorDefect
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import Run as DirectRun
 from simharness.systems.supervisor.world.runner import run
 from simharness.systems.supervisor.world.trace import Recorded
-from tests.assertions.support import Judgement, Run, afterwards, live, scenario
+from tests.checks.support import Judgement, Run, afterwards, live, scenario
 from tests.systems.supervisor.world.recomputed_invariants import RecomputedInvariants
 from tests.systems.supervisor.world.scenarios import played
 from tests.systems.supervisor.world.test_checks import DECLARED, PLANTS, Plant, commit, of, running
@@ -65,7 +65,7 @@ def judged(seed: int, shape: Shape, *defects: str) -> Judged:
     return Judged(direct, post[0], post[1], finished.records, failed_at)
 
 
-def agree(one: Judged) -> None:
+def unique_per_key(one: Judged) -> None:
     """The world's checks and the fold say the same: nothing, or the same invariant in the same step."""
     direct, verdict = one.direct, one.invariants
     if direct.violated is None:
@@ -86,7 +86,7 @@ def agree(one: Judged) -> None:
 def test_the_three_agree(shape: Shape) -> None:
     """Ten seeds in each shape."""
     for seed in range(10):
-        agree(judged(seed, shape))
+        unique_per_key(judged(seed, shape))
 
 
 @pytest.mark.slow
@@ -94,7 +94,7 @@ def test_the_three_agree(shape: Shape) -> None:
 def test_the_three_agree_on_many_seeds(shape: Shape) -> None:
     """Two hundred seeds in each shape."""
     for seed in range(10, 200):
-        agree(judged(seed, shape))
+        unique_per_key(judged(seed, shape))
 
 
 KNOBS: tuple[tuple[str, Shape, int], ...] = (
@@ -113,7 +113,7 @@ def test_the_three_agree_on_a_violation(defect: str, shape: Shape, seed: int) ->
     """With a rule of the protocol switched off both see the same invariant break, in the same step."""
     one = judged(seed, shape, defect)
     assert one.direct.violated is not None
-    agree(one)
+    unique_per_key(one)
 
 
 # --- the folds by themselves -------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ from typing import Any
 import orjson
 import pytest
 
-from simharness.core.errors import ScenarioError
+from simharness.model.errors import ScenarioError
 from simharness.systems.supervisor.world.fault_modes import CLASSES, KINDS, call_faults
 from simharness.systems.supervisor.world.params import FIELDS, SHAPES, Profile, complaints, draw, table
 from simharness.systems.supervisor.world.schedule_source import Draws

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.contracts.scenario import Scenario
-from simharness.core.errors import InputError, RefusedError
+from simharness.model.errors import InputError, RefusedError
+from simharness.model.scenario import Scenario
 from simharness.scenario.loader import load
 from simharness.systems.swim.calibration.distances import distribution
 from simharness.systems.swim.calibration.live import LiveTolerance, against_live, band, read_live_tolerance

@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.scenario.loader import load, loads
 from simharness.systems.swim.calibration.metrics import Metrics
 from simharness.systems.swim.calibration.pairs import calibrate, median_numbers, paired_run

@@ -7,7 +7,7 @@ from html.parser import HTMLParser
 
 import pytest
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.systems.swim.calibration.live import against_live
 from simharness.systems.swim.calibration.report import Part, page, plain, table
 from simharness.view import plotting

@@ -12,12 +12,12 @@ import msgspec
 import orjson
 import tomli_w
 
-from simharness.assertions.streaming import StreamingEvaluator
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.records import Record, SnapshotRecord
-from simharness.contracts.scenario import Scenario
+from simharness.checks.streaming import StreamingEvaluator
+from simharness.model.assertions import Verdict
+from simharness.model.host import KindRegistry
+from simharness.model.records import Record, SnapshotRecord
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.runner import engine_for
 from simharness.scenario.loader import loads

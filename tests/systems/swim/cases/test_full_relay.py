@@ -6,15 +6,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from simharness.assertions.bounds import RelayQueueDepthBounded
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.host import Action, Send
-from simharness.contracts.links import LinkOverrides, RelayDecl
-from simharness.contracts.records import EventRecord
-from simharness.contracts.scenario import LinkDecl, Scenario
+from simharness.checks.bounds import RelayQueueDepthBounded
 from simharness.engine.engine import Engine
+from simharness.model.host import Action, Send
+from simharness.model.links import LinkOverrides, RelayDecl
+from simharness.model.records import EventRecord
+from simharness.model.scenario import LinkDecl, Scenario
 from simharness.network.link_network import LinkNetwork
-from simharness.simulation import Run
+from simharness.run import Run
 from tests.engine.scripted import MS, POLICY, ScriptedHost, ScriptedKind, disks_of, scenario
 
 

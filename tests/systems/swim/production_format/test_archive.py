@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from simharness.bundle import regular_file
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.systems.swim.production_format import archive_files
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture

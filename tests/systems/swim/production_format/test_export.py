@@ -13,10 +13,10 @@ from typing import Any, Final
 import pytest
 
 from simharness.bundle.reader import Bundle
-from simharness.contracts.mutations import PeerKill, PeerResurrect
-from simharness.contracts.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.core.canonical_json import compact
-from simharness.core.errors import InputError
+from simharness.model.canonical_json import compact
+from simharness.model.errors import InputError
+from simharness.model.mutations import PeerKill, PeerResurrect
+from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.systems.swim.production_format import export as export_module
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle

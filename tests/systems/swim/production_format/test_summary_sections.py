@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from simharness.bundle.reader import Bundle
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture
 from simharness.systems.swim.summary import write_summary

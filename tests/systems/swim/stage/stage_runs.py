@@ -5,13 +5,13 @@ from typing import Any, Final
 
 import tomli_w
 
-from simharness.assertions.streaming import StreamingEvaluator
 from simharness.bundle.memory_sink import MemorySink
-from simharness.contracts.records import EventRecord, MutationRecord, SnapshotRecord
-from simharness.contracts.scenario import Scenario
-from simharness.core import canonical_json
-from simharness.core.rng import Root
+from simharness.checks.streaming import StreamingEvaluator
 from simharness.engine.engine import Engine
+from simharness.model import canonical_json
+from simharness.model.records import EventRecord, MutationRecord, SnapshotRecord
+from simharness.model.rng import Root
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.runner import engine_for
 from simharness.scenario.loader import loads

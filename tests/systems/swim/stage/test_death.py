@@ -6,8 +6,8 @@ from typing import Final
 
 import pytest
 
-from simharness.contracts.mutations import kind_of
-from simharness.contracts.scenario import Scenario
+from simharness.model.mutations import kind_of
+from simharness.model.scenario import Scenario
 from simharness.scenario.loader import load
 from tests.lint.check import ROOT
 from tests.systems.swim.stage.stage_runs import KINDS, LIFE, START, Run, S

@@ -6,19 +6,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.contracts.host import (
+from simharness.model import canonical_json
+from simharness.model.errors import EngineAbort, ScenarioError
+from simharness.model.host import (
     Action,
-    App,
     Halt,
     HostMessage,
+    Received,
     RecordEvent,
     SendFailed,
     TimerFired,
     WorkerExited,
 )
-from simharness.contracts.mutations import WorkerExit
-from simharness.core import canonical_json
-from simharness.core.errors import EngineAbort, ScenarioError
+from simharness.model.mutations import WorkerExit
 from simharness.properties.conformance import HostKindConformance, Step
 from simharness.registry import Kinds
 from simharness.systems.swim.stage.kind import KIND
@@ -344,7 +344,7 @@ def test_without_a_node_no_message_is_taken() -> None:
     """§6A.5, rulings S2, W6: without `node` a stage sends nothing, and what is sent to it aborts the run, loudly."""
     host = TestStage().build()
     host.tick(0)
-    for message in (App(b"anything"), SendFailed("b", "lossy")):
+    for message in (Received(b"anything"), SendFailed("b", "lossy")):
         with pytest.raises(EngineAbort, match="stage-has-no-messages: host a at 5 ns"):
             host.recv(message, 5)
     run = Run(scenario(stage("s"), swim("n1"), swim("n2"), duration_ns=10 * S, snapshots=at(10 * S)))

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from simharness.core.errors import ScenarioError
+from simharness.model.errors import ScenarioError
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from tests.systems.swim.stage.stage_runs import KINDS, SWIM, S, scenario, stage, swim

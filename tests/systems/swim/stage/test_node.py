@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
-from simharness.contracts.host import App, Halt, HostMessage, RecordEvent, Send, SendFailed, TimerFired, WorkerExited
-from simharness.core import canonical_json
+from simharness.model import canonical_json
+from simharness.model.host import Halt, HostMessage, Received, RecordEvent, Send, SendFailed, TimerFired, WorkerExited
 from simharness.properties.conformance import HostKindConformance, Step
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.messages import Ping, RegistryGossip
@@ -50,7 +50,7 @@ class TestStageWithNode(HostKindConformance):
     def steps(self) -> st.SearchStrategy[list[Step]]:
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
             st.none(),
-            self.messages().map(App),
+            self.messages().map(Received),
             st.builds(TimerFired, st.integers(0, 7)),
             st.builds(SendFailed, st.sampled_from(self.peer_ids[1:]), st.just("lossy")),
             EXITS,
@@ -143,7 +143,7 @@ def test_farewell_comes_before_the_three_actions() -> None:
         assert [(entry.name, entry.tombstone) for entry in send.message.entries] == [("pp-stage-0", True)]
     kinds = [action.event["kind"] for action in said if isinstance(action, RecordEvent)]
     assert kinds == ["SubprocessExited", "MessageSent", "MessageSent"]
-    assert (list(host.tick(S)), list(host.recv(App(Ping(sender=node_id("b"), sequence=1)), S))) == ([], [])
+    assert (list(host.tick(S)), list(host.recv(Received(Ping(sender=node_id("b"), sequence=1)), S))) == ([], [])
 
 
 def test_real_exit_withdraws_the_name_at_once() -> None:
@@ -259,7 +259,7 @@ def test_messages_wait_for_the_first_tick() -> None:
     """Ruling W2: what arrives at a cold stage is handled in its first tick, after the registration."""
     host = TestStageWithNode().build()
     for sequence in (1, 2):
-        assert list(host.recv(App(Ping(sender=node_id("b"), sequence=sequence)), sequence)) == []
+        assert list(host.recv(Received(Ping(sender=node_id("b"), sequence=sequence)), sequence)) == []
     state = canonical_json.parse(host.snapshot())
     assert (state["state"], state["name_registry"]) == ("Cold", {})
     first = host.tick(TICK)

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from simharness.contracts.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
-from simharness.core.rng import Root
+from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
+from simharness.model.rng import Root
 from simharness.systems.training import data as production
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.checks.samples import TrainSampleAccountingChecker

@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.contracts.termination import Termination
+from simharness.model.assertions import Assertion
+from simharness.model.links import LinkPolicy
+from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.model.termination import Termination
 from simharness.scenario.emit import emit
 from simharness.systems.training.assertions import (
     TrainProvenance,
@@ -19,7 +19,7 @@ from simharness.systems.training.assertions import (
     TrainWeights,
 )
 from simharness.systems.training.reference.problem import Problem, problem_of, shards
-from tests.assertions.support import InMemory, Judgement, Run, cited
+from tests.checks.support import InMemory, Judgement, Run, cited
 from tests.systems.training.checks.floats import Numbers, batch_sum, hexed
 
 MS: Final = 1_000_000
@@ -394,8 +394,8 @@ class Job:
 
 def verdicts(job: Job, assertions: Sequence[Assertion] = SIX) -> dict[str, tuple[Judgement, str]]:
     """Judge after the fact and while running; both must say the same. By kind: the judgement and its note."""
-    from simharness.assertions import post_run
-    from simharness.assertions.streaming import StreamingEvaluator
+    from simharness.checks import post_run
+    from simharness.checks.streaming import StreamingEvaluator
 
     made = scenario(job.config, job.names, assertions)
     evaluator = StreamingEvaluator(made)

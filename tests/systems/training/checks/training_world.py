@@ -2,15 +2,15 @@
 
 from typing import Any
 
-from simharness.assertions.streaming import StreamingEvaluator
-from simharness.contracts.assertions import Assertion, Verdict
-from simharness.contracts.links import LinkPolicy
-from simharness.contracts.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
-from simharness.contracts.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.checks.streaming import StreamingEvaluator
+from simharness.model.assertions import Assertion, Verdict
+from simharness.model.links import LinkPolicy
+from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
+from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.systems.training.config import config_from
 from simharness.systems.training.kind_config import group_rules, resolve
 from simharness.systems.training.messages import Message
-from tests.assertions.support import Run
+from tests.checks.support import Run
 from tests.systems.training.checks.training_history import SIX
 from tests.systems.training.jobs import TICK_NS
 from tests.systems.training.world import LATENCY_NS, World

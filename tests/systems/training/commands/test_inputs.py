@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from simharness.core import canonical_json
-from simharness.core.errors import InputError
+from simharness.model import canonical_json
+from simharness.model.errors import InputError
 from simharness.sweep.row_file import sealed
 from simharness.systems.training.commands import training as training_command
 from simharness.systems.training.commands.inputs import bug_rows

@@ -6,10 +6,10 @@ What was wrong in a check is built here a second time, the way it was, since the
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from simharness.contracts.host import KindRegistry
-from simharness.contracts.records import EventRecord
+from simharness.model.host import KindRegistry
+from simharness.model.records import EventRecord
+from simharness.run import Run, simulate
 from simharness.scenario.loader import loads
-from simharness.simulation import Run, simulate
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.checks.step_order import TrainStepOrderChecker

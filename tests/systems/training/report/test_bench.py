@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.registry import Kinds
 from simharness.systems.training.report import bench
 from simharness.systems.training.report.report_schema import Disagreement

@@ -6,16 +6,16 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.assertions.evaluation import Evaluation
 from simharness.bundle.digest import event_lines
+from simharness.checks.evaluation import Evaluation
 from simharness.cli.main import main
-from simharness.contracts.assertions import Verdict
-from simharness.contracts.mutations import ClockOffset
-from simharness.contracts.records import EventRecord, MutationRecord
-from simharness.contracts.scenario import Scenario
-from simharness.core.canonical_json import parse
-from simharness.core.errors import EngineAbort
-from simharness.simulation import Run, simulate
+from simharness.model.assertions import Verdict
+from simharness.model.canonical_json import parse
+from simharness.model.errors import EngineAbort
+from simharness.model.mutations import ClockOffset
+from simharness.model.records import EventRecord, MutationRecord
+from simharness.model.scenario import Scenario
+from simharness.run import Run, simulate
 from simharness.systems.training import sweep
 from simharness.systems.training.commands import sweep as training_sweep
 from simharness.systems.training.commands.sweep import timeline

@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.systems.training.report import report as reports
 from simharness.systems.training.report.page import page
 from simharness.systems.training.report.report_schema import Form, Report

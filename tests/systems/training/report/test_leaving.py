@@ -5,12 +5,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from simharness.contracts.assertions import Assertion
-from simharness.contracts.links import LinkRef
-from simharness.contracts.mutations import LossBurst, Mutation, PeerKill, PeerResurrect, ProcessSignal
-from simharness.core.units import NS_PER_MS
+from simharness.model.assertions import Assertion
+from simharness.model.links import LinkRef
+from simharness.model.mutations import LossBurst, Mutation, PeerKill, PeerResurrect, ProcessSignal
+from simharness.model.units import NS_PER_MS
 from simharness.registry import Kinds
-from simharness.simulation import Run, simulate
+from simharness.run import Run, simulate
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_job
 

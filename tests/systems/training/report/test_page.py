@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.core.errors import InputError
+from simharness.model.errors import InputError
 from simharness.systems.training.report import report as reports
 from simharness.systems.training.report.charts import invisible_figure, sweep_figure
 from simharness.systems.training.report.page import page

@@ -5,10 +5,10 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.contracts.links import LinkPolicy
-from simharness.core.units import NS_PER_MS
+from simharness.model.links import LinkPolicy
+from simharness.model.units import NS_PER_MS
 from simharness.registry import Kinds
-from simharness.simulation import simulate
+from simharness.run import simulate
 from simharness.systems.training.kind_config import group_rules
 from simharness.systems.training.strategies import LINK, SIX_INVARIANTS, training_job
 

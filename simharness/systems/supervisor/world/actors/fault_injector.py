@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING, Final
 
-from simharness.core.rng import Stream
-from simharness.core.units import NS_PER_S
+from simharness.model.rng import Stream
+from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.world.fault_modes import PROCESS
 from simharness.systems.supervisor.world.process_faults import ProcessFaults

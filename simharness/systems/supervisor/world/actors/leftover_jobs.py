@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.core.units import NS_PER_S
+from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.world.world_state import WorldState
 

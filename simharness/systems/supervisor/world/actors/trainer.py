@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
-from simharness.core.units import NS_PER_S
+from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.checkpoint import newest_step, publish
 from simharness.systems.supervisor.world.schedule_source import pick, span_ns

@@ -7,10 +7,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.contracts.host import Kind, ScheduleTimer, WorkerExited
-from simharness.contracts.mutations import WorkerExit
 from simharness.live.channel import Go, Setup
 from simharness.live.peer import PeerProcess, declared
+from simharness.model.host import Kind, ScheduleTimer, WorkerExited
+from simharness.model.mutations import WorkerExit
 from simharness.systems.swim.stage.host import EXIT
 
 _SCRIPT: Final = Path(__file__).with_name("worker.py")

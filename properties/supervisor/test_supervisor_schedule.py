@@ -1,0 +1,226 @@
+"""Schedules of the job supervisor, drawn by Hypothesis rules: every invariant holds, and every written schedule replays exactly.
+
+Each rule appends entries to a schedule, which is played at once. A rule stands for several steps, so an example has a few dozen
+rules. The batch of seeds covers deep interleavings. This property gives fast feedback and readable counterexamples.
+"""
+
+from typing import Any, ClassVar, Final
+
+import pytest
+from hypothesis import Phase, settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
+
+from simharness.model.units import NS_PER_S
+from simharness.properties import session_options
+from simharness.properties.profiles import ANY_SPEED
+from simharness.systems.supervisor.config import NO_DEFECTS, Defects, SupervisorDefect
+from simharness.systems.supervisor.world import settling_phase
+from simharness.systems.supervisor.world.invariants import Violation
+from simharness.systems.supervisor.world.params import SHAPES, Profile, draw, table
+from simharness.systems.supervisor.world.processes import NEVER
+from simharness.systems.supervisor.world.runner import run
+from simharness.systems.supervisor.world.schedule import DISKS, ENV, PERSON, Entry, read, written
+from simharness.systems.supervisor.world.schedule_source import Draws, HypothesisSchedule
+from simharness.systems.supervisor.world.world import World
+
+BUDGET = 100
+STEPS = 40
+SEED: Final = 0
+_MAX_SUPERVISORS: Final = 2
+_MOVES_S: Final = (1, 5, 16, 21, 36, 60, 180)
+_FREEZES_S: Final = (20, 60, 180)
+_FAULTS: Final = ("reply_lost", "late", "dropped", "refused", "crash", "fails", "reply_late")
+_MAX_CALLS: Final = 12
+_OBJECTS: Final = 4
+
+_supervisors = st.integers(0, _MAX_SUPERVISORS - 1)
+_calls = st.integers(1, _MAX_CALLS)
+
+
+class ScheduleMachine(RuleBasedStateMachine):
+    """One world, and the schedule that its rules have written so far."""
+
+    defects: Defects = NO_DEFECTS
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.schedule_source = HypothesisSchedule()
+        self.world: World | None = None
+        self.profile: Profile | None = None
+
+    @initialize(
+        shape=st.sampled_from(SHAPES),
+        store=st.sampled_from(("memory", "file")),
+        supervisors=st.integers(1, _MAX_SUPERVISORS),
+        shared=st.booleans(),
+        manual=st.booleans(),
+        hold=st.booleans(),
+        hidden=st.booleans(),
+    )
+    def begin(self, **drawn: Any) -> None:
+        """Build the world."""
+        given = {
+            "store": drawn["store"],
+            "supervisors": drawn["supervisors"],
+            "lock": "everyone",
+            "class": "plain",
+            "kinds": ["find_omits"] if drawn["hidden"] else [],
+            "shared": drawn["shared"],
+            "abandon": "manual" if drawn["manual"] else "auto",
+            "node_loss": "hold" if drawn["hold"] else "resubmit",
+            "tamper": "none",
+        }
+        draws = Draws.of_seed(SEED)
+        self.profile = draw(draws, drawn["shape"], given)
+        self.world = World(draws, self.profile, schedule=self.schedule_source, defects=self.defects)
+
+    @property
+    def going(self) -> World:
+        """The world, once it is built."""
+        assert self.world is not None
+        return self.world
+
+    def play(self, *entries: Entry) -> None:
+        """Append entries and play them; a move that is cut at a bound takes several steps."""
+        for entry in entries:
+            self.schedule_source.choose(entry)
+            while not self.schedule_source.over:
+                self.going.step()
+
+    @rule(i=_supervisors, calls=_calls)
+    def run(self, i: int, calls: int) -> None:
+        """A supervisor performs some calls without faults, unless it sleeps."""
+        self._go_on(f"sup{i}", calls)
+
+    @rule(i=_supervisors, calls=st.integers(0, _MAX_CALLS), mode=st.sampled_from(_FAULTS))
+    def run_fault(self, i: int, calls: int, mode: str) -> None:
+        """A supervisor performs some calls, and a fault affects the next one."""
+        pid = f"sup{i}"
+        self._go_on(pid, calls)
+        if self._ready(pid):
+            self.play(Entry(0, "run", pid, mode))
+
+    def _go_on(self, pid: str, calls: int) -> None:
+        for _ in range(calls):
+            if not self._ready(pid):
+                return
+            self.play(Entry(0, "run", pid, "ok"))
+
+    def _ready(self, pid: str) -> bool:
+        return self.going.ready.get(pid, NEVER) <= self.going.now
+
+    @rule(seconds=st.sampled_from(_MOVES_S))
+    def advance(self, seconds: int) -> None:
+        """Time passes; trainers that are due publish."""
+        self.play(Entry(seconds * NS_PER_S, "idle"))
+        for pid in [pid for pid in self.going.by_pid if pid.startswith("trainer")]:
+            for _ in range(_MAX_CALLS):
+                if not self._ready(pid):
+                    break
+                self.play(Entry(0, "run", pid))
+
+    @precondition(lambda self: bool(self.going.scheduler.late))
+    @rule(i=st.integers(0, 3), fate=st.sampled_from(("land", "lose")))
+    def settle_late(self, i: int, fate: str) -> None:
+        """A late call lands or is lost; one without a bound always lands in the end."""
+        late = self.going.scheduler.late[i % len(self.going.scheduler.late)]
+        self.play(Entry(0, "late", late.late_id, "land" if late.bound_ns is None else fate))
+
+    @rule(i=_supervisors)
+    def crash(self, i: int) -> None:
+        """A supervisor crashes."""
+        self.play(Entry(0, "crash", f"sup{i}"))
+
+    @rule(i=_supervisors, seconds=st.sampled_from(_FREEZES_S))
+    def freeze(self, i: int, seconds: int) -> None:
+        """A supervisor freezes."""
+        self.play(Entry(0, "freeze", f"sup{i}", str(seconds * NS_PER_S)))
+
+    @rule(i=_supervisors)
+    def thaw(self, i: int) -> None:
+        """A frozen supervisor continues."""
+        self.play(Entry(0, "thaw", f"sup{i}"))
+
+    @precondition(lambda self: bool(self.going.scheduler.objects()))
+    @rule(i=st.integers(0, _OBJECTS - 1), what=st.sampled_from(ENV))
+    def env(self, i: int, what: str) -> None:
+        """The environment acts on an object."""
+        objects = self.going.scheduler.objects()
+        self.play(Entry(0, "env", objects[i % len(objects)].obj, what))
+
+    @rule(command=st.sampled_from(PERSON[:-1]))
+    def person(self, command: str) -> None:
+        """The person asks for something."""
+        self.play(Entry(0, "person", command))
+
+    @precondition(lambda self: self._question() is not None)
+    @rule()
+    def answer(self) -> None:
+        """The person answers a question."""
+        question = self._question()
+        assert question is not None
+        self.play(Entry(0, "person", "answer", question))
+
+    def _question(self) -> str | None:
+        escalations = self.going.ledger.state.escalations.values()
+        return next((one.id for one in escalations if one.answered_at is None), None)
+
+    @rule(which=st.sampled_from(DISKS))
+    def power_cut(self, which: str) -> None:
+        """A disk loses its power."""
+        self.play(Entry(0, "cut", which))
+
+    def teardown(self) -> None:
+        """End the schedule, and let the quiet phase bring the job to its end."""
+        if self.world is None or self.world.checks.violated is not None:
+            return
+        self.schedule_source.close()
+        settling_phase.begin(self.world)
+        while not self.world.done:
+            self.world.step()
+
+    def example(self) -> tuple[dict[str, Any], list[str]]:
+        """Return the example as a scenario would spell it: profile fields and schedule."""
+        assert self.profile is not None
+        return table(self.profile), written(self.schedule_source.entries)
+
+
+class Replayed(ScheduleMachine):
+    """A machine that runs each passing example again from its written schedule."""
+
+    def teardown(self) -> None:
+        """Finish the example, then replay it."""
+        super().teardown()
+        if self.world is not None and self.world.checks.violated is None:
+            fields, schedule = self.example()
+            again = run(0, fields["shape"], given=fields, schedule=read(schedule))
+            assert again.trace_hash == self.world.trace_hash()
+
+
+def test_schedules_keep_the_invariants_and_replay() -> None:
+    """No rule sequence breaks an invariant or the liveness of the quiet phase; a written schedule gives the same trace hash."""
+    chosen = session_options.current().options.profile.options(BUDGET)
+    run_state_machine_as_test(Replayed, settings=settings(**chosen, stateful_step_count=STEPS))
+
+
+@pytest.mark.parametrize(
+    ("defect", "invariants", "budget"),
+    [
+        ("BLIND_APPEND", ("2", "9", "12", "14"), 200),
+        ("RESEND_START", ("14",), 200),
+        pytest.param("OPEN_IGNORES_CANCEL", ("13",), 2_000, marks=pytest.mark.slow),
+        pytest.param("FENCE_WITHOUT_VERIFY", ("11", "X1", "L"), 5_000, marks=pytest.mark.slow),
+    ],
+)
+def test_the_rules_find_a_known_bug(defect: str, invariants: tuple[str, ...], budget: int) -> None:
+    """If one rule of the protocol is switched off, the machine finds a violation of an invariant for this rule."""
+
+    class Broken(ScheduleMachine):
+        defects: ClassVar[Any] = frozenset({SupervisorDefect(defect)})
+
+    only_search: dict[str, Any] = {"phases": (Phase.generate,), "derandomize": True, "database": None}
+    options = settings(**{**ANY_SPEED, **only_search}, max_examples=budget, stateful_step_count=STEPS)
+    with pytest.raises(Violation) as caught:
+        run_state_machine_as_test(Broken, settings=options)
+    assert caught.value.invariant in invariants

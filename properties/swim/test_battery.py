@@ -1,0 +1,255 @@
+"""The families of the battery that are properties: A, D and F. The others are scenario files."""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import msgspec
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+import simharness as sim
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.links import LinkRef
+from simharness.model.mutations import Heal, LossBurst, Mutation, Partition, RelayPeerConnDown
+from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.overrides import Overrides
+from simharness.properties import session_options
+from simharness.properties.number_strategies import seeds
+from simharness.properties.session_options import Options
+from simharness.properties.spaces import Numbers
+from simharness.registry import KINDS
+from simharness.run import simulate
+from simharness.scenario.emit import emit
+from simharness.systems.swim.assertions import (
+    AllAliveAt,
+    ConvergenceAfter,
+    NameResolvesWithin,
+    NoDeadWhenProbesOk,
+    NoFlapWhileProbesOk,
+)
+from simharness.systems.swim.strategies import OWN_RELAY, RELAY, behind, swim_cluster
+
+# --- battery A ----------------------------------------------------------------------------------------------------------
+
+_CUT_END_MS: Final = 60_000
+_SETTLED_MS: Final = 5_000
+"""After this time every probe that began during the fault is over, including its indirect phase."""
+
+_DIRECTIONS: Final = (("a", "c"),), (("c", "a"),), (("a", "c"), ("c", "a"))
+
+
+def _cut_off(numbers: Numbers) -> sim.Scenario:
+    start_ms, length_ms = numbers["cut_ms"], numbers["length_ms"]
+    script: list[Mutation] = []
+    if numbers["in_heal"]:
+        script += [
+            Partition(at_ns=500 * NS_PER_MS, peers_a=("a",), peers_b=("c",)),
+            Heal(at_ns=start_ms * NS_PER_MS),
+        ]
+    script += [
+        RelayPeerConnDown(
+            at_ns=start_ms * NS_PER_MS, relay=RELAY, source=source, target=target, duration_ns=length_ms * NS_PER_MS
+        )
+        for source, target in _DIRECTIONS[numbers["direction"]]
+    ]
+    end_ms = start_ms + length_ms + 20_000
+    cluster = swim_cluster(
+        numbers,
+        duration_ms=end_ms,
+        cold_dial_ms=200,
+        timeout_ms=1_200,
+        suspicion_ms=3_750,
+        occupancy="wire",
+        script=tuple(script),
+        snapshots_ms=tuple(range(end_ms - 20_000, end_ms + 1, 1_000)),
+    )
+    return behind(OWN_RELAY, cluster)
+
+
+def _calm_outside_the_cut(facts: Facts) -> Iterator[Assertion]:
+    """Require no flap and no death before the first fault and after the last, and agreement at the end."""
+    cuts = [mutation for mutation in facts.mutations if isinstance(mutation, RelayPeerConnDown)]
+    if not cuts:
+        return
+    last_ns = max(cut.at_ns + cut.duration_ns for cut in cuts)
+    windows = [(last_ns + _SETTLED_MS * NS_PER_MS, facts.end_ns)]
+    first_ns = facts.mutations[0].at_ns
+    if first_ns > _SETTLED_MS * NS_PER_MS:
+        windows.append((0, first_ns))
+    for peer in facts.peers("swim"):
+        for start_ns, end_ns in windows:
+            yield NoFlapWhileProbesOk(peer=peer, window_start_ns=start_ns, window_end_ns=end_ns)
+            yield NoDeadWhenProbesOk(peer=peer, window_start_ns=start_ns, window_end_ns=end_ns)
+    yield ConvergenceAfter(after_ns=last_ns, within_ns=20_000 * NS_PER_MS, peers=facts.peers("swim"))
+
+
+class RelayConnDrop(sim.SpaceMachine):
+    """When a connection through the relay fails and returns, no peer flaps or dies, however long it was down.
+
+    Battery, family A: the fault hits one ordered pair or both directions, for 100 ms to 30 s, alone or at the instant in which a
+    partition heals. An indirect probe always remains possible, so no peer even changes state.
+    """
+
+    space = sim.Space(
+        name="relay_conn_drop",
+        numbers={
+            "peers": (3,),
+            "latency_ms": (60,),
+            "jitter_ms": (15,),
+            "cut_ms": range(1_000, 30_001, 250),
+            "length_ms": (100, 500, 1_000, 5_000, 10_000, 30_000),
+            "direction": (0, 1, 2),
+            "in_heal": (0, 1),
+        },
+        build=_cut_off,
+        assertions=(Template(_calm_outside_the_cut), sim.EventCount(event_kind="SwimTransition", max=0)),
+    )
+    budget = 30
+
+
+# --- battery D ----------------------------------------------------------------------------------------------------------
+
+
+_LOSS_PPM_MS: Final = 14_400_000_000
+"""Loss times duration of a burst. It is constant, so that low loss lasts longer: 8 % for three minutes, 40 % for 36 seconds."""
+
+
+def _flaky(numbers: Numbers) -> sim.Scenario:
+    leg = LinkRef(source="c", target=RELAY)
+    length_ms = _LOSS_PPM_MS // numbers["prob_ppm"]
+    burst = LossBurst(
+        at_ns=2_000 * NS_PER_MS, links=(leg,), prob_ppm=numbers["prob_ppm"], duration_ns=length_ms * NS_PER_MS
+    )
+    cluster = swim_cluster(
+        numbers,
+        duration_ms=length_ms + 5_000,
+        cold_dial_ms=200,
+        timeout_ms=1_200,
+        suspicion_ms=3_750,
+        occupancy="wire",
+        script=(burst,),
+    )
+    return behind(OWN_RELAY, cluster)
+
+
+class AsymmetricLoss(sim.SpaceMachine):
+    """If one host has a lossy uplink, only its own messages are lost, and only its own probes time out.
+
+    Battery, family D: the leg from one host to the relay loses between 8 % for three minutes and 40 % for 36 seconds. With two
+    probes a second, the host sends 360 to 72 probes in that time. The chance that none of them is lost is 1 in 10^13. Messages of
+    other hosts are never lost.
+    """
+
+    space = sim.Space(
+        name="asymmetric_loss",
+        numbers={
+            "peers": (3, 4),
+            "latency_ms": range(20, 61, 20),
+            "jitter_ms": (0, 15),
+            "prob_ppm": range(80_000, 400_001, 40_000),
+        },
+        build=_flaky,
+        assertions=(
+            sim.EventCount(event_kind="DropOnSend", peer="c", min=1),
+            sim.EventCount(event_kind="DropOnSend", peer="a", max=0),
+            sim.EventCount(event_kind="DropOnSend", peer="b", max=0),
+            sim.EventCount(event_kind="SwimProbeTimedOut", peer="c", min=1),
+        ),
+    )
+    budget = 20
+
+
+TestRelayConnDrop = RelayConnDrop.TestCase
+TestAsymmetricLoss = AsymmetricLoss.TestCase
+
+
+# --- F: compound faults -------------------------------------------------------------------------------------------------
+
+QUIET_S: Final = 25
+PEERS: Final = ("a", "b", "c")
+
+Times = Mapping[str, int]
+"""The start and the duration of each fault, in seconds."""
+
+TIMES = st.fixed_dictionaries(
+    {
+        "cut_s": sim.ints(2, 12),
+        "cut_length_s": sim.ints(1, 20),
+        "down_s": sim.ints(2, 35),
+        "down_length_s": sim.ints(1, 20),
+    }
+)
+
+
+def partition(times: Times) -> tuple[Mutation, ...]:
+    """Return the first fault: b and c cannot reach each other."""
+    start_ns, end_ns = times["cut_s"] * NS_PER_S, (times["cut_s"] + times["cut_length_s"]) * NS_PER_S
+    return Partition(at_ns=start_ns, peers_a=("b",), peers_b=("c",)), Heal(at_ns=end_ns)
+
+
+def conn_down(times: Times) -> tuple[Mutation, ...]:
+    """Return the second fault: nothing goes from a to c."""
+    start_ns, length_ns = times["down_s"] * NS_PER_S, times["down_length_s"] * NS_PER_S
+    return (RelayPeerConnDown(at_ns=start_ns, relay=OWN_RELAY.id, source="a", target="c", duration_ns=length_ns),)
+
+
+def claims(last_ns: int) -> tuple[Assertion, ...]:
+    """Return the assertions: no flap and no death while probes succeed, and recovery after the faults."""
+    end_ns = last_ns + QUIET_S * NS_PER_S
+    guarded: list[Assertion] = []
+    for peer in PEERS:
+        guarded.append(NoFlapWhileProbesOk(peer=peer, window_start_ns=0, window_end_ns=end_ns))
+        guarded.append(NoDeadWhenProbesOk(peer=peer, window_start_ns=0, window_end_ns=end_ns))
+    names = NameResolvesWithin(name="pp-c", observers=("a", "b"), from_ns=end_ns - NS_PER_S, within_ns=NS_PER_S)
+    agreement = ConvergenceAfter(after_ns=last_ns, within_ns=QUIET_S * NS_PER_S, peers=PEERS)
+    return (*guarded, agreement, AllAliveAt(at_ns=end_ns, peers=PEERS), names)
+
+
+def scenario_of(times: Times, script: tuple[Mutation, ...], seed: int) -> sim.Scenario:
+    """Return a scenario of three peers behind one relay, with the given faults and the claims as assertions."""
+    last_s = max(times["cut_s"] + times["cut_length_s"], times["down_s"] + times["down_length_s"])
+    cluster = swim_cluster(
+        {"peers": 3, "latency_ms": 60, "jitter_ms": 15},
+        duration_ms=(last_s + QUIET_S) * 1_000,
+        cold_dial_ms=200,
+        timeout_ms=1_200,
+        suspicion_ms=3_750,
+        occupancy="wire",
+        own=lambda peer: {"names": [f"pp-{peer}"]},
+        script=tuple(sorted(script, key=lambda mutation: mutation.at_ns)),
+        snapshots_ms=tuple(range(1_000, (last_s + QUIET_S) * 1_000 + 1, 1_000)),
+    )
+    scenario = behind(OWN_RELAY, cluster)
+    return msgspec.structs.replace(scenario, name="compound", seed=seed, assertions=claims(last_s * NS_PER_S))
+
+
+def violated(scenario: sim.Scenario) -> set[str]:
+    """Return which claims a run violates, as `a<index>`; Inconclusive ones do not count."""
+    return {verdict.name for verdict in simulate(scenario, KINDS).verdicts if verdict.outcome == "Fail"}
+
+
+def excess(times: Times, seed: int) -> set[str]:
+    """Return the claims that both faults together violate and neither violates alone: a compound bug, if any."""
+    one, other = partition(times), conn_down(times)
+    alone = violated(scenario_of(times, one, seed)) | violated(scenario_of(times, other, seed))
+    return violated(scenario_of(times, (*one, *other), seed)) - alone
+
+
+@settings(max_examples=20)
+@given(times=TIMES, seed=seeds())
+def test_two_faults_violate_no_more_than_each_alone(times: Times, seed: int) -> None:
+    """Family F over overlap, order and length: what the compound violates is within the union of its parts."""
+    both = scenario_of(times, (*partition(times), *conn_down(times)), seed)
+    assert excess(times, seed) == set(), emit(both)
+
+
+def test_a_compound_bug_is_found() -> None:
+    """With names that a false death erases, the same comparison finds an excess: the name, and nothing else."""
+    times = {"cut_s": 2, "cut_length_s": 20, "down_s": 5, "down_length_s": 15}
+    with session_options.using(
+        Options(seed=0, overrides=Overrides.parse(("FALSE_DEATH_ERASES_NAMES", "DEAD_WITHOUT_ASKING")))
+    ):
+        names = f"a{len(claims(0)) - 1}"
+        assert excess(times, 0) == {names}
+    assert excess(times, 0) == set()

@@ -1,0 +1,145 @@
+"""Whole clusters: joining, message sizes, and a mesh under random faults."""
+
+from collections.abc import Iterator
+
+import simharness as sim
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.units import NS_PER_MS
+from simharness.properties.spaces import Numbers
+from simharness.systems.swim.assertions import ConvergenceAfter, NoDeadWhenProbesOk, NoFlapWhileProbesOk
+from simharness.systems.swim.strategies import swim_cluster, swim_meshes
+
+_JOINED_MS, _END_MS = 10_000, 25_000
+
+
+def _joining(numbers: Numbers) -> sim.Scenario:
+    spread_ms = numbers["spread_ms"]
+
+    def own(peer: str) -> dict[str, object]:
+        seed = "b" if peer == "a" else "a"
+        return {"seeds": [seed], "join_at_ns": (ord(peer) - ord("a")) * spread_ms * NS_PER_MS}
+
+    return swim_cluster(
+        numbers,
+        duration_ms=_END_MS,
+        joining=True,
+        own=own,
+        snapshots_ms=tuple(range(_JOINED_MS + 1_000, _END_MS + 1, 1_000)),
+    )
+
+
+def _everybody_in(facts: Facts) -> Iterator[Assertion]:
+    within_ns = (_END_MS - _JOINED_MS) * NS_PER_MS
+    yield ConvergenceAfter(after_ns=_JOINED_MS * NS_PER_MS, within_ns=within_ns, peers=facts.peers("swim"))
+
+
+class Convergence(sim.SpaceMachine):
+    """Nodes that know only one seed node, and join at different times under loss, eventually all hold each other Alive.
+
+    One snapshot within fifteen seconds must show agreement. Not every snapshot can, because loss may cause a suspicion at any time.
+    A lost JoinRequest is repeated after ten intervals. Members that are missing in the seed's answer become known by gossip.
+    """
+
+    space = sim.Space(
+        name="convergence",
+        numbers={
+            "peers": range(2, 8),
+            "latency_ms": range(5, 101, 5),
+            "loss_ppm": range(0, 20_001, 5_000),
+            "spread_ms": range(0, 501, 50),
+        },
+        build=_joining,
+        assertions=(Template(_everybody_in),),
+    )
+    budget = 30
+
+
+MAX_BYTES = 4_096
+_TEXT_BYTES = 120
+
+
+def _talkative(numbers: Numbers) -> sim.Scenario:
+    def own(peer: str) -> dict[str, object]:
+        return {
+            "names": [f"{peer}-{place}-".ljust(_TEXT_BYTES, "x") for place in range(numbers["names"])],
+            "metadata": {"relay_url": "https://relay.example/".ljust(_TEXT_BYTES, "x"), "node_name": peer},
+        }
+
+    return swim_cluster(numbers, duration_ms=8_000, timeout_ms=200, own=own)
+
+
+class MessageSize(sim.SpaceMachine):
+    """No message is longer than 4,096 bytes, however many names and however much metadata the members have.
+
+    Loss causes suspicions, so the gossip queues are never empty. Exists for COMBINED_PIGGYBACK: with this defect every message
+    carries names and metadata as nested arrays of numbers. A Ping then has nine kilobytes, and such messages delay each other at
+    the relay.
+    """
+
+    space = sim.Space(
+        name="message_size",
+        numbers={
+            "peers": range(3, 8),
+            "latency_ms": range(20, 151, 10),
+            "loss_ppm": range(0, 100_001, 10_000),
+            "names": range(1, 9),
+        },
+        build=_talkative,
+        assertions=(
+            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
+            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
+        ),
+    )
+    budget = 30
+
+
+class MeshUnderFaults(sim.SimulationMachine):
+    """No peer flaps while its probes succeed, whatever faults hit links and peers. After the faults all peers agree on every state.
+
+    Each example injects partitions, loss, latency and kills. Then all faults end, killed peers restart, and twenty seconds pass. A
+    peer believes a Dead rumour at once. So a peer that was cut off for longer than a suspicion timeout can spread false deaths.
+    `no_dead_when_probes_ok` is therefore asserted only in `MeshUnderShortFaults`. Also exists for UNORDERED_MEMBERS: two runs of
+    one example in one process must give the same bytes.
+    """
+
+    scenarios = swim_meshes(peers=sim.ints(3, 6), latency_ms=sim.ints(10, 150), loss_ppm=sim.ints(0, 30_000))
+    faults = sim.swarm(
+        sim.PARTITION, sim.HEAL, sim.LOSS_BURST, sim.LATENCY_SPIKE, sim.PEER_KILL, sim.PEER_RESURRECT, events=None
+    )
+    assertions = (
+        NoFlapWhileProbesOk.each_peer(),
+        ConvergenceAfter.in_quiet_phase(within_ms=20_000),
+    )
+    quiet_ms = 20_000
+    max_duration_ms = 10_000
+    max_steps = 15
+    budget = 60
+
+
+class MeshUnderShortFaults(sim.SimulationMachine):
+    """Link faults that are shorter than the suspicion timeout cause no flap and no false death.
+
+    The faults are bursts of loss and spikes of latency of at most 1.5 seconds. The suspicion timeout is 5 seconds.
+    """
+
+    scenarios = swim_meshes(
+        peers=sim.ints(3, 6), latency_ms=sim.ints(10, 100), loss_ppm=sim.ints(0, 20_000), suspicion_timeout_ms=5_000
+    )
+    faults = sim.swarm(
+        sim.LOSS_BURST, sim.LATENCY_SPIKE, duration_ms=sim.ints(100, 1_500), factor_x100=sim.ints(150, 600), events=None
+    )
+    assertions = (
+        NoFlapWhileProbesOk.each_peer(),
+        NoDeadWhenProbesOk.each_peer(),
+    )
+    quiet_ms = 6_000
+    max_duration_ms = 8_000
+    max_steps = 15
+    budget = 60
+
+
+TestConvergence = Convergence.TestCase
+TestMessageSize = MessageSize.TestCase
+TestMeshUnderFaults = MeshUnderFaults.TestCase
+TestMeshUnderShortFaults = MeshUnderShortFaults.TestCase

@@ -1,0 +1,144 @@
+"""Detection of real deaths: the upper bound, and the average time."""
+
+from collections.abc import Iterator
+
+import pytest
+
+import simharness as sim
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.mutations import PeerKill
+from simharness.model.units import NS_PER_MS
+from simharness.properties.spaces import Numbers
+from simharness.properties.topologies import peer_ids
+from simharness.registry import KINDS
+from simharness.run import simulate
+from simharness.systems.swim.assertions import PeerDetectedDeadWithin as Detected
+from simharness.systems.swim.checks import asked_before_dead
+from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
+
+_INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 500, 600, 2_000
+
+
+def _detected(facts: Facts) -> Iterator[Assertion]:
+    """Require that all other peers detect every kill before the end."""
+    for mutation in facts.mutations:
+        if isinstance(mutation, PeerKill):
+            yield Detected(peer=mutation.peer, after_ns=mutation.at_ns, within_ns=facts.end_ns - mutation.at_ns)
+
+
+def _killed(numbers: Numbers) -> sim.Scenario:
+    peers, kill_ms = numbers["peers"], numbers["kill_ms"]
+    deadline_ms = kill_ms + dead_everywhere_ms(peers, _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS)
+    victim = peer_ids(peers)[numbers["victim"] % peers]
+    return swim_cluster(
+        numbers,
+        duration_ms=deadline_ms,
+        interval_ms=_INTERVAL_MS,
+        timeout_ms=_TIMEOUT_MS,
+        suspicion_ms=_SUSPICION_MS,
+        script=(PeerKill(at_ns=kill_ms * NS_PER_MS, peer=victim),),
+        snapshots_ms=(deadline_ms,),
+    )
+
+
+class KillDetect(sim.SpaceMachine):
+    """Every other peer holds a killed peer Dead after at most N probe rounds and twice the suspicion timeout.
+
+    The space has three to eight peers, up to 10 % loss, and round trips below the probe timeout. An observer probes the peer once
+    more before it declares it Dead. Exists for DEAD_WITHOUT_ASKING.
+    """
+
+    space = sim.Space(
+        name="kill_detect",
+        numbers={
+            "peers": range(3, 9),
+            "latency_ms": range(5, 101, 5),
+            "jitter_ms": range(0, 21, 5),
+            "loss_ppm": range(0, 100_001, 10_000),
+            "kill_ms": range(500, 5_001, 50),
+            "victim": range(8),
+        },
+        build=_killed,
+        assertions=(Template(_detected), asked_before_dead),
+    )
+    budget = 30
+
+
+def known_everywhere_ms(peers: int, interval_ms: int, timeout_ms: int, suspicion_ms: int) -> int:
+    """Return the latest time after a death at which all hold the peer Dead, if they started together and nothing is lost.
+
+    In each interval every member is probed by another. So the first probe fails after an interval and two probe timeouts, and the
+    first observer declares the peer Dead after a suspicion timeout. Gossip doubles the number of informed members in each interval,
+    and each one verifies the death before it passes it on.
+    """
+    return interval_ms + 2 * timeout_ms + suspicion_ms + (1 + peers.bit_length()) * (interval_ms + timeout_ms // 2)
+
+
+def _noticed(numbers: Numbers) -> sim.Scenario:
+    peers, kill_ms = numbers["peers"], numbers["kill_ms"]
+    victim = peer_ids(peers)[numbers["victim"] % peers]
+    deadline_ms = kill_ms + known_everywhere_ms(peers, 500, 200, _SUSPICION_MS)
+    return swim_cluster(
+        numbers,
+        duration_ms=deadline_ms,
+        timeout_ms=200,
+        suspicion_ms=_SUSPICION_MS,
+        script=(PeerKill(at_ns=kill_ms * NS_PER_MS, peer=victim),),
+        snapshots_ms=(deadline_ms,),
+    )
+
+
+class DetectionTime(sim.SpaceMachine):
+    """All members hold a dead peer Dead within a time that grows only with the logarithm of their number.
+
+    SWIM's paper (Das, Gupta, Motivala 2002) expects the first failed probe after e/(e-1) periods, because targets are random. Here
+    members that start together probe different targets, so it comes in the first period. `known_everywhere_ms` is the bound.
+    """
+
+    space = sim.Space(
+        name="detection_time",
+        numbers={
+            "peers": (*range(3, 13), 30, 60, 100),
+            "latency_ms": range(5, 81, 5),
+            "kill_ms": range(500, 6_001, 50),
+            "victim": range(100),
+        },
+        build=_noticed,
+        assertions=(Template(_detected),),
+    )
+    budget = 30
+
+
+TestKillDetect = KillDetect.TestCase
+TestDetectionTime = DetectionTime.TestCase
+
+PERIOD_MS = 500
+
+
+def periods_to_first_detection(scenario: sim.Scenario) -> int:
+    """Return the number of the period after the kill in which the dead peer is first probed. This probe is the first to fail."""
+    (kill,) = scenario.mutations
+    assert isinstance(kill, PeerKill)
+    for record in simulate(scenario, KINDS).records:
+        event = getattr(record, "event", {})
+        if (
+            event.get("kind") == "SwimProbeSent"
+            and event["target"] == kill.peer
+            and record.virtual_time_ns > kill.at_ns
+        ):
+            return -((kill.at_ns - record.virtual_time_ns) // (PERIOD_MS * NS_PER_MS))
+    raise AssertionError("nobody ever probes the dead peer")
+
+
+@pytest.mark.parametrize("peers", [3, 6, 20])
+def test_a_death_is_noticed_in_the_first_period(peers: int) -> None:
+    """In each period every member is probed by another. Random targets, as in SWIM's paper, need 1.58 periods on average."""
+    found = [
+        periods_to_first_detection(
+            DetectionTime.space.base({"peers": peers, "latency_ms": 20, "kill_ms": kill_ms, "victim": victim}, 0)
+        )
+        for victim in range(3)
+        for kill_ms in range(2_000, 3_000, 230)
+    ]
+    assert set(found) == {1}

@@ -1,0 +1,249 @@
+"""Recovery after a partition, a restart, a pause or a false death."""
+
+from collections.abc import Iterator
+
+import simharness as sim
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
+from simharness.model.units import NS_PER_MS
+from simharness.properties.spaces import Numbers
+from simharness.properties.topologies import peer_ids
+from simharness.systems.swim.assertions import ConvergenceAfter
+from simharness.systems.swim.assertions import DeadPeerResurrectsWithin as Resurrects
+from simharness.systems.swim.assertions import NameResolvesWithin as Resolves
+from simharness.systems.swim.checks import answered_is_not_accused, back_in_two_refutes, pause_is_excused
+from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
+
+_REPROBE_MS = 2_500
+"""The interval between probes of dead peers: five probe intervals."""
+
+_CUT_MS = 1_000
+
+
+def back_everywhere_ms(dead: int) -> int:
+    """Return how long it takes until no peer is held Dead any more, at up to 5 % loss.
+
+    Each observer probes its dead peers in turn, one in each interval. The bound allows for the loss of every second round trip.
+    """
+    return 2 * (dead + 1) * _REPROBE_MS
+
+
+def _cut(numbers: Numbers, **more: object) -> sim.Scenario:
+    """Partition the last `away` peers until both sides hold each other Dead, then heal."""
+    peers = numbers["peers"]
+    ids, away = peer_ids(peers), min(numbers["away"], peers - 1)
+    heal_ms = _CUT_MS + dead_everywhere_ms(peers)
+    duration_ms = heal_ms + back_everywhere_ms(max(away, peers - away))
+    cut = Partition(at_ns=_CUT_MS * NS_PER_MS, peers_a=ids[:-away], peers_b=ids[-away:])
+    return swim_cluster(
+        numbers,
+        duration_ms=duration_ms,
+        script=(cut, Heal(at_ns=heal_ms * NS_PER_MS)),
+        snapshots_ms=(heal_ms, *range(heal_ms + 1_000, duration_ms, 1_000), duration_ms),
+        **more,  # type: ignore[arg-type]  # keywords of the cluster
+    )
+
+
+def _after_heal(facts: Facts) -> Iterator[Assertion]:
+    """Require that all agree at some instant. Without loss, also require that no peer is held Dead at the end."""
+    peers = facts.peers("swim")
+    lossless = not facts.scenario.default_link.loss_prob_ppm
+    for mutation in facts.mutations:
+        if isinstance(mutation, Heal):
+            within_ns = facts.end_ns - mutation.at_ns
+            yield ConvergenceAfter(after_ns=mutation.at_ns, within_ns=within_ns, peers=peers)
+            for peer in peers if lossless else ():
+                yield Resurrects(peer=peer, after_ns=mutation.at_ns, within_ns=within_ns)
+
+
+class PartitionHeal(sim.SpaceMachine):
+    """After a partition in which both sides declared each other Dead, all peers hold each other Alive again.
+
+    Only the regular probes of dead peers can reconnect the two sides. The Ping carries the claim that the peer is Dead, and the Ack
+    carries its refutation.
+    """
+
+    space = sim.Space(
+        name="partition_heal",
+        numbers={
+            "peers": range(3, 8),
+            "latency_ms": range(5, 101, 5),
+            "loss_ppm": range(0, 50_001, 10_000),
+            "away": range(1, 4),
+        },
+        build=_cut,
+        assertions=(Template(_after_heal),),
+    )
+    budget = 30
+
+
+def _cut_with_names(numbers: Numbers) -> sim.Scenario:
+    return _cut(numbers, own=lambda peer: {"names": [f"service-{peer}"]})
+
+
+def _names_resolve(facts: Facts) -> Iterator[Assertion]:
+    """Require that every name resolves on every peer. Before the heal it resolves only at its owner."""
+    peers = facts.peers("swim")
+    last_ns = max((snapshot.at_ns for snapshot in facts.scenario.snapshots), default=0)
+    for mutation in facts.mutations:
+        if isinstance(mutation, Heal) and last_ns <= facts.end_ns:
+            for peer in peers:
+                yield Resolves(
+                    name=f"service-{peer}", observers=peers, from_ns=last_ns, within_ns=facts.end_ns - last_ns
+                )
+
+
+class NamesSurvive(sim.SpaceMachine):
+    """A name resolves on every peer again, once its owner, which was falsely declared Dead, is known to be alive.
+
+    The last snapshot is judged, so the name must also remain. Exists for FALSE_DEATH_ERASES_NAMES: the tombstone has priority over
+    the owner's registration, and the owner never registers again.
+    """
+
+    space = sim.Space(
+        name="names_survive",
+        numbers={
+            "peers": range(3, 7),
+            "latency_ms": range(5, 101, 5),
+            "loss_ppm": range(0, 50_001, 10_000),
+            "away": range(1, 3),
+        },
+        build=_cut_with_names,
+        assertions=(Template(_names_resolve),),
+    )
+    budget = 30
+
+
+_KILL_MS = 1_000
+
+
+def _restarted(numbers: Numbers) -> sim.Scenario:
+    peers = numbers["peers"]
+    victim = peer_ids(peers)[numbers["victim"] % peers]
+    back_ms = _KILL_MS + dead_everywhere_ms(peers)
+    duration_ms = back_ms + back_everywhere_ms(1)
+    return swim_cluster(
+        numbers,
+        duration_ms=duration_ms,
+        config={"initial_incarnation": numbers["incarnation"]},
+        script=(
+            PeerKill(at_ns=_KILL_MS * NS_PER_MS, peer=victim),
+            PeerResurrect(at_ns=back_ms * NS_PER_MS, peer=victim),
+        ),
+        snapshots_ms=(back_ms, duration_ms),
+    )
+
+
+def _after_restart(facts: Facts) -> Iterator[Assertion]:
+    for mutation in facts.mutations:
+        if isinstance(mutation, PeerResurrect):
+            within_ns = facts.end_ns - mutation.at_ns
+            yield Resurrects(peer=mutation.peer, after_ns=mutation.at_ns, within_ns=within_ns)
+
+
+class RestartRejoin(sim.SpaceMachine):
+    """A process that restarts without memory is Alive on every peer again after at most two refutations.
+
+    This holds for every earlier incarnation number up to the highest that can be refuted. Exists for ONE_STEP_REFUTE: if each
+    refutation only adds one to the number, a restarted peer needs as many rounds as its old number.
+    """
+
+    space = sim.Space(
+        name="restart_rejoin",
+        numbers={
+            "peers": range(3, 7),
+            "latency_ms": range(5, 101, 5),
+            "incarnation": (50, 0, 1, 2, 3, 10, 1_000, 2**62, 2**63 - 3),
+            "victim": range(6),
+        },
+        build=_restarted,
+        assertions=(Template(_after_restart), back_in_two_refutes),
+    )
+    budget = 30
+
+
+def _frozen(numbers: Numbers) -> sim.Scenario:
+    """Pause a peer. If `lost_ms` is not 0, another peer died this long before."""
+    ids, victim = peer_ids(numbers["peers"]), numbers["victim"]
+    asleep, lost = ids[victim % len(ids)], ids[(victim + 1) % len(ids)]
+    freeze_ms = numbers["freeze_ms"] + numbers["lost_ms"]
+    thaw_ms = freeze_ms + numbers["pause_ms"]
+    loss = (PeerKill(at_ns=numbers["freeze_ms"] * NS_PER_MS, peer=lost),) if numbers["lost_ms"] else ()
+    return swim_cluster(
+        numbers,
+        duration_ms=thaw_ms + 5_000,
+        script=(
+            *loss,
+            PeerKill(at_ns=freeze_ms * NS_PER_MS, peer=asleep),
+            PeerResurrect(at_ns=thaw_ms * NS_PER_MS, peer=asleep, preserve_state=True),
+        ),
+    )
+
+
+class PauseExcused(sim.SpaceMachine):
+    """A node that was paused during a probe does not suspect other peers because it missed their answers.
+
+    The Ack that arrived during the pause is lost, so the node repeats the probe. In most examples a suspicion is about to time out
+    when the pause begins. The node must then probe the suspect again before it declares it Dead. Exists for OWN_PAUSE_COUNTED,
+    where the time of the pause counts as waiting time and the open probe fails, and for TIMER_SURVIVES_PAUSE.
+    """
+
+    space = sim.Space(
+        name="pause_excused",
+        numbers={
+            "peers": range(2, 6),
+            "latency_ms": range(20, 201, 10),
+            "freeze_ms": range(500, 2_001, 10),
+            "pause_ms": range(300, 5_001, 100),
+            "victim": range(5),
+            "lost_ms": (0, *range(2_500, 3_901, 100)),
+        },
+        build=_frozen,
+        assertions=(pause_is_excused,),
+    )
+    budget = 40
+
+
+def _whispering(numbers: Numbers) -> sim.Scenario:
+    """Isolate the last peer until it suspects the others, let it send gossip for a moment, and isolate it again."""
+    ids = peer_ids(numbers["peers"])
+    heal_ms = _CUT_MS + numbers["cut_ms"]
+    again_ms = heal_ms + numbers["open_ms"]
+    cuts = [Partition(at_ns=at_ms * NS_PER_MS, peers_a=ids[:-1], peers_b=ids[-1:]) for at_ms in (_CUT_MS, again_ms)]
+    return swim_cluster(
+        numbers,
+        duration_ms=again_ms + 2_000,
+        timeout_ms=400,
+        suspicion_ms=6_000,
+        script=(cuts[0], Heal(at_ns=heal_ms * NS_PER_MS), cuts[1]),
+    )
+
+
+class RumoursSettled(sim.SpaceMachine):
+    """When a peer answers a probe, the prober drops all older suspicions about it and never spreads them.
+
+    The third of three peers is isolated, too briefly for a death, and suspects the others. It sends this suspicion to one of them
+    while that peer has an open probe of the other. Exists for CLAIM_SURVIVES_ACK: with this defect the suspicion survives the Ack
+    and goes out with the next Ping. It is believed if the answer to that Ping is late.
+    """
+
+    space = sim.Space(
+        name="rumours_settled",
+        numbers={
+            "peers": (3,),
+            "latency_ms": range(100, 191, 10),
+            "cut_ms": range(2_000, 4_001, 20),
+            "open_ms": range(200, 901, 25),
+        },
+        build=_whispering,
+        assertions=(answered_is_not_accused,),
+    )
+    budget = 60
+
+
+TestPartitionHeal = PartitionHeal.TestCase
+TestNamesSurvive = NamesSurvive.TestCase
+TestRestartRejoin = RestartRejoin.TestCase
+TestPauseExcused = PauseExcused.TestCase
+TestRumoursSettled = RumoursSettled.TestCase

@@ -1,0 +1,100 @@
+"""At a relay with limited egress no probe is delayed by gossip. Also tests what prevents the delay."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+import pytest
+
+import simharness as sim
+from simharness.checks.bounds import RelayQueueDepthBounded
+from simharness.model.links import RelayDecl
+from simharness.overrides import Overrides
+from simharness.properties import session_options
+from simharness.properties.session_options import Options
+from simharness.properties.spaces import Numbers
+from simharness.registry import KINDS
+from simharness.run import simulate
+from simharness.systems.swim.strategies import RELAY, behind, swim_cluster
+
+MAX_BYTES: Final = 4_096
+DEEPEST_BYTES: Final = 65_536
+
+
+def _talkative(numbers: Numbers) -> sim.Scenario:
+    def own(peer: str) -> Mapping[str, Any]:
+        return {
+            "names": [f"pp-stage-{peer}"],
+            "metadata": {"relay_url": "https://use1-1.relay.example.org./", "node_name": f"stage-{peer}"},
+        }
+
+    cluster = swim_cluster(numbers, duration_ms=15_000, timeout_ms=500, suspicion_ms=3_000, occupancy="wire", own=own)
+    relay = RelayDecl(
+        id=RELAY,
+        ingress_capacity_bps=100_000_000,
+        egress_capacity_bps_per_link=numbers["egress_each_bps"] * numbers["peers"],
+        queue_depth_bytes=524_288,
+    )
+    return behind(relay, cluster)
+
+
+class RelayHol(sim.SpaceMachine):
+    """At a relay with limited egress, no probe is late and the queue stays short, because no message exceeds 4,096 bytes.
+
+    Four to six peers exchange names and metadata through a relay with an egress of 7 to 9 kB a second for each peer. With less
+    egress, the names alone would delay a probe. The round trip is at most a third of the direct timeout, so only the queue can make
+    a probe late. Exists for COMBINED_PIGGYBACK: messages of seven kilobytes delay other probes, late probes cause more
+    messages, and the queue never drains.
+    """
+
+    space = sim.Space(
+        name="relay_hol",
+        numbers={
+            "peers": range(4, 7),
+            "latency_ms": range(10, 41, 10),
+            "jitter_ms": range(0, 6, 5),
+            "egress_each_bps": range(7_000, 9_001, 500),
+        },
+        build=_talkative,
+        assertions=(
+            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
+            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
+            RelayQueueDepthBounded(relay=RELAY, max_bytes=DEEPEST_BYTES),
+            sim.EventCount(event_kind="SwimProbeTimedOut", max=0),
+            sim.EventCount(event_kind="SwimTransition", max=0),
+        ),
+    )
+    budget = 20
+
+
+TestRelayHol = RelayHol.TestCase
+
+DEPLOYED = Options(seed=0, overrides=Overrides.parse(("COMBINED_PIGGYBACK",)))
+WIDE_BPS = 100_000_000
+
+
+def failed(verdicts: tuple[sim.Verdict, ...]) -> set[str]:
+    """Return the failed assertions: by message or event kind if there is one, else by assertion kind."""
+    names = (
+        verdict.parameters.get("message_kind") or verdict.parameters.get("event_kind") or verdict.kind
+        for verdict in verdicts
+        if verdict.outcome == "Fail"
+    )
+    return set(names)
+
+
+def widened(scenario: sim.Scenario) -> sim.Scenario:
+    """Return the scenario with a high egress capacity at the relay."""
+    relays = tuple(msgspec.structs.replace(relay, egress_capacity_bps_per_link=WIDE_BPS) for relay in scenario.relays)
+    return msgspec.structs.replace(scenario, relays=relays)
+
+
+@pytest.mark.parametrize("seed", [2, 3, 4, 7])  # in other scenarios of the space the relay is wide enough
+def test_late_probes_go_with_either_remedy(seed: int) -> None:
+    """Deployed messages make probes late behind the relay; a wide egress or bounded messages, each alone, do not (§1)."""
+    bounded = RelayHol.space.scenario(seed)
+    with session_options.using(DEPLOYED):
+        deployed = RelayHol.space.scenario(seed)
+    found = [failed(simulate(scenario, KINDS).verdicts) for scenario in (deployed, widened(deployed), bounded)]
+    assert {"Ping", "Ack", "relay_queue_depth_bounded", "SwimProbeTimedOut"} <= found[0]
+    assert found[1:] == [{"Ping", "Ack"}, set()]

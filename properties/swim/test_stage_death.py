@@ -1,0 +1,148 @@
+"""Stages whose worker process exits."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+import pytest
+
+import simharness as sim
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
+from simharness.model.host import PeerFacts
+from simharness.model.links import LinkPolicy
+from simharness.model.mutations import WorkerExit
+from simharness.model.scenario import MeshDecl, PeerDecl, SnapshotDecl
+from simharness.model.units import NS_PER_MS
+from simharness.properties.spaces import Numbers
+from simharness.properties.topologies import resolved_peer, use_kind
+from simharness.registry import KINDS
+from simharness.run import Run, simulate
+from simharness.systems.swim.assertions import (
+    ConvergenceAfter,
+    NameResolvesWithin,
+    PeerDetectedDeadWithin,
+    WorkerAliveThroughout,
+)
+from simharness.systems.swim.strategies import OWN_RELAY, behind
+
+_TICK_MS, _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 100, 1_000, 1_200, 4_000
+_ORCHESTRATOR: Final = "orchestrator"
+_NAMED_MS: Final = 10_000
+"""After this time every peer knows every name."""
+
+_SWIM: Final = {
+    "probe_interval_ns": _INTERVAL_MS * NS_PER_MS,
+    "probe_timeout_ns": _TIMEOUT_MS * NS_PER_MS,
+    "suspicion_timeout_ns": _SUSPICION_MS * NS_PER_MS,
+}
+
+
+def dead_everywhere_ms(peers: int) -> int:
+    """Return the latest time from an exit until all observers hold the stage Dead: a round for each peer and two suspicions."""
+    return peers * max(_INTERVAL_MS, 2 * _TIMEOUT_MS) + 2 * _SUSPICION_MS
+
+
+def _peer(kind: str, peer_id: str, raw: Mapping[str, Any], ids: tuple[str, ...]) -> PeerDecl:
+    """Return a peer whose configuration the kind has resolved, under the session's SWIM options."""
+    initial_state = "alive" if kind == "swim" else "cold"
+    facts = PeerFacts(id=peer_id, initial_state=initial_state, tick_period_ns=_TICK_MS * NS_PER_MS, peer_ids=ids)
+    return resolved_peer(use_kind(kind), raw, facts)
+
+
+def _dying(numbers: Numbers) -> sim.Scenario:
+    stages = tuple(f"stage-{place}" for place in range(numbers["peers"] - 1))
+    ids = (_ORCHESTRATOR, *stages)
+    exit_ms = numbers["exit_ms"]
+    end_ms = max(exit_ms, _NAMED_MS) + dead_everywhere_ms(len(ids))
+    policy = LinkPolicy(
+        latency_ns=numbers["latency_ms"] * NS_PER_MS,
+        jitter_stddev_ns=numbers["jitter_ms"] * NS_PER_MS,
+        loss_prob_ppm=0,
+        reorder_prob_ppm=0,
+        bandwidth_bps=25_000_000,
+        cold_dial_penalty_ns=200 * NS_PER_MS,
+        cache_warm_after_ns=200 * NS_PER_MS,
+        cache_invalidate_after_idle_ns=30_000 * NS_PER_MS,
+        occupancy="wire",
+    )
+    peers = [_peer("swim", _ORCHESTRATOR, _SWIM, ids)]
+    for stage in stages:
+        raw = {"name": f"pp-{stage}", "address": f"{stage}:7700", "node": _SWIM}
+        peers.append(_peer("stage", stage, raw, ids))
+    victim = stages[numbers["victim"] % len(stages)]
+    fault = WorkerExit(
+        at_ns=exit_ms * NS_PER_MS, peer=victim, reason="worker process exited", status_code=numbers["code"]
+    )
+    cluster = sim.Scenario(
+        name="dying",
+        seed=0,
+        duration_ns=end_ms * NS_PER_MS,
+        default_tick_period_ns=_TICK_MS * NS_PER_MS,
+        default_link=policy,
+        peers=tuple(peers),
+        meshes=(MeshDecl(),),
+        mutations=(fault,),
+        snapshots=tuple(SnapshotDecl(at_ns=at_ms * NS_PER_MS) for at_ms in range(1_000, end_ms + 1, 1_000)),
+    )
+    return behind(OWN_RELAY, cluster)
+
+
+def _observed(facts: Facts) -> Iterator[Assertion]:
+    """Require that the exit is recorded, that all others detect it, and that no other stage dies."""
+    for fault in facts.mutations:
+        if not isinstance(fault, WorkerExit):
+            continue
+        ids = facts.peers(None)
+        others = tuple(peer for peer in ids if peer != fault.peer)
+        within_ns = dead_everywhere_ms(len(ids)) * NS_PER_MS
+        yield PeerDetectedDeadWithin(peer=fault.peer, after_ns=fault.at_ns, within_ns=within_ns)
+        yield ConvergenceAfter(after_ns=fault.at_ns, within_ns=within_ns, peers=others)
+        yield sim.EventCount(event_kind="worker_exited", peer=fault.peer, min=1, max=1)
+        for stage in facts.peers("stage"):
+            yield sim.EventCount(event_kind="register_name", peer=stage, min=1, max=1)
+            if stage != fault.peer:
+                yield sim.EventCount(event_kind="worker_exited", peer=stage, max=0)
+                yield WorkerAliveThroughout(
+                    peer=stage, window_start_ns=_TICK_MS * NS_PER_MS, window_end_ns=facts.end_ns
+                )
+                yield NameResolvesWithin(
+                    name=f"pp-{stage}", observers=others, from_ns=0, within_ns=_NAMED_MS * NS_PER_MS
+                )
+
+
+class StageDeath(sim.SpaceMachine):
+    """A stage whose worker exits records this once and halts. All others declare it Dead in time; they and their names stay alive.
+
+    Two to four stages and their orchestrator use one relay. The exit comes at any time after the first second, before or
+    after convergence. The time limit is that of a killed peer: a round for each peer and two suspicion timeouts.
+    """
+
+    space = sim.Space(
+        name="stage_death",
+        numbers={
+            "peers": range(3, 6),
+            "latency_ms": range(20, 101, 20),
+            "jitter_ms": range(0, 16, 5),
+            "exit_ms": range(1_000, 20_001, 500),
+            "victim": range(4),
+            "code": range(3),
+        },
+        build=_dying,
+        assertions=(Template(_observed),),
+    )
+    budget = 25
+
+
+TestStageDeath = StageDeath.TestCase
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_without_the_exit_the_claim_is_broken(seed: int) -> None:
+    """In the same cluster without an exit, no exit is recorded and no stage is Dead, so the assertions fail."""
+    scenario = StageDeath.space.scenario(seed)
+    healthy = simulate(msgspec.structs.replace(scenario, mutations=()), KINDS)
+    judged = Run(scenario, healthy.records, healthy.termination)  # the run of one, judged as the other
+    outcomes = [(verdict.kind, verdict.outcome) for verdict in judged.verdicts]
+    assert ("peer_detected_dead_within", "Fail") in outcomes
+    assert [kind for kind, outcome in outcomes if outcome == "Fail"].count("event_count") == 1

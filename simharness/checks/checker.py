@@ -1,0 +1,163 @@
+"""The base class of all checkers. A checker is a state machine that reads records until its outcome is final (ruling V1).
+
+During a run, records arrive in the order of emission; afterwards, in file order. A checker must give the same outcome for both. The
+orders differ in two cases. A `CacheStateChange` may carry an earlier time (ruling V6). And a bundle keeps no order between a
+snapshot and an event of one instant. A checker therefore judges an instant only when it is over.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.snapshot_view import SnapshotView
+from simharness.model.assertions import Outcome
+from simharness.model.checks import Event  # noqa: TC001  # the router loads it anyway
+from simharness.model.errors import InputError
+
+Payload = dict[str, Any]
+Handler = Callable[[int, str | None, Payload, int], None]
+"""A function of time, host, event and the event's key."""
+
+
+WHOLE_STREAM: Final = -1
+"""The key of a mark that cites the whole event stream, because an expected event is missing."""
+
+
+class Subscription(NamedTuple):
+    """A subscription to the events of `kind` whose `field` is `value`.
+
+    The field `host_id` is that of the envelope. An empty field matches every event of the kind.
+    """
+
+    kind: str
+    field: str
+    value: str
+    handler: Handler
+
+
+class Board:
+    """Shared by the checkers of one evaluation: they report final outcomes here and request calls at given times."""
+
+    def __init__(self) -> None:
+        self.finals: list[int] = []
+        """Indices of decided assertions, in the order in which they were decided."""
+        self.wakes: list[tuple[int, int]] = []
+        """Requests `(time, index)` that the event router has not read yet."""
+        self.stale = False
+        """Whether a checker has changed its subscriptions."""
+        self.lines: list[Event] | None = None
+        """Every event so far. The router keeps them if a checker has set this to a list."""
+
+
+class Checker:
+    """The state of one assertion in one run. `Assertion.checker` creates it.
+
+    A subclass subscribes to events, and calls `conclude` as soon as no later record can change the outcome.
+
+    Example:
+        >>> class OverdraftChecker(sim.Checker):
+        ...     def subscriptions(self):
+        ...         return (sim.Subscription("Overdrawn", "", "", self.on_overdrawn),)
+        ...
+        ...     def on_overdrawn(self, at_ns, host, event, key):
+        ...         self.violated(sim.EvidenceRef(at_ns, "", key))
+        ...
+        ...     def on_end(self, end_ns, *, cut):
+        ...         self.conclude("Inconclusive" if cut else "Pass")
+    """
+
+    keeps_listening = False
+    """Whether the checker still needs records after its outcome is final, to improve the evidence."""
+
+    def __init__(self) -> None:
+        self._board, self._index = Board(), 0
+        self.outcome: Outcome | None = None
+        self.evidence: tuple[EvidenceRef, ...] = ()
+        self.note = ""
+        """An explanation of the outcome, where the cited records do not explain it."""
+        self.failing_index = -1
+        """Which record of the evidence is the failing one: -1 for the last, 0 for the first."""
+
+    def attach(self, board: Board, index: int) -> None:
+        """Join an evaluation as its assertion number `index`. What the constructor has requested moves to the shared board."""
+        board.wakes += [(at_ns, index) for at_ns, _ in self._board.wakes]
+        if self.outcome is not None:
+            board.finals.append(index)
+        if board.lines is None:
+            board.lines = self._board.lines
+        self._board, self._index = board, index
+
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        """Return the events that this checker reads. A later call may not add a kind: a run may have stopped building it."""
+        return ()
+
+    def snapshot_hosts(self) -> tuple[str, ...]:
+        """Return the hosts whose snapshots this checker reads."""
+        return ()
+
+    def awaited(self) -> str | None:
+        """Return the host whose first record this checker waits for."""
+        return None
+
+    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
+        """Handle a snapshot of one of the `snapshot_hosts`."""
+        raise NotImplementedError  # a subclass that asks for this call defines it
+
+    def on_presence(self, mark: EvidenceRef) -> None:
+        """Handle a record of the awaited host: its first one, and the others of that instant."""
+        raise NotImplementedError  # a subclass that asks for this call defines it
+
+    def on_passed(self, at_ns: int) -> None:
+        """Handle the end of the instant `at_ns`, which `wake` requested."""
+        raise NotImplementedError  # a subclass that asks for this call defines it
+
+    def on_end(self, _end_ns: int, *, cut: bool) -> None:
+        """Decide the outcome at the end of the run. Every instant up to `end_ns` is over.
+
+        A window that ends after the run is Inconclusive (ruling V2). So is a rule about the whole run if the run was `cut` short.
+        Checkers of whole runs override this method.
+        """
+        del cut
+        self.conclude("Inconclusive")
+
+    def wake(self, at_ns: int) -> None:
+        """Request a call of `on_passed(at_ns)`."""
+        self._board.wakes.append((at_ns, self._index))
+
+    def resubscribe(self) -> None:
+        """Make the router read the subscriptions again, from the next instant on."""
+        self._board.stale = True
+
+    def conclude(self, outcome: Outcome, *evidence: EvidenceRef) -> None:
+        """Make the outcome final."""
+        assert self.outcome is None
+        if outcome == "Fail" and not evidence:
+            rule = "concluded Fail without evidence; pass the EvidenceRef of the record that is responsible"
+            raise InputError(file=type(self).__qualname__, field="(checker)", rule=rule)
+        self.outcome, self.evidence = outcome, evidence
+        self._board.finals.append(self._index)
+        self.resubscribe()
+
+    def violated(self, mark: EvidenceRef) -> None:
+        """Fail because of the record `mark`. Of several violations in one instant, cite the one that sorts first."""
+        if self.outcome is None:
+            self.conclude("Fail", mark)
+        elif self.evidence and mark.at_ns == self.evidence[0].at_ns and mark < self.evidence[0]:
+            self.evidence = (mark,)
+
+
+def whole_stream(at_ns: int) -> EvidenceRef:
+    """Return the evidence for an event that is missing from the event stream at `at_ns`."""
+    return EvidenceRef(at_ns, "", WHOLE_STREAM)
+
+
+def mutation_of(event: Payload) -> Payload:
+    """Return the mutation in a `Mutation` event; empty for any other event."""
+    mutation = event.get("mutation")
+    return mutation if isinstance(mutation, dict) else {}
+
+
+def integer(event: Payload, field: str) -> int:
+    """Return an integer field of an event; 0 if a third-party host kind left it out."""
+    value = event.get(field)
+    return value if type(value) is int else 0

@@ -1,0 +1,111 @@
+"""Judges a run with code that a scenario file names as `module:name`, such as a check that a user wrote."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from simharness.checks.checker import Checker, whole_stream
+from simharness.checks.evidence_ref import EvidenceRef
+from simharness.model.assertions import Assertion
+from simharness.model.checks import CheckResult, Event, Trace
+from simharness.model.code_reference import reference_of
+from simharness.model.errors import InputError
+from simharness.model.safe_repr import describe_exception, shown
+from simharness.model.scenario import Scenario
+from simharness.model.side_effects import side_effects_limited
+from simharness.scenario.named_check import load_check
+
+_MAX_EVIDENCE = 32
+
+
+class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None):
+    """A reference to a user's code, with parameters. The code is not imported before a run is judged."""
+
+    kind: str
+    parameters: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return the checker of a function, or that of the subclass of `Assertion` that the reference names.
+
+        Raises:
+            InputError: If the code cannot be imported, or is neither of the two.
+        """
+        code = load_check(self.kind)
+        if not isinstance(code, type):
+            return _FunctionChecker(self, scenario)
+        assertion: Any = msgspec.convert(self.parameters, code)
+        checker: Checker = assertion.checker(scenario)
+        return checker
+
+
+def with_parameters(function: Callable[..., CheckResult], **parameters: Any) -> NamedCheck:
+    """Return a check with parameters, as `assertions` of a property take it: `with_parameters(linearizable, model="queue")`.
+
+    Raises:
+        TypeError: If a parameter is called `kind`. In a scenario file, that field names the check.
+    """
+    if "kind" in parameters:
+        raise TypeError(
+            f"the check {function.__name__} has a parameter `kind`, which names the check itself; rename it"
+        )
+    return NamedCheck(kind=reference_of(function), parameters=parameters)
+
+
+class _FunctionChecker(Checker):
+    """Calls the function with every event when the run is over. All such checkers share the events."""
+
+    def __init__(self, assertion: NamedCheck, scenario: Scenario) -> None:
+        super().__init__()
+        self._named, self._scenario = assertion, scenario
+        self.failing_index = 0
+        self._board.lines = []
+
+    @property
+    def _lines(self) -> list[Event]:
+        return self._board.lines or []
+
+    def on_end(self, end_ns: int, *, cut: bool) -> None:
+        """Judge the run.
+
+        Raises:
+            InputError: If the function raises or returns no `CheckResult`.
+        """
+        del cut
+        judged, broken = self._found()
+        if broken:
+            marks = [EvidenceRef(line.at_ns, "", line.number) for line in broken[:_MAX_EVIDENCE]]
+            self.conclude("Fail", *(marks or [whole_stream(end_ns)]))
+        else:
+            self.conclude("Pass" if judged else "Inconclusive")
+
+    def _found(self) -> CheckResult:
+        reference = self._named.kind
+        function: Any = load_check(reference)
+        try:
+            with side_effects_limited():
+                found: Any = function(Trace(self._scenario, list(self._lines)), **self._named.parameters)
+        except (InputError, KeyboardInterrupt):
+            raise
+        except BaseException as error:  # `SystemExit` included: a check must not end the command
+            raise InputError(file=reference, field="(check)", rule=f"raised {describe_exception(error)}") from error
+        if not self._is_finding(found):
+            rule = f"returned {shown(found)}; a check returns CheckResult(checked, violations), with events of the run"
+            if isinstance(getattr(found, "violations", None), CheckResult):
+                rule = "returned a CheckResult inside a CheckResult; write `return sim.unique_per_key(...)`"
+            raise InputError(file=reference, field="(check)", rule=rule)
+        return CheckResult(*found)
+
+    def _is_finding(self, found: Any) -> bool:
+        """Tell whether a check returned a `CheckResult` whose lines are lines of this run."""
+        if not isinstance(found, CheckResult):
+            return False
+        judged: Any = found.checked
+        broken: Any = found.violations
+        own = {line.number: line for line in self._lines} if broken else {}
+        whole = type(judged) is int and judged >= 0
+        return (
+            whole
+            and isinstance(broken, Sequence)
+            and all(isinstance(line, Event) and own.get(line.number) == line for line in broken)
+        )

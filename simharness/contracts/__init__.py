@@ -1,1 +1,0 @@
-"""Data types and Protocols that the components share (§3.2). They contain no implementation."""

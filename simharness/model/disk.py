@@ -1,0 +1,135 @@
+"""The disk of one machine (ruling K3): a flat directory that loses unsynced data when power is lost.
+
+Changes are visible at once and durable later: the content of a file after `sync`, names after `sync_dir`.
+"""
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from errno import ENOSPC
+from typing import Final, Protocol
+
+from simharness.model.units import NS_PER_MS
+
+NAME_RULE: Final = "a file name is 1 to 128 characters of A-Z a-z 0-9 . _ - and does not start with a dot"
+_NAME: Final = re.compile(r"(?!\.)[A-Za-z0-9._-]{1,128}")
+
+TEMPORARY_SUFFIX: Final = ".tmp"
+"""The suffix of the temporary file that `write_atomically` writes first. A loss of power may leave such a file behind."""
+
+
+class DiskError(OSError):
+    """An operation on a disk was refused. Code that does not import simharness can catch the built-in base classes."""
+
+
+class NoSuchNameError(DiskError, FileNotFoundError):
+    """The directory does not hold the name."""
+
+
+class NameTakenError(DiskError, FileExistsError):
+    """The directory holds the name already."""
+
+
+class DiskFullError(DiskError):
+    """The disk is full (`disk_full`)."""
+
+    def __init__(self) -> None:
+        super().__init__(ENOSPC, "No space left on device")
+
+
+class PowerLostError(BaseException):
+    """The machine loses its power during a change of its disk (`disk_crash`). Code of a host must not catch it."""
+
+
+class Disk(Protocol):
+    """A flat directory: names of files, each with its bytes; several names may be links to one file.
+
+    Every method raises ValueError for a name that breaks `NAME_RULE`, and `NoSuchNameError` for a missing file.
+    """
+
+    @property
+    def epoch(self) -> int:
+        """How many times power was lost."""
+
+    def list(self) -> tuple[str, ...]:
+        """Return every name, sorted."""
+
+    def read(self, name: str) -> bytes:
+        """Return the content of a file."""
+
+    def write(self, name: str, data: bytes, *, append: bool = False) -> None:
+        """Replace the content of a file, or add to its end; a missing file is created."""
+
+    def sync(self, name: str) -> None:
+        """Make the content of a file durable, under all its names."""
+
+    def sync_dir(self) -> None:
+        """Make the directory durable: which names there are, and which file each means."""
+
+    def link(self, name: str, new: str) -> None:
+        """Give a file a second name.
+
+        Raises:
+            NameTakenError: If a file of that name exists. If several processes try, exactly one succeeds.
+        """
+
+    def rename(self, name: str, new: str) -> None:
+        """Rename a file and replace any file with the new name. Nothing happens if both names mean the same file."""
+
+    def unlink(self, name: str) -> None:
+        """Remove a name. The file is deleted with its last name."""
+
+
+class CrashableDisk(Disk, Protocol):
+    """A disk that can lose power. Each machine of a run has one."""
+
+    before_change: Callable[[str], None]
+    """Called before each change, with the name of the method. It may raise, and then nothing changes."""
+
+    def power_cut(self, survive_ppm: int = 0, draw: Callable[[str], int] | None = None, *, kept_ppm: int = 0) -> None:
+        """Discard all changes that are not durable, and increment the epoch.
+
+        Args:
+            kept_ppm: The share of the unsynced bytes of each file that is kept, from their start.
+            survive_ppm: The share of changed directory entries that survive without having been synced.
+            draw: Returns the number in [0, 1_000_000) of a directory entry, given its name. It is called for the changed entries,
+                in the order of their names, and only if `survive_ppm` is not 0. An entry survives if its number is below
+                `survive_ppm`.
+        """
+
+
+def check_name(name: str) -> None:
+    """Check a file name.
+
+    Raises:
+        ValueError: If `name` breaks `NAME_RULE`.
+    """
+    if _NAME.fullmatch(name) is None:
+        raise ValueError(f"{NAME_RULE}: {name!r}")
+
+
+def write_atomically(disk: Disk, name: str, data: bytes) -> None:
+    """Replace a file atomically and durably. After a loss of power it holds its old content or all of `data`.
+
+    A leftover temporary file is removed and never written to, because it may be a hard link to the file itself.
+    """
+    temporary = name + TEMPORARY_SUFFIX
+    with suppress(NoSuchNameError):
+        disk.unlink(temporary)
+    disk.write(temporary, data)
+    disk.sync(temporary)
+    disk.rename(temporary, name)
+    disk.sync_dir()
+
+
+def append(disk: Disk, name: str, data: bytes) -> None:
+    """Append to a file, or create it. The data is durable only after `sync`, and for a new file also `sync_dir`."""
+    disk.write(name, data, append=True)
+
+
+def interrupted_call_note(peer: str, at_ns: int) -> str:
+    """Return what the report of a failure says if a fault of a disk has crashed a host before."""
+    return (
+        f"a disk fault crashed {peer} during a call at {at_ns // NS_PER_MS} ms. The call returned no events or messages, "
+        "but its writes may be on the disk. Record in `start` what the host recovers, or `yield` each event when it is true"
+    )

@@ -1,0 +1,61 @@
+"""Structured errors. The command line turns them into exit codes; users never see a traceback."""
+
+from collections.abc import Iterable
+from copyreg import __newobj__  # type: ignore[attr-defined]  # it is in no stub
+from typing import Any, NamedTuple
+
+from simharness.model.safe_repr import printable
+
+
+class SimharnessError(Exception):
+    """Root of every error that is meant for a user."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Copy the attributes to another process without a call of the constructor, which takes other arguments."""
+        return __newobj__, (type(self), *self.args), self.__dict__
+
+
+class Problem(NamedTuple):
+    """One mistake in an input file: its place and the rule that it breaks (§8.2). Every field is one line."""
+
+    file: str
+    field: str
+    rule: str
+
+    def __str__(self) -> str:
+        """Return the three-line form of ruling L12."""
+        return f"file: {printable(self.file)}\nfield: {printable(self.field)}\nrule: {printable(self.rule)}"
+
+
+class RefusedError(SimharnessError):
+    """Some input was refused; exit code 2. Holds every independent mistake (ruling L17), each in three lines."""
+
+    def __init__(self, problems: Iterable[Problem]) -> None:
+        self.problems = tuple(problems)
+        assert self.problems, "a refusal names at least one rule"
+        super().__init__("\n\n".join(map(str, self.problems)))
+
+
+class ScenarioError(RefusedError):
+    """A scenario file was refused."""
+
+
+class InputError(RefusedError):
+    """An argument, or a file other than a scenario, was refused."""
+
+    def __init__(self, *, file: str, field: str, rule: str) -> None:
+        self.problem = Problem(file, field, rule)
+        super().__init__((self.problem,))
+
+
+class EngineAbort(SimharnessError):  # noqa: N818  # the specification uses this name (§6A.3)
+    """The run was aborted because an action, a timer or a host broke a rule of §4. Exit code 4.
+
+    `rule` is a stable short name such as `unknown-action`; `detail` names the host, the time and the observed values.
+    """
+
+    def __init__(self, *, rule: str, detail: str, host_id: str | None = None, at_ns: int | None = None) -> None:
+        self.rule, self.detail, self.host_id, self.at_ns = rule, detail, host_id, at_ns
+        where = "" if host_id is None else f" host {host_id}"
+        when = "" if at_ns is None else f" at {at_ns} ns"
+        super().__init__(f"EngineAbort::{rule}:{where}{when}: {detail}")

@@ -1,0 +1,313 @@
+"""The closed set of mutations (§5.5). Kinds are snake_case in TOML and in the bundle."""
+
+from typing import Any, Final, get_args
+
+import msgspec
+
+from simharness.model.links import LinkPolicy, LinkRef
+
+
+class _Mutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
+    at_ns: int
+
+
+class Partition(_Mutation, frozen=True, kw_only=True, tag="partition"):
+    """Cut every host pair between the two groups, both ways, relayed routes included (§5.5, rulings N13, N15)."""
+
+    peers_a: tuple[str, ...]
+    peers_b: tuple[str, ...]
+
+
+class Heal(_Mutation, frozen=True, kw_only=True, tag="heal"):
+    """Clear the whole active partition set (§5.5)."""
+
+
+class LatencySpike(_Mutation, frozen=True, kw_only=True, tag="latency_spike"):
+    """Multiply latency plus jitter on the named legs by factor_x100 / 100 in [at, at + duration) (§5.5)."""
+
+    links: tuple[LinkRef, ...]
+    factor_x100: int
+    duration_ns: int
+
+
+class LossBurst(_Mutation, frozen=True, kw_only=True, tag="loss_burst"):
+    """Override the loss probability of the named legs in [at, at + duration) (§5.5)."""
+
+    links: tuple[LinkRef, ...]
+    prob_ppm: int
+    duration_ns: int
+
+    def changed(self, policy: LinkPolicy) -> LinkPolicy:
+        """Return the policy of a link while this mutation is active."""
+        return msgspec.structs.replace(policy, loss_prob_ppm=self.prob_ppm)
+
+
+class BandwidthDrop(_Mutation, frozen=True, kw_only=True, tag="bandwidth_drop"):
+    """Divide the bandwidth of the named legs by factor_x100 / 100 in [at, at + duration); never below one byte a second."""
+
+    links: tuple[LinkRef, ...]
+    factor_x100: int
+    duration_ns: int
+
+    def changed(self, policy: LinkPolicy) -> LinkPolicy:
+        """Return the policy of a link while this mutation is active."""
+        bandwidth_bps = max(1, policy.bandwidth_bps * 100 // max(1, self.factor_x100))
+        return msgspec.structs.replace(policy, bandwidth_bps=bandwidth_bps)
+
+
+class RelayBuffer(_Mutation, frozen=True, kw_only=True, tag="relay_buffer"):
+    """Impose a minimum delivery delay on the named legs in [at, at + duration) (§5.5)."""
+
+    links: tuple[LinkRef, ...]
+    floor_ns: int
+    duration_ns: int
+
+
+class PeerKill(_Mutation, frozen=True, kw_only=True, tag="peer_kill"):
+    """Kill a peer: its inbox and ticks stop, deliveries in flight to it are invalidated (§5.5)."""
+
+    peer: str
+    keep_in_flight: bool | None = None
+    """Do not invalidate them. Those that arrive after a restart reach the new process."""
+
+
+class PeerResurrect(_Mutation, frozen=True, kw_only=True, tag="peer_resurrect"):
+    """Restart a peer, with its old instance or with a fresh one (§5.5)."""
+
+    peer: str
+    preserve_state: bool = False
+
+
+class WorkerExit(_Mutation, frozen=True, kw_only=True, tag="worker_exit"):
+    """Deliver a `WorkerExit` envelope to a peer, synchronously (§6A.3)."""
+
+    peer: str
+    reason: str
+    status_code: int | None = None
+    signal: int | None = None
+
+
+class RelayKill(_Mutation, frozen=True, kw_only=True, tag="relay_kill"):
+    """Stop a relay. Messages in its queues or on their way to it are lost (§5.5, ruling R6)."""
+
+    relay: str
+
+
+class RelayBoot(_Mutation, frozen=True, kw_only=True, tag="relay_boot"):
+    """Restart a relay, with a cold-start penalty. On a running relay only the penalty applies again (ruling R8)."""
+
+    relay: str
+
+
+class RelayCapacityChange(_Mutation, frozen=True, kw_only=True, tag="relay_capacity_change"):
+    """Replace any subset of a relay's three policy fields for sends from now on (§5.5, ruling R9)."""
+
+    relay: str
+    ingress_capacity_bps: int | None = None
+    egress_capacity_bps_per_link: int | None = None
+    queue_depth_bytes: int | None = None
+
+
+class RelayPeerConnDown(
+    _Mutation, frozen=True, kw_only=True, tag="relay_peer_conn_down", rename={"source": "from", "target": "to"}
+):
+    """Refuse sends of one ordered host pair at a relay for `duration_ns`; 0 means permanently."""
+
+    relay: str
+    source: str
+    target: str
+    duration_ns: int = 0
+
+
+class PeerPause(_Mutation, frozen=True, kw_only=True, tag="peer_pause"):
+    """Freeze a process in [at, at + duration): it skips its ticks, and its messages wait until the pause ends (ruling K2)."""
+
+    peer: str
+    duration_ns: int
+    last_sender_first: bool | None = None
+    """Then the messages of the peer that sent last are read first. A process may read its connections in any order."""
+
+
+class PeerSlow(_Mutation, frozen=True, kw_only=True, tag="peer_slow"):
+    """Slow a peer's local work down by factor_x100 / 100 in [at, at + duration), as its kind understands it (ruling K2)."""
+
+    peer: str
+    factor_x100: int
+    duration_ns: int
+
+
+class ProcessExit(_Mutation, frozen=True, kw_only=True, tag="process_exit"):
+    """End the process of a peer at once; its machine keeps running (ruling M8)."""
+
+    peer: str
+
+
+class ProcessSignal(_Mutation, frozen=True, kw_only=True, tag="process_signal"):
+    """Send SIGTERM to the process of a peer (ruling M8)."""
+
+    peer: str
+
+
+class ClockOffset(_Mutation, frozen=True, kw_only=True, tag="clock_offset"):
+    """Set a peer's wall clock to virtual time plus `offset_ns`, which may be negative (rulings K2, M3)."""
+
+    peer: str
+    offset_ns: int
+
+
+class ClockDrift(_Mutation, frozen=True, kw_only=True, tag="clock_drift"):
+    """Let a peer's wall clock gain `drift_ppm` on virtual time from now on, or lose if negative; 0 stops it (rulings K2, M3)."""
+
+    peer: str
+    drift_ppm: int
+
+
+class DuplicateBurst(_Mutation, frozen=True, kw_only=True, tag="duplicate_burst"):
+    """Deliver a second copy of messages on the named legs, with this probability, in [at, at + duration) (ruling N24)."""
+
+    links: tuple[LinkRef, ...]
+    prob_ppm: int
+    duration_ns: int
+
+
+class OneWayCut(_Mutation, frozen=True, kw_only=True, tag="one_way_cut"):
+    """Cut every host pair from the first group to the second, relayed routes included; the other direction stays open."""
+
+    peers_a: tuple[str, ...]
+    peers_b: tuple[str, ...]
+
+
+class Restart(_Mutation, frozen=True, kw_only=True, tag="restart"):
+    """Restart peers one after another. Each loses its power for `down_ns`; the next one follows `gap_ns` after it is back.
+
+    Messages in flight are kept, so those that arrive late enough reach the new process.
+    """
+
+    peers: tuple[str, ...]
+    down_ns: int
+    gap_ns: int = 0
+
+    @property
+    def total_ns(self) -> int:
+        """The time from the first kill until the last peer is back."""
+        return len(self.peers) * (self.down_ns + self.gap_ns) - self.gap_ns
+
+    def steps(self) -> tuple["PeerKill | PeerResurrect", ...]:
+        """Return the kills and resurrections, in order."""
+        steps: list[PeerKill | PeerResurrect] = []
+        for place, peer in enumerate(self.peers):
+            at_ns = self.at_ns + place * (self.down_ns + self.gap_ns)
+            steps += [
+                PeerKill(at_ns=at_ns, peer=peer, keep_in_flight=True),
+                PeerResurrect(at_ns=at_ns + self.down_ns, peer=peer),
+            ]
+        return tuple(steps)
+
+
+class DiskCrash(_Mutation, frozen=True, kw_only=True, tag="disk_crash"):
+    """Cut the power of a peer just before its nth change of the disk in [at, at + duration); it restarts at the end of that time.
+
+    With `kept_ppm`, this share of the bytes that were written but not synced is kept: a torn write.
+    """
+
+    peer: str
+    nth: int
+    duration_ns: int
+    kept_ppm: int = 0
+
+
+class DiskFull(_Mutation, frozen=True, kw_only=True, tag="disk_full"):
+    """Refuse every write to a peer's disk in [at, at + duration).
+
+    A host that does not handle the error crashes, and restarts at the end of that time.
+    """
+
+    peer: str
+    duration_ns: int
+
+
+class MessageLoss(_Mutation, frozen=True, kw_only=True, tag="message_loss"):
+    """Lose every message of one kind that is sent in [at, at + duration)."""
+
+    message_kind: str
+    duration_ns: int
+
+
+class MessageDelay(_Mutation, frozen=True, kw_only=True, tag="message_delay"):
+    """Deliver every message of one kind that is sent in [at, at + duration) later, so that others overtake it."""
+
+    message_kind: str
+    delay_ns: int
+    duration_ns: int
+
+
+Mutation = (
+    Partition
+    | Heal
+    | LatencySpike
+    | LossBurst
+    | RelayBuffer
+    | PeerKill
+    | PeerResurrect
+    | WorkerExit
+    | RelayKill
+    | RelayBoot
+    | RelayCapacityChange
+    | RelayPeerConnDown
+    | PeerPause
+    | PeerSlow
+    | ProcessExit
+    | ProcessSignal
+    | ClockOffset
+    | ClockDrift
+    | DuplicateBurst
+    | BandwidthDrop
+    | OneWayCut
+    | Restart
+    | DiskCrash
+    | DiskFull
+    | MessageLoss
+    | MessageDelay
+)
+
+MUTATION_TYPES: Final[tuple[type[Mutation], ...]] = get_args(Mutation)
+
+PolicyMutation = LossBurst | BandwidthDrop
+"""A mutation that changes the policy of its links while it is active, by its method `changed`."""
+
+LinkMutation = LatencySpike | RelayBuffer | DuplicateBurst | PolicyMutation
+"""A mutation of links that lasts for a while."""
+
+AimedMutation = (
+    PeerKill
+    | PeerResurrect
+    | WorkerExit
+    | PeerPause
+    | PeerSlow
+    | ProcessExit
+    | ProcessSignal
+    | ClockOffset
+    | ClockDrift
+    | DiskCrash
+    | DiskFull
+)
+"""A mutation that is aimed at one peer."""
+
+AIMED_KINDS: Final = tuple(
+    [str(of.__struct_config__.tag) for of in get_args(AimedMutation) if of not in (ProcessExit, ProcessSignal)]
+)
+"""The kinds of `AimedMutation`, without `process_exit` and `process_signal`: only a kind that runs processes accepts those."""
+
+
+def kind_of(value: msgspec.Struct) -> str:
+    """Return the snake_case kind of a mutation or an assertion."""
+    tag = value.__struct_config__.tag
+    return tag if isinstance(tag, str) else str(value.kind)  # type: ignore[attr-defined]  # a check that a reference names
+
+
+def as_table(value: msgspec.Struct) -> dict[str, Any]:
+    """Return a mutation or an assertion as plain data: `at_ns` (if any), `kind`, then its parameters; None is omitted."""
+    plain: dict[str, Any] = {key: item for key, item in msgspec.to_builtins(value).items() if item is not None}
+    head = {key: plain.pop(key) for key in ("at_ns", "kind") if key in plain}
+    parameters = {} if value.__struct_config__.tag else plain.pop("parameters", {})  # a check has them in a table
+    return head | plain | parameters

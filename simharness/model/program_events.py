@@ -1,0 +1,72 @@
+"""The events that record what an unmodified program printed and logged, and how it ended."""
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from simharness.model.tagged_values import untagged
+
+PROGRAM_KIND: Final = "program"
+"""The kind of peers that run a program, and the table of their common settings."""
+PROGRAM_FAILED: Final = "ProgramFailed"
+"""The event of an error that no code of a program handles, of a deadlock, or of an exit with an error status."""
+PROGRAM_ERROR_TOLERATED: Final = "ProgramErrorTolerated"
+"""The same event for a failure that the setting `tolerate` names."""
+PROGRAM_WAITING: Final = "ProgramWaiting"
+"""The event at the end of a run that says where the threads and tasks of a program wait."""
+_MAX_FAILURES: Final = 3
+_MAX_TRACEBACK_LINES: Final = 30
+_MAX_WAITING_GROUPS: Final = 5
+
+
+def as_logged(kind_tag: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return an event as a check receives it: that of a program has its floats and other tagged values again."""
+    return untagged(event) if kind_tag == PROGRAM_KIND else event
+
+
+def program_output(event: Mapping[str, Any]) -> str | None:
+    """Return the text that a program printed or logged, or how it ended; None for other events."""
+    match event:
+        case {"kind": "ProgramPrinted", "text": str(text)}:
+            return text
+        case {"kind": "ProgramLogged", "level": level, "logger": logger, "text": text}:
+            return f"{level} {logger}: {text}"
+        case {"kind": "ProgramFailed", "error": error, "traceback": str(text)}:
+            return text.rstrip() or str(error)
+        case {"kind": "ProgramErrorTolerated", "signature": signature, "error": error}:
+            return f"(tolerated: {signature}) {error}"
+        case {"kind": "ProgramWaiting", "places": list(places)}:
+            return "\n".join(f"(waits at the end) {place}" for place in places)
+        case {"kind": "ProgramEnded", "status": status}:
+            return f"(ended with status {status})"
+        case {"kind": "ProgramEnded", "signal": signal}:
+            return f"(ended by signal {signal})"
+    return None
+
+
+def program_report(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> list[str]:
+    """Return the lines that explain a failed run of programs: the first failure of each signature, and where each program waits.
+
+    Args:
+        events: The events of the run, each with its peer.
+    """
+    failures: dict[str, list[str]] = {}
+    waiting: dict[tuple[str, ...], list[str]] = {}
+    for peer, event in events:
+        match event:
+            case {"kind": "ProgramFailed", "signature": str(signature)} if signature not in failures:
+                text = (program_output(event) or "").split("\n")
+                if len(text) > _MAX_TRACEBACK_LINES:
+                    text = [text[0], "  ...", *text[-_MAX_TRACEBACK_LINES:]]
+                if "tolerate" in event:
+                    text.append(f'(if this is expected, set tolerate = ["{event["tolerate"]}"] for the program)')
+                failures[signature] = [f"{peer} failed:", *[f"  {line}" for line in text]]
+            case {"kind": "ProgramWaiting", "places": list(places)}:
+                waiting.setdefault(tuple(map(str, places)), []).append(str(peer))
+    lines = [line for failure in [*failures.values()][:_MAX_FAILURES] for line in failure]
+    if more := [*failures][_MAX_FAILURES:]:
+        lines.append(f"other failures: {', '.join(more)}")
+    for lines_of_peers, peers in [*waiting.items()][:_MAX_WAITING_GROUPS]:
+        lines += [f"waiting in {', '.join(peers)} at the end:", *[f"  {line}" for line in lines_of_peers]]
+    if len(waiting) > _MAX_WAITING_GROUPS:
+        lines.append(f"and others: the events {PROGRAM_WAITING} of the run have all")
+    return lines

@@ -1,0 +1,92 @@
+"""The validated scenario (§8.1): the only input of a run."""
+
+from typing import Any, Literal
+
+import msgspec
+
+from simharness.model.assertions import Assertion
+from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
+from simharness.model.mutations import Mutation
+from simharness.model.triggers import Triggered
+
+MeshShape = Literal["full", "ring", "star", "chain"]
+
+
+class PeerDecl(msgspec.Struct, frozen=True, kw_only=True):
+    """One peer. `kind_config` is resolved: the kind's profile and defaults are filled in (ruling B5)."""
+
+    id: str
+    kind: str
+    initial_state: str
+    kind_config: dict[str, Any] = {}
+    tick_period_ns_override: int | None = None
+
+
+class MeshDecl(msgspec.Struct, frozen=True, kw_only=True):
+    """A group of direct links in one entry. `peers` None means every declared peer; in a star the first is the hub."""
+
+    peers: tuple[str, ...] | None = None
+    shape: MeshShape = "full"
+    overrides: LinkOverrides = LinkOverrides()
+
+
+class LinkDecl(msgspec.Struct, frozen=True, kw_only=True):
+    """One `[[links]]` entry: a directed edge, or a host pair routed `via` a relay."""
+
+    source: str
+    target: str
+    via: str | None = None
+    overrides: LinkOverrides = LinkOverrides()
+
+
+class SnapshotDecl(msgspec.Struct, frozen=True, kw_only=True):
+    """A request for one snapshot of every live host."""
+
+    at_ns: int
+
+
+class ShrinkLimits(msgspec.Struct, frozen=True, kw_only=True):
+    """The parts of a scenario that shrinking may remove (ruling K11). A run does not read it."""
+
+    faults: tuple[str, ...] | None = None
+    """The kinds of faults that may go; None for all."""
+    min_peers: int | None = None
+    """The fewest peers with which correct code passes; None if all peers stay."""
+
+
+class Scenario(msgspec.Struct, frozen=True, kw_only=True):
+    """A parsed, merged and validated scenario. Order of every tuple is file order, base before child."""
+
+    name: str
+    seed: int
+    duration_ns: int
+    early_terminate_on_all_assertions_resolved: bool = False
+    default_tick_period_ns: int = 0
+    """0 if no peer needs ticks, or if each peer has its own period."""
+    default_link: LinkPolicy
+    peers: tuple[PeerDecl, ...]
+    relays: tuple[RelayDecl, ...] = ()
+    meshes: tuple[MeshDecl, ...] = ()
+    links: tuple[LinkDecl, ...] = ()
+    mutations: tuple[Mutation, ...] = ()
+    triggered: tuple[Triggered, ...] = ()
+    """Mutations that wait for an event; in TOML they are listed with the other mutations."""
+    snapshots: tuple[SnapshotDecl, ...] = ()
+    assertions: tuple[Assertion, ...] = ()
+    shrink: ShrinkLimits = ShrinkLimits()
+
+    @property
+    def dials_can_fail(self) -> bool:
+        """Whether the dials of any link can fail (ruling N27)."""
+        overrides = [*[mesh.overrides for mesh in self.meshes], *[link.overrides for link in self.links]]
+        return self.default_link.dials_can_fail or any(one.over(self.default_link).dials_can_fail for one in overrides)
+
+    def tick_period_ns(self, peer: PeerDecl) -> int:
+        """Return the tick period of one declared peer."""
+        override = peer.tick_period_ns_override
+        return self.default_tick_period_ns if override is None else override
+
+
+def faults_of(scenario: Scenario) -> tuple[Mutation | Triggered, ...]:
+    """Return all mutations, then all that follow an event."""
+    return (*scenario.mutations, *scenario.triggered)

@@ -1,0 +1,109 @@
+"""The generator behind every random stream. `rng` gives streams their addresses."""
+
+from typing import Final
+
+from siphash24 import siphash24
+
+from simharness.model.native_integer import i64
+from simharness.model.units import U64_MAX
+
+
+def _all_bits(one: i64) -> i64:
+    return (one << 63 << 1) - 1
+
+
+_WRAP: Final[i64] = _all_bits(1)
+"""Cuts a word to 64 bits. Compiled words are signed and wrap by themselves: it is -1 there, and right shifts need a mask."""
+_LOW_32: Final = (1 << 32) - 1
+_LOW_45: Final = (1 << 45) - 1
+_KEY: Final = (0x0123456789ABCDEF).to_bytes(8, "little") + (0xFEDCBA9876543210).to_bytes(8, "little")
+
+
+def siphash(message: bytes, key: bytes = _KEY) -> int:
+    """Return SipHash-2-4 of `message` as an unsigned 64-bit integer (Aumasson and Bernstein 2012)."""
+    signed: int = siphash24(message, key=key).intdigest()
+    return signed & U64_MAX
+
+
+def _word(value: int) -> i64:
+    return i64(value >> 32) << 32 | i64(value & _LOW_32)
+
+
+def _upper_half(b: i64) -> int:
+    """Return the upper 32 bits of the draw from the second word of the state; see `Stream._next`."""
+    return ((b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9) >> 32) & _LOW_32
+
+
+class Stream:
+    """One xoshiro256** stream. Integers only; never seeded from anything but its address."""
+
+    __slots__ = ("_a", "_b", "_c", "_d")
+
+    def __init__(self, address: bytes = b"") -> None:  # `copy` and `pickle` call a compiled class without arguments
+        self.reset(address)
+
+    def reset(self, address: bytes) -> None:
+        """Begin again, as the stream of another address."""
+        self._a: i64 = _word(siphash(address))
+        self._b: i64 = _word(siphash(address + b"\x01"))
+        self._c: i64 = _word(siphash(address + b"\x02"))
+        self._d: i64 = _word(siphash(address + b"\x03"))
+        if not (self._a | self._b | self._c | self._d):
+            self._a = 1  # the all-zero state is a fixed point of the generator
+
+    @property
+    def state(self) -> tuple[int, int, int, int]:
+        """The four state words, for tests."""
+        return int(self._a) & U64_MAX, int(self._b) & U64_MAX, int(self._c) & U64_MAX, int(self._d) & U64_MAX
+
+    def _next(self) -> i64:
+        """Return a number whose lowest 64 bits are the next draw."""
+        b = self._b
+        c, d = self._c ^ self._a, self._d ^ b
+        self._a ^= d
+        self._b = b ^ c
+        self._c = c ^ ((b << 17) & _WRAP)
+        self._d = ((d << 45) | ((d >> 19) & _LOW_45)) & _WRAP
+        return b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9  # 9 times `5 b` rotated by 7
+
+    def u64(self) -> int:
+        """Draw 64 bits."""
+        return int(self._next()) & U64_MAX
+
+    def u32(self) -> int:
+        """Draw the upper 32 of 64 bits."""
+        return (self._next() >> 32) & _LOW_32
+
+    def halves(self) -> tuple[int, int]:
+        """Draw 64 bits; return the upper and the lower 32."""
+        word = self._next()
+        return (word >> 32) & _LOW_32, word & _LOW_32
+
+    def triple(self, first: int = 1, third: int = 1) -> tuple[int, int, int]:
+        """Draw `u32` three times, as each send on a link needs. One call keeps sends fast.
+
+        If `first` or `third` is 0, the caller does not need that value. It is then 0, and the stream advances all the same.
+        """
+        a, b = self._a, self._b
+        c, d = self._c ^ a, self._d ^ b
+        one = _upper_half(b) if first else 0
+        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
+        c, d = c ^ a, (((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)) ^ b
+        two = _upper_half(b)
+        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
+        c, d = c ^ a, (((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)) ^ b
+        self._a, self._b, self._c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
+        self._d = ((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)
+        return one, two, _upper_half(b) if third else 0
+
+    def below(self, bound: int) -> int:
+        """Draw an unbiased integer in [0, bound), 1 <= bound <= 2**32 (Lemire 2019: multiply, reject the short tail)."""
+        assert 1 <= bound <= 1 << 32
+        product = self.u32() * bound
+        low = product & _LOW_32
+        if low < bound:
+            threshold = (1 << 32) % bound
+            while low < threshold:
+                product = self.u32() * bound
+                low = product & _LOW_32
+        return product >> 32

@@ -1,0 +1,223 @@
+"""The simulated kernel of a program's machine: descriptors, their readiness, and pipes.
+
+Simulated descriptors have numbers that no real descriptor of the process can have, so both kinds can be used together.
+"""
+
+import errno
+import heapq
+import os
+from typing import Final
+
+from simharness.programs.net.stack import Stack
+from simharness.programs.net.stream import Endpoint  # noqa: TC001  # loaded anyway
+from simharness.programs.python.blocking import block, let_others_run, now_ns, wake
+
+FIRST_DESCRIPTOR: Final = 10_000
+
+READABLE: Final = 0x001
+URGENT: Final = 0x002
+WRITABLE: Final = 0x004
+FAILED: Final = 0x008
+HUNG_UP: Final = 0x010
+INVALID: Final = 0x020
+ENDED: Final = 0x2000
+"""Readiness flags of descriptors, with the values of EPOLLIN, EPOLLPRI, EPOLLOUT, EPOLLERR, EPOLLHUP, POLLNVAL, EPOLLRDHUP."""
+_ALWAYS_TOLD: Final = FAILED | HUNG_UP
+_PIPE_CAPACITY: Final = 65_536
+
+
+def failure(code: int) -> OSError:
+    """Return the error of a system call."""
+    return OSError(code, os.strerror(code))
+
+
+class OpenFile:
+    """An open file. One or several descriptors refer to it."""
+
+    def __init__(self) -> None:
+        self.references = 0
+        self.is_blocking = True
+
+    def is_quiet(self) -> bool:
+        """Tell quickly that a reader has nothing to learn from `readiness`. False if in doubt."""
+        return False
+
+    def readiness(self) -> int:
+        """Return the readiness flags of the file."""
+        raise NotImplementedError
+
+    def read(self, size: int) -> bytes:
+        """Return and remove up to `size` bytes. Call it only when the file is readable."""
+        del size
+        raise failure(errno.EBADF)
+
+    def write(self, data: memoryview) -> int:
+        """Write as much of `data` as fits, and return how much. Call it only when the file is writable."""
+        del data
+        raise failure(errno.EBADF)
+
+    def close(self) -> None:
+        """Release the file after its last descriptor was closed."""
+
+    def wait(self, events: int, timeout_ns: int | None) -> None:
+        """Wait until the file is ready for one of `events`, or has failed. A timeout of 0 does not wait.
+
+        Raises:
+            BlockingIOError: If it is not ready, and the timeout is 0.
+            TimeoutError: If it was not ready in time.
+        """
+
+        def is_ready() -> bool:
+            return bool(self.readiness() & (events | _ALWAYS_TOLD))
+
+        if is_ready():
+            return
+        if timeout_ns == 0:
+            let_others_run()
+            if is_ready():
+                return
+            raise failure(errno.EAGAIN)
+        if not block(is_ready, None if timeout_ns is None else now_ns() + timeout_ns):
+            raise TimeoutError("timed out")
+
+
+class Pipe:
+    """Bytes on their way from one open file to another."""
+
+    def __init__(self) -> None:
+        self.data = bytearray()
+        self.has_reader = self.has_writer = True
+
+    def reader_flags(self) -> int:
+        """Return the readiness flags of the reading end."""
+        return (READABLE if self.data else 0) | (0 if self.has_writer else HUNG_UP)
+
+    def writer_flags(self) -> int:
+        """Return the readiness flags of the writing end."""
+        return (WRITABLE if len(self.data) < _PIPE_CAPACITY else 0) | (0 if self.has_reader else FAILED)
+
+    def read(self, size: int) -> bytes:
+        """Return and remove up to `size` bytes."""
+        data = bytes(self.data[:size])
+        del self.data[:size]
+        wake()
+        return data
+
+    def write(self, data: memoryview) -> int:
+        """Write as much as fits, and return how much.
+
+        Raises:
+            BrokenPipeError: If the reading end is closed.
+        """
+        if not self.has_reader:
+            raise failure(errno.EPIPE)
+        taken = data[: _PIPE_CAPACITY - len(self.data)]
+        self.data += taken
+        wake()
+        return len(taken)
+
+
+class PipeEnd(OpenFile):
+    """One end of a pipe, or of a pair of connected sockets. Such a pair consists of two pipes."""
+
+    def __init__(self, source: Pipe | None, target: Pipe | None) -> None:
+        super().__init__()
+        self.source, self.target = source, target
+
+    def readiness(self) -> int:
+        """Return the readiness flags of this end."""
+        reading = 0 if self.source is None else self.source.reader_flags()
+        return reading | (0 if self.target is None else self.target.writer_flags())
+
+    def read(self, size: int) -> bytes:
+        """Return received bytes. An empty result means that the other end is closed."""
+        if self.source is None:
+            raise failure(errno.EBADF)
+        return self.source.read(size)
+
+    def write(self, data: memoryview) -> int:
+        """Send bytes."""
+        if self.target is None:
+            raise failure(errno.EBADF)
+        return self.target.write(data)
+
+    def finish(self) -> None:
+        """Close the writing direction."""
+        if self.target is not None:
+            self.target.has_writer = False
+            wake()
+
+    def close(self) -> None:
+        """Close both directions."""
+        if self.source is not None:
+            self.source.has_reader = False
+        self.finish()
+
+
+class Kernel:
+    """The simulated descriptors of the process, and its network."""
+
+    def __init__(self) -> None:
+        self.stack = Stack("localhost", ["localhost"])
+        self.is_installed = False
+        self.unix_ports: dict[str, Endpoint] = {}
+        """Address of each listening Unix domain socket, by path."""
+        self._files: dict[int, OpenFile] = {}
+        self._free: list[int] = []
+
+    def open(self, file: OpenFile) -> int:
+        """Return a new descriptor: the lowest free one, as on a real system."""
+        descriptor = heapq.heappop(self._free) if self._free else FIRST_DESCRIPTOR + len(self._files)
+        self._files[descriptor] = file
+        file.references += 1
+        return descriptor
+
+    def replace(self, descriptor: int, file: OpenFile) -> None:
+        """Make a simulated descriptor refer to another file (`os.dup2`). The descriptor is open, or was open before.
+
+        Raises:
+            OSError: EBADF, if there was no such descriptor.
+        """
+        file.references += 1
+        if descriptor in self._files:
+            self.close(descriptor)
+        if descriptor not in self._free:
+            file.references -= 1
+            raise failure(errno.EBADF)
+        self._free.remove(descriptor)
+        heapq.heapify(self._free)
+        self._files[descriptor] = file
+
+    def is_simulated(self, descriptor: int) -> bool:
+        """Return whether a number belongs to a simulated descriptor, open or closed."""
+        return descriptor >= FIRST_DESCRIPTOR
+
+    def find(self, descriptor: int) -> OpenFile | None:
+        """Return the file of a simulated descriptor, or None for a real descriptor.
+
+        Raises:
+            OSError: EBADF, if the simulated descriptor is not open.
+        """
+        file = self._files.get(descriptor)
+        if file is None and descriptor >= FIRST_DESCRIPTOR:
+            raise failure(errno.EBADF)
+        return file
+
+    def close(self, descriptor: int) -> None:
+        """Close a simulated descriptor.
+
+        Raises:
+            OSError: EBADF, if it is not open.
+        """
+        file = self._files.pop(descriptor, None)
+        if file is None:
+            raise failure(errno.EBADF)
+        heapq.heappush(self._free, descriptor)
+        file.references -= 1
+        if not file.references:
+            file.close()
+            wake()
+
+
+KERNEL: Final = Kernel()
+"""The kernel of this process. Each process is one machine."""

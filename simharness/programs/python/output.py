@@ -1,0 +1,210 @@
+"""Records the printed lines and the log records of a program as events."""
+
+import io
+import logging
+import numbers
+import re
+import sys
+import traceback
+from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from typing import Any, Final
+
+from simharness.model.tagged_values import OBJECT_TAG, tagged
+
+_ADDRESS: Final = re.compile(r"\b0x[0-9a-fA-F]{6,}\b")
+_HEX_NUMBER: Final = re.compile(r"0x[0-9a-fA-F]+")
+_OBJECT_TEXT: Final = re.compile(r"<.* at 0x\.\.\.>")
+_MIN_INTEGER: Final = -(2**63)
+_MAX_INTEGER: Final = 2**64 - 1
+
+
+class EventLog:
+    """Collects the events of a turn. Addresses and real paths are removed from texts, because they differ between equal runs."""
+
+    def __init__(self) -> None:
+        self._events: list[dict[str, Any]] = []
+        self._parts: dict[str, str] = {}  # incomplete lines, by stream
+        self._places = re.compile("(?!)")
+        self.directory = "/"
+        """The program's directory. Texts show it as a dot."""
+        self.is_closed = False
+        """Whether the run has ended. The program may still run."""
+
+    def add(self, kind: str, /, **fields: Any) -> None:
+        """Record one event, unless the run has ended."""
+        if not self.is_closed:
+            self.add_even_if_closed(kind, **fields)
+
+    def add_even_if_closed(self, kind: str, /, **fields: Any) -> None:
+        """Record one event."""
+        self._events.append({"kind": kind, **{name: self.plain(value) for name, value in fields.items()}})
+
+    def print(self, stream: str, text: str) -> None:
+        """Record each complete line."""
+        *lines, self._parts[stream] = (self._parts.get(stream, "") + text).split("\n")
+        for line in lines:
+            self.add("ProgramPrinted", stream=stream, text=self.text(line))
+
+    def finish_lines(self) -> None:
+        """Record printed text without a final line break."""
+        for stream in [stream for stream, part in self._parts.items() if part]:
+            self.print(stream, "\n")
+
+    def take(self) -> list[dict[str, Any]]:
+        """Return the events since the last call."""
+        events, self._events = self._events, []
+        return events
+
+    def remember_search_path(self) -> None:
+        """Shorten the paths of modules to the part below their search directory."""
+        places = sorted([*sys.path, sys.prefix, sys.base_prefix], key=len, reverse=True)
+        self._places = re.compile("|".join(re.escape(f"{place}/") for place in places if place))
+
+    def text(self, value: object) -> str:
+        """Return a text without addresses and real paths."""
+        text = str(value)
+        if "/" in text:
+            text = self._places.sub("", text.replace(self.directory, "."))
+        if "0x" in text:
+            text = _ADDRESS.sub("0x...", text)
+        return text.encode("utf-8", "backslashreplace").decode()
+
+    def plain(self, value: object) -> Any:
+        """Return a value that an event may contain. Numbers and times that JSON lacks get a tag; other objects become text."""
+        if value is None or isinstance(value, bool):
+            return value
+        if isinstance(value, str):
+            text = str.__str__(value)  # of a member of an enum, its value
+            return text if _HEX_NUMBER.fullmatch(text) else self.text(text)  # a number alone is an id, not an address
+        if isinstance(value, numbers.Integral) and _MIN_INTEGER <= int(value) <= _MAX_INTEGER:
+            return int(value)
+        if (table := tagged(value)) is not None:
+            return table
+        if isinstance(value, Mapping):
+            return {self.text(key): self.plain(item) for key, item in value.items()}
+        if isinstance(value, Sequence):
+            return [self.plain(item) for item in value]
+        if isinstance(value, AbstractSet):
+            return sorted((self.plain(item) for item in value), key=repr)
+        if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
+            return self.plain(value.tolist())
+        text = self.text(value)
+        return {OBJECT_TAG: text} if _OBJECT_TEXT.fullmatch(text) else text
+
+
+class LineWriter(io.TextIOBase):
+    """A standard stream that records each line as an event."""
+
+    encoding = "utf-8"
+    errors = "backslashreplace"
+
+    def __init__(self, log: EventLog, name: str, descriptor: int) -> None:
+        self._log, self.name, self._descriptor = log, name, descriptor
+        self.muted = False
+
+    def write(self, text: str) -> int:
+        """Record each complete line."""
+        if not self.muted:
+            self._log.print(self.name, text)
+        return len(text)
+
+    def writable(self) -> bool:
+        """Return True."""
+        return True
+
+    def fileno(self) -> int:
+        """Return the usual descriptor of the stream."""
+        return self._descriptor
+
+    @property
+    def buffer(self) -> "ByteWriter":
+        """The same stream for bytes."""
+        return ByteWriter(self)
+
+
+class ByteWriter(io.RawIOBase):
+    """The byte side of a standard stream."""
+
+    def __init__(self, lines: LineWriter) -> None:
+        self._lines = lines
+
+    def write(self, data: Any) -> int:
+        """Record the text of these bytes."""
+        self._lines.write(bytes(data).decode("utf-8", "backslashreplace"))
+        return len(data)
+
+    def writable(self) -> bool:
+        """Return True."""
+        return True
+
+
+def running_log_call() -> Mapping[str, Any]:
+    """Return the arguments of the call, such as `info`, that asks `isEnabledFor`. It is empty if other code asks."""
+    frame = sys._getframe(1)
+    while frame.f_back is not None and (
+        frame.f_code.co_name == "isEnabledFor" or frame.f_globals.get("__package__") == __package__
+    ):
+        frame = frame.f_back
+    return frame.f_locals if frame.f_globals is vars(logging) else {}
+
+
+def _is_event(message: object) -> bool:
+    return isinstance(message, Mapping) and isinstance(message.get("kind"), str)
+
+
+def watch_dropped_events(observe: Callable[[Any], object]) -> None:
+    """Call `observe` with each event that a logger drops, because of a level or a filter, or because it is disabled."""
+    is_enabled_for, passes = logging.Logger.isEnabledFor, logging.Logger.filter
+
+    def watched_is_enabled_for(logger: logging.Logger, level: int) -> bool:
+        is_enabled = is_enabled_for(logger, level)
+        if not is_enabled and _is_event(message := running_log_call().get("msg")):
+            observe(message)
+        return is_enabled
+
+    def watched_filter(logger: logging.Logger, record: logging.LogRecord) -> Any:
+        result = passes(logger, record)
+        if not result and _is_event(record.msg):
+            observe(record.msg)
+        return result
+
+    logging.Logger.isEnabledFor = watched_is_enabled_for  # type: ignore[method-assign,assignment]
+    logging.Logger.filter = watched_filter  # type: ignore[method-assign,assignment]
+
+
+def install(log: EventLog, directory: str) -> None:
+    """Record printed lines and log records as events.
+
+    Every record that a logger is enabled for becomes one event, whatever handlers the program uses. If a handler also writes it to
+    a standard stream, it is not recorded twice. A log record whose message is a dictionary with `kind` becomes an event of that
+    kind, whatever the level of its logger is.
+    """
+    log.directory = directory
+    streams = LineWriter(log, "stdout", 1), LineWriter(log, "stderr", 2)
+    sys.stdout = sys.__stdout__ = streams[0]  # type: ignore[assignment,misc]
+    sys.stderr = sys.__stderr__ = streams[1]  # type: ignore[assignment,misc]
+    original = logging.Logger.callHandlers
+
+    def add_event(message: Any) -> None:
+        log.add(message["kind"], **{str(name): value for name, value in message.items() if name != "kind"})
+
+    def call_handlers(self: logging.Logger, record: logging.LogRecord) -> None:
+        if _is_event(record.msg):
+            add_event(record.msg)
+        else:
+            text = record.getMessage()
+            if record.exc_info and record.exc_info[1] is not None:
+                text += "\n" + "".join(traceback.format_exception(record.exc_info[1])).rstrip()
+            log.add("ProgramLogged", level=record.levelname, logger=record.name, text=log.text(text))
+        before = [stream.muted for stream in streams]
+        for stream in streams:
+            stream.muted = True
+        try:
+            original(self, record)
+        finally:
+            for stream, muted in zip(streams, before, strict=True):
+                stream.muted = muted
+
+    logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign]
+    watch_dropped_events(add_event)

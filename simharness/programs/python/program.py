@@ -1,0 +1,205 @@
+"""Runs one program in a process that a template has forked."""
+
+import _random
+import asyncio
+import atexit
+import gc
+import importlib
+import inspect
+import os
+import runpy
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Iterable
+from types import FrameType
+from typing import Any, Final, NoReturn
+
+import msgspec
+
+from simharness.model.program_events import PROGRAM_WAITING
+from simharness.programs.net.stack import Stack
+from simharness.programs.process_protocol import Channel, DisconnectedError, Start, Waiting
+from simharness.programs.python import (
+    deadlocks,
+    debugger,
+    file_locks,
+    file_times,
+    files,
+    frames,
+    machine,
+    measuring,
+    networking,
+    object_hashes,
+    output,
+    randomness,
+    refusals,
+    signals,
+    unhandled,
+    waiters,
+)
+from simharness.programs.python.failures import Failures
+from simharness.programs.python.scheduler import STEADY_START_NS, ThreadScheduler
+from simharness.programs.python.turns import Surroundings
+
+_SIGNAL_STATUS: Final = 128
+"""By convention, a program that ends because of signal N exits with this status plus N."""
+
+
+class Program:
+    """One program on its simulated machine: the clock, network, files and other replaced parts."""
+
+    def __init__(
+        self,
+        scheduler: ThreadScheduler,
+        pretended: machine.Machine,
+        system_signals: signals.Signals,
+        source: randomness.SystemRandomness,
+    ) -> None:
+        self.randomness = source
+        self._scheduler, self._machine, self._signals = scheduler, pretended, system_signals
+        self._signals.end = self._end_by_signal
+        self.log = output.EventLog()
+        self._end_is_explained = False
+        """Whether the program has raised an error, or exits in its handler of a signal of the scenario."""
+        self._scenario_signals: set[int] = set()
+        self._failures = Failures(self.log)
+        self._surroundings: Surroundings
+        os._exit = self._exit
+
+    def run(self, channel: Channel) -> NoReturn:
+        """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""
+        start = msgspec.msgpack.decode(channel.receive(), type=Start)
+        object_hashes.start_program()
+        stack = Stack(start.peer, start.peers, self._scheduler.now_ns())
+        networking.install(stack)
+        self._surroundings = Surroundings(channel, stack, self.log, self._deliver_from_scenario)
+        self._scheduler.surroundings = self._surroundings
+        machine.set_up(self._machine, start)
+        self._signals.pid = self._machine.pid
+        files.FILES.copies = start.copies
+        file_locks.allow(start.directory)
+        file_times.FILE_TIMES.start(start.directory, lambda: self._surroundings.wall_ns)
+        self.randomness.reseed(start.seed)
+        if start.debug_at_ns is not None:
+            self._scheduler.breakpoint = start.debug_at_ns + STEADY_START_NS, self._debug
+        if start.thread_order == "drawn":
+            order = _random.Random(start.seed)
+            self._scheduler.draw = lambda count: order.getrandbits(32) % count
+        output.install(self.log, start.directory)
+        frames.set_entry(start.entry)
+        self._failures.tolerate = start.tolerate
+        unhandled.install(self._failures)
+        deadlocks.install()
+        self._surroundings.at_last_turn = self._inspect
+        self._surroundings.after_running_alone = lambda: unhandled.add_unread_errors(
+            self._failures, unhandled.all_futures(), is_killed=False
+        )
+        refusals.confine_peer(start.writable, channel, self.log.text, self._failures.add_error)
+        self._surroundings.begin_turn()
+        if start.coverage is not None:
+            self._surroundings.at_disconnect = measuring.measure(start.coverage)
+        try:
+            main = _load(start.entry)
+        except BaseException as error:  # the module can raise any exception, also `SystemExit`
+            channel.send(Waiting([], [], None, refused=_why_not_loaded(error)))
+            raise DisconnectedError from error
+        self._scheduler.stop_if_due()
+        self._end(self._run_to_end(main))
+
+    def _debug(self) -> None:
+        self._surroundings.debugged = True
+        debugger.stop_in_program()
+
+    def _run_to_end(self, main: Callable[[], Any]) -> int:
+        """Run the program, then the exit steps of Python. Return the exit status."""
+        status = self._guarded(main)
+        status = self._guarded(threading._shutdown) or status  # type: ignore[attr-defined]
+        return self._guarded(atexit._run_exitfuncs) or status
+
+    def _guarded(self, function: Callable[[], Any]) -> int:
+        try:
+            result = function()
+        except SystemExit as exit_:
+            self._excuse_exit_in_handler(frame for frame, _ in traceback.walk_tb(exit_.__traceback__))
+            if exit_.code is None or isinstance(exit_.code, int):
+                return exit_.code or 0
+            self.log.add("ProgramPrinted", stream="stderr", text=str(exit_.code))
+            return 1
+        except BaseException as error:  # noqa: BLE001  # a program that fails is an event, not an error of the run
+            self._failures.add_error(error)
+            self._end_is_explained = True
+            return 1
+        if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+            remedy = "Make the entry an `async def`, or a function that calls `asyncio.run`"
+            self._failures.add(
+                "never awaited", f"the entry returned {result.__qualname__}(), which never ran. {remedy}"
+            )
+            getattr(result, "close", lambda: None)()
+        return result if type(result) is int else 0
+
+    def _deliver_from_scenario(self, signum: int) -> None:
+        self._scenario_signals.add(signum)
+        self._signals.deliver(signum)
+
+    def _excuse_exit_in_handler(self, stack: Iterable[FrameType]) -> None:
+        self._end_is_explained |= not self._scenario_signals.isdisjoint(signals.handled_in(stack))
+
+    def _end(self, status: int) -> NoReturn:
+        gc.collect()  # as Python does at exit, so that the finalizers of cycles run
+        self.log.finish_lines()
+        self._exit(status)
+
+    def _exit(self, status: int) -> NoReturn:
+        """End the program immediately."""
+        self._excuse_exit_in_handler(frames.frames_of(sys._getframe()))
+        self._record_end("status", status, by_signal=status - _SIGNAL_STATUS)
+        self._surroundings.run_without_program()
+
+    def _end_by_signal(self, signum: int) -> NoReturn:
+        self._record_end("signal", signum, by_signal=signum)
+        self._surroundings.run_without_program()
+
+    def _record_end(self, kind: str, number: int, *, by_signal: int) -> None:
+        is_killed = by_signal in self._scenario_signals
+        if number and not is_killed and not self._end_is_explained:
+            self._failures.add(f"exit {kind} {number}", f"the program ended itself with {kind} {number}")
+        self._inspect("kill" if is_killed else "exit")
+        self.log.add("ProgramEnded", **{kind: number})
+
+    def _inspect(self, reason: str) -> bool:
+        """Record what only the end shows: unread errors and a deadlock. At the end of the run, also where the program waits.
+
+        Return whether the program must run on alone, to show whether it reads the errors that it holds (ruling PG7).
+        """
+        futures = unhandled.all_futures()
+        if reason != "end":
+            unhandled.add_unread_errors(self._failures, futures, is_killed=reason == "kill")
+        threads = waiters.threads_of(self._scheduler)
+        everyone = threads + waiters.tasks_of(futures)
+        is_idle = sum(thread.is_blocked for thread in threads) == max(len(threads), len(self._scheduler.waiting))
+        deadlocks.add_deadlock(self._failures, everyone, is_idle=is_idle)
+        if reason != "end":
+            return False
+        self.log.add(PROGRAM_WAITING, places=waiters.describe(everyone))
+        self._scheduler.breakpoint = None
+        self.log.is_closed = bool(unhandled.hold_unread_errors(self._failures, futures))
+        return self.log.is_closed
+
+
+def _load(entry: str) -> Callable[[], Any]:
+    """Return the function `module:attribute`, or one that runs `module` as `python -m` does."""
+    module, _, attributes = entry.partition(":")
+    if not attributes:
+        return lambda: runpy.run_module(module, run_name="__main__", alter_sys=True) and 0
+    function: Any = importlib.import_module(module)
+    for attribute in attributes.split("."):
+        function = getattr(function, attribute)
+    return (lambda: asyncio.run(function())) if inspect.iscoroutinefunction(function) else function
+
+
+def _why_not_loaded(error: BaseException) -> str:
+    """Return why a program could not be loaded, and where its import failed."""
+    stack = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith("<frozen")]
+    where = f" ({stack[-1].filename}, line {stack[-1].lineno})" if stack[-1].filename != __file__ else ""
+    return f"cannot be loaded: {type(error).__name__}: {error}{where}"

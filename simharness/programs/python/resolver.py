@@ -1,0 +1,153 @@
+"""Resolves names and addresses for a program: `getaddrinfo` and related functions. The host names are the peer ids."""
+
+import _socket as real
+from collections.abc import Callable
+from typing import Any, Final
+
+from simharness.programs.net.names import ANY, BROADCAST, LOOPBACK
+from simharness.programs.net.stream import Endpoint
+from simharness.programs.python.kernel import KERNEL
+
+_SERVICES: Final = {"ssh": 22, "smtp": 25, "domain": 53, "http": 80, "imap": 143, "https": 443}
+_PROTOCOLS: Final = {"icmp": 1, "tcp": 6, "udp": 17}
+_MAX_PORT: Final = 65_535
+
+
+_SAME: Final = {"::": ANY, "::1": LOOPBACK}
+"""IPv6 addresses and their IPv4 counterparts. Machines have IPv4 only; IPv6 sockets use mapped addresses (RFC 4291)."""
+_MAPPED: Final = "::ffff:"
+
+
+def as_ipv6(address: str) -> str:
+    """Return the IPv6 address that stands for an IPv4 address."""
+    return next((own for own, same in _SAME.items() if same == address), _MAPPED + address)
+
+
+def address_of(host: str | bytes) -> str:
+    """Return the IPv4 address of a peer id, `localhost` or an address.
+
+    Raises:
+        socket.gaierror: If no machine has this name.
+    """
+    name = host.decode() if isinstance(host, bytes | bytearray) else host
+    if name == "<broadcast>":
+        return BROADCAST
+    address = _SAME.get(name) or KERNEL.stack.names.resolve(name.removeprefix(_MAPPED))
+    if address is None:
+        raise real.gaierror(real.EAI_NONAME, f"Name or service not known: {name!r} is neither a peer id nor an address")
+    return address
+
+
+def endpoint(address: Any) -> Endpoint:
+    """Return the endpoint of an address, as `bind`, `connect` and `sendto` accept it: (host, port), for IPv6 with two more numbers.
+
+    Raises:
+        TypeError: If it is not such a pair.
+        OverflowError: If the port is out of range.
+    """
+    if not isinstance(address, tuple) or len(address) not in {2, 3, 4} or not isinstance(address[1], int):
+        raise TypeError(f"AF_INET address must be a pair (host, port), not {address!r:.80}")
+    host, port, *_ = address
+    if not 0 <= port <= _MAX_PORT:
+        raise OverflowError("port must be 0-65535.")
+    return Endpoint(address_of(host) if host else ANY, port)
+
+
+def _port_of(service: Any) -> int:
+    if service is None:
+        return 0
+    text = service.decode() if isinstance(service, bytes) else str(service)
+    if text in _SERVICES:
+        return _SERVICES[text]
+    if text.isascii() and text.isdigit():
+        return int(text)
+    raise real.gaierror(real.EAI_SERVICE, "Servname not supported for ai_socktype")
+
+
+def getaddrinfo(host: Any, port: Any, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0) -> list[Any]:  # noqa: A002
+    """Resolve a host and a service. The result is for IPv6 only if the family or the host asks for it."""
+    if family not in {real.AF_UNSPEC, real.AF_INET, real.AF_INET6}:
+        raise real.gaierror(real.EAI_FAMILY, "ai_family not supported")
+    is_ipv6 = family == real.AF_INET6 or (
+        host is not None and ":" in (host if isinstance(host, str) else host.decode())
+    )
+    unnamed = ANY if flags & real.AI_PASSIVE else LOOPBACK
+    address = unnamed if host is None else address_of(host)
+    kinds = ((int(real.SOCK_STREAM), 6), (int(real.SOCK_DGRAM), 17), (int(real.SOCK_RAW), 0))
+    target: tuple[Any, ...] = address, _port_of(port)
+    if is_ipv6:
+        target = as_ipv6(address), target[1], 0, 0
+    canonical = str(host) if flags & real.AI_CANONNAME else ""
+    return [
+        (int(real.AF_INET6 if is_ipv6 else real.AF_INET), kind, number or proto, canonical, target)
+        for kind, number in kinds
+        if type in {0, kind} and proto in {0, number}
+    ]
+
+
+def gethostname() -> str:
+    """Return the id of this peer."""
+    return KERNEL.stack.peer
+
+
+def gethostbyname_ex(host: str, /) -> tuple[str, list[str], list[str]]:
+    """Return name, aliases and addresses of a host."""
+    return host, [], [address_of(host)]
+
+
+def gethostbyaddr(host: str, /) -> tuple[str, list[str], list[str]]:
+    """Return name, aliases and addresses of the machine with an address.
+
+    Raises:
+        socket.herror: If no machine has the address.
+    """
+    address = address_of(host)
+    name = "localhost" if address == LOOPBACK else KERNEL.stack.names.peer_at.get(address)
+    if name is None:
+        raise real.herror(1, "Unknown host")
+    return name, [], [address]
+
+
+def getnameinfo(address: tuple[Any, ...], flags: int, /) -> tuple[str, str]:
+    """Return host name and service of an address."""
+    host = address_of(address[0])
+    names = KERNEL.stack.names.peer_at
+    return host if flags & real.NI_NUMERICHOST else names.get(host, host), str(address[1])
+
+
+def getservbyname(name: str, protocol: str = "tcp", /) -> int:
+    """Return the port of a well-known service."""
+    del protocol
+    if name not in _SERVICES:
+        raise OSError("service/proto not found")
+    return _SERVICES[name]
+
+
+def getservbyport(port: int, protocol: str = "tcp", /) -> str:
+    """Return the well-known service of a port."""
+    del protocol
+    for name, number in _SERVICES.items():
+        if number == port:
+            return name
+    raise OSError("port/proto not found")
+
+
+def getprotobyname(name: str, /) -> int:
+    """Return the number of a protocol."""
+    if name not in _PROTOCOLS:
+        raise OSError("protocol not found")
+    return _PROTOCOLS[name]
+
+
+def if_nameindex() -> list[tuple[int, str]]:
+    """Return the network interfaces."""
+    return [(1, "lo"), (2, "eth0")]
+
+
+def functions() -> dict[str, Callable[..., Any]]:
+    """Return the functions by their names in `_socket`."""
+    members = (
+        *(getaddrinfo, gethostname, gethostbyname_ex, gethostbyaddr, getnameinfo),
+        *(getservbyname, getservbyport, getprotobyname, if_nameindex),
+    )
+    return {function.__name__: function for function in members} | {"gethostbyname": address_of}

@@ -1,0 +1,338 @@
+"""Open sockets of a program: the state of each descriptor, on the simulated network."""
+
+import _socket as real
+import errno
+import os
+import stat
+from typing import Final, Self
+
+from simharness.programs.net.bound_ports import Binding, DatagramPort, Listener, PortTable
+from simharness.programs.net.names import ANY, BROADCAST, is_to_all
+from simharness.programs.net.stream import BUFFER, Connection, Endpoint, Phase
+from simharness.programs.python.blocking import wake
+from simharness.programs.python.kernel import (
+    ENDED,
+    FAILED,
+    HUNG_UP,
+    KERNEL,
+    READABLE,
+    WRITABLE,
+    OpenFile,
+    failure,
+)
+
+UNBOUND: Final = Endpoint(ANY, 0)
+_MAX_DATAGRAM: Final = 65_507
+_UNIX: Final = Endpoint("127.255.0.1", 0)
+"""Loopback address for sockets of the Unix domain. Other sockets do not use it."""
+
+
+class InternetSocket(OpenFile):
+    """Common parts of TCP and UDP sockets: a bound port and options."""
+
+    def __init__(self, ports: PortTable) -> None:
+        super().__init__()
+        self.stack = KERNEL.stack
+        self.family = int(real.AF_INET)
+        self.options: dict[tuple[int, int], int | bytes] = {}
+        self.shares_port = False
+        self.discards = False
+        """Whether closing resets the connection (SO_LINGER with 0 seconds)."""
+        self._ports = ports
+        self._binding: Binding | None = None
+
+    @property
+    def local(self) -> Endpoint:
+        """The socket's own address."""
+        return UNBOUND if self._binding is None else self._binding.local
+
+    @property
+    def remote(self) -> Endpoint:
+        """The address of the other side.
+
+        Raises:
+            OSError: ENOTCONN.
+        """
+        raise failure(errno.ENOTCONN)
+
+    def bind(self, local: Endpoint) -> None:
+        """Bind to a port.
+
+        Raises:
+            OSError: EINVAL, EADDRINUSE or EADDRNOTAVAIL.
+        """
+        if self._binding is not None:
+            raise failure(errno.EINVAL)
+        is_own = local.address in {ANY, self.stack.address} or local.address.startswith("127.")
+        if not is_own and not is_to_all(local.address):
+            raise failure(errno.EADDRNOTAVAIL)
+        self._binding = self._ports.bind(local, shared=self.shares_port)
+
+    def take_error(self) -> int:
+        """Return the pending errno and clear it (SO_ERROR)."""
+        return 0
+
+    def _bound(self) -> Endpoint:
+        if self._binding is None:
+            self.bind(UNBOUND)
+        return self.local
+
+    def close(self) -> None:
+        """Release the port."""
+        if self._binding is not None:
+            self._ports.release(self._binding)
+            self._binding = None
+
+
+class StreamSocket(InternetSocket):
+    """A TCP socket: new, listening or connected."""
+
+    def __init__(self, connection: Connection | None = None) -> None:
+        super().__init__(KERNEL.stack.tcp_ports)
+        self.connection = connection
+        self.listener: Listener | None = None
+        self._reads_no_more = False
+
+    @property
+    def local(self) -> Endpoint:
+        """The socket's own address."""
+        return super().local if self.connection is None else self.connection.local
+
+    @property
+    def remote(self) -> Endpoint:
+        """The address of the other side."""
+        if self.connection is None or self.connection.phase is not Phase.OPEN:
+            raise failure(errno.ENOTCONN)
+        return self.connection.remote
+
+    def is_quiet(self) -> bool:
+        """Tell whether the connection is idle, as most connections of a server are."""
+        return self.connection is not None and not self._reads_no_more and self.connection.is_quiet()
+
+    def readiness(self) -> int:
+        """Return the readiness flags, as Linux reports them."""
+        if self.listener is not None:
+            return READABLE if self.listener.waiting else 0
+        if self.connection is None:
+            return WRITABLE | HUNG_UP
+        connection = self.connection
+        if connection.phase is Phase.CONNECTING:
+            return 0
+        if connection.phase is Phase.CLOSED:
+            return READABLE | WRITABLE | ENDED | HUNG_UP | (FAILED if connection.error else 0)
+        flags = READABLE if connection.unread else 0
+        if connection.ended or self._reads_no_more:
+            flags |= READABLE | ENDED | (0 if connection.can_write else HUNG_UP)
+        if connection.room > BUFFER // 3 or not connection.can_write:
+            flags |= WRITABLE
+        return flags
+
+    def listen(self, backlog: int) -> None:
+        """Start to accept connections."""
+        if self.connection is not None:
+            raise failure(errno.EINVAL)
+        if self.listener is None:
+            self.listener = self.stack.listen(self._bound(), backlog)
+        self.listener.backlog = max(backlog, 1)
+
+    def accept(self) -> Self:
+        """Return the first waiting connection."""
+        if self.listener is None:
+            raise failure(errno.EINVAL)
+        if not self.listener.waiting:
+            raise failure(errno.EAGAIN)
+        accepted = type(self)(self.listener.waiting.popleft())
+        accepted.family = self.family
+        accepted.options.update(self.options)
+        return accepted
+
+    def connect(self, remote: Endpoint) -> None:
+        """Start to connect.
+
+        Raises:
+            OSError: EALREADY or EISCONN, if the socket is already connecting or connected; ENETUNREACH.
+        """
+        if self.listener is not None:
+            raise failure(errno.EISCONN)
+        if self.connection is not None and self.connection.phase is not Phase.CLOSED:
+            raise failure(errno.EALREADY if self.connection.phase is Phase.CONNECTING else errno.EISCONN)
+        address = "127.0.0.1" if remote.address == ANY else remote.address
+        self.connection = self.stack.connect(self._bound(), Endpoint(address, remote.port))
+        wake()
+
+    def take_error(self) -> int:
+        """Return the pending errno and clear it (SO_ERROR)."""
+        return 0 if self.connection is None else self.connection.take_error()
+
+    def read(self, size: int, *, keep: bool = False) -> bytes:
+        """Return received bytes. They stay in the buffer if `keep` is true. An empty result means the end of the stream."""
+        connection = self._connected()
+        if not connection.unread:
+            error = connection.take_error()
+            if error:
+                raise failure(error)
+            if connection.phase is Phase.OPEN and not connection.ended and not self._reads_no_more:
+                raise failure(errno.EAGAIN)
+            return b""
+        if keep:
+            return connection.peek(size)
+        data = connection.read(size)
+        self._changed(connection)
+        return data
+
+    def write(self, data: memoryview) -> int:
+        """Send bytes, and return how many fitted into the buffer."""
+        connection = self._connected()
+        error = connection.take_error()
+        if error or not connection.can_write:
+            raise failure(error or errno.EPIPE)
+        count = connection.write(data)
+        if data and not count:
+            raise failure(errno.EAGAIN)
+        self._changed(connection)
+        return count
+
+    def shut_down(self, *, reading: bool, writing: bool) -> None:
+        """Close one direction or both."""
+        if self.listener is not None and reading:
+            self._stop_listening()
+            return
+        connection = self._connected()
+        self._reads_no_more |= reading
+        if writing:
+            connection.finish()
+        self._changed(connection)
+
+    def close(self) -> None:
+        """Close the connection. Bytes that were already written still arrive."""
+        if self.listener is not None:
+            self._stop_listening()
+        if self.connection is not None:
+            self.connection.close(discard=self.discards)
+            self._changed(self.connection)
+        super().close()
+
+    def _stop_listening(self) -> None:
+        assert self.listener is not None
+        self.stack.close_listener(self.listener)
+        self.listener = None
+
+    def _connected(self) -> Connection:
+        if self.connection is None or self.connection.phase is Phase.CONNECTING:
+            raise failure(errno.ENOTCONN)
+        return self.connection
+
+    def _changed(self, connection: Connection) -> None:
+        self.stack.update(connection)
+        wake()
+
+
+class UnixSocket(StreamSocket):
+    """A stream socket of the Unix domain: a connection within the machine, with paths as addresses."""
+
+    def __init__(self, connection: Connection | None = None) -> None:
+        super().__init__(connection)
+        self.family = int(real.AF_UNIX)
+        self.path = self.remote_path = ""
+
+    def bind_path(self, path: str) -> None:
+        """Bind to a path, and create it in the file system.
+
+        Raises:
+            OSError: EINVAL, or EADDRINUSE if the path exists.
+        """
+        if self._binding is not None:
+            raise failure(errno.EINVAL)
+        if not path.startswith("\0"):
+            try:
+                os.mknod(path, stat.S_IFSOCK | 0o755)
+            except FileExistsError:
+                raise failure(errno.EADDRINUSE) from None
+        self.bind(_UNIX)
+        self.path = path
+        KERNEL.unix_ports[os.path.realpath(path)] = self.local
+
+    def connect_path(self, path: str) -> None:
+        """Start to connect.
+
+        Raises:
+            OSError: ENOENT or ECONNREFUSED, if no socket listens there.
+        """
+        target = KERNEL.unix_ports.get(os.path.realpath(path))
+        if target is None or (not os.path.lexists(path) and not path.startswith("\0")):
+            raise failure(errno.ECONNREFUSED if os.path.lexists(path) else errno.ENOENT)
+        self.connect(target)
+        self.remote_path = path
+
+    def accept(self) -> Self:
+        """Return the first waiting connection."""
+        accepted = super().accept()
+        accepted.path = self.path
+        return accepted
+
+
+class DatagramSocket(InternetSocket):
+    """A UDP socket. It gets a port when it is bound or first sends."""
+
+    def __init__(self) -> None:
+        super().__init__(KERNEL.stack.udp_ports)
+        self._port: DatagramPort | None = None
+        self._remote: Endpoint | None = None
+
+    @property
+    def remote(self) -> Endpoint:
+        """The address that the socket is connected to."""
+        return super().remote if self._remote is None else self._remote
+
+    def readiness(self) -> int:
+        """Return the readiness flags."""
+        return WRITABLE | (READABLE if self._port is not None and self._port.waiting else 0)
+
+    def bind(self, local: Endpoint) -> None:
+        """Bind to a port and receive datagrams there."""
+        super().bind(local)
+        self._port = self.stack.open_port(self.local)
+        self._port.remote = self._remote
+
+    def connect(self, remote: Endpoint | None) -> None:
+        """Send only to `remote`, and receive only from it. None removes this restriction."""
+        self._bound()
+        assert self._port is not None
+        self._remote = self._port.remote = remote
+
+    def receive(self, *, keep: bool = False) -> tuple[bytes, Endpoint]:
+        """Return the oldest datagram and its sender."""
+        if self._port is None or not self._port.waiting:
+            raise failure(errno.EAGAIN)
+        return self._port.waiting[0] if keep else self._port.waiting.popleft()
+
+    def send(self, data: bytes, target: Endpoint) -> int:
+        """Send one datagram.
+
+        Raises:
+            OSError: EMSGSIZE, ENETUNREACH, or EACCES for a broadcast without SO_BROADCAST.
+        """
+        if target.address == BROADCAST and not self.options.get((real.SOL_SOCKET, real.SO_BROADCAST)):
+            raise failure(errno.EACCES)
+        if len(data) > _MAX_DATAGRAM:
+            raise failure(errno.EMSGSIZE)
+        self._bound()
+        assert self._port is not None
+        self.stack.send(self._port, data, target)
+        wake()
+        return len(data)
+
+    def read(self, size: int) -> bytes:
+        """Return a datagram. Bytes beyond `size` are lost."""
+        return self.receive()[0][:size]
+
+    def write(self, data: memoryview) -> int:
+        """Send a datagram to the connected address."""
+        return self.send(bytes(data), self.remote)
+
+    def close(self) -> None:
+        """Stop receiving, and release the port."""
+        if self._port is not None:
+            self.stack.close_port(self._port)
+            self._port = None
+        super().close()

@@ -1,0 +1,117 @@
+"""The turns of a process. The program runs until all its threads wait; then the engine sends the next input."""
+
+from collections.abc import Callable, Iterator
+from typing import Final, NoReturn
+
+import msgspec
+
+from simharness.programs.net.stack import Stack
+from simharness.programs.process_protocol import Channel, DisconnectedError, Turn, Waiting
+from simharness.programs.python import real
+from simharness.programs.python.file_times import FILE_TIMES
+from simharness.programs.python.output import EventLog
+from simharness.programs.python.scheduler import STEADY_START_NS, WALL_START_NS
+
+_FULL_PACE: Final = 100
+_WORK_NS: Final = 10_000
+"""Computing time per turn for each hundredth of slowness. A peer at half speed computes for one millisecond per turn."""
+ALONE_NS: Final = 30 * 1_000_000_000
+MAX_TURNS_ALONE: Final = 1_000
+"""Bounds of each of the two phases in which a program runs on after the end of the run (ruling PG7)."""
+
+_decode_turn = msgspec.msgpack.Decoder(Turn).decode
+
+
+class Surroundings:
+    """The time source of a program. The network and the clock are controlled by the engine.
+
+    Args:
+        channel: The connection to the engine.
+        stack: The machine's network.
+        log: The program's events. They are sent to the engine at the end of each turn.
+        deliver_signal: Called with the signals of the scenario.
+    """
+
+    def __init__(self, channel: Channel, stack: Stack, log: EventLog, deliver_signal: Callable[[int], None]) -> None:
+        self._channel, self._stack, self._log, self._deliver_signal = channel, stack, log, deliver_signal
+        self.now_ns, self.wall_ns = STEADY_START_NS, WALL_START_NS
+        self.turns = 0
+        self.owed_ns = 0
+        self._has_ended = False
+        self.debugged = False
+        """Whether a debugger has opened."""
+        self.at_disconnect: Callable[[], None] = lambda: None
+        """Called when the engine has ended the connection, before the process ends."""
+        self.at_last_turn: Callable[[str], bool] = lambda _: False
+        """Called with `Turn.last` if the program has not ended. Returns whether the program must run on alone."""
+        self.after_running_alone: Callable[[], None] = lambda: None
+        self._turns_alone: Iterator[tuple[int, bool]] | None = None
+
+    def wait(self, until_ns: int | None) -> None:
+        """End the turn. The next one begins at `until_ns` or earlier."""
+        FILE_TIMES.end_turn()
+        packets = self._stack.take_outgoing()
+        timer_ns = self._stack.next_timer_ns()
+        if timer_ns is not None and (until_ns is None or timer_ns < until_ns):
+            until_ns = timer_ns
+        if self._turns_alone is not None:
+            self._wait_alone(self._turns_alone, until_ns)
+            return
+        wake_ns = None if until_ns is None else until_ns - STEADY_START_NS
+        self._channel.send(Waiting(packets, self._log.take(), wake_ns, ended=self._has_ended, debugged=self.debugged))
+        self.begin_turn()
+
+    def begin_turn(self) -> None:
+        """Wait for the engine, and process its input."""
+        try:
+            while (turn := _decode_turn(self._channel.receive())).last:
+                if self.at_last_turn(turn.last):
+                    self._turns_alone = self._plan_turns_alone()
+                    return
+                self._channel.send(Waiting([], self._log.take(), None))
+        except DisconnectedError:
+            self.at_disconnect()
+            real.exit_process(0)
+        self.turns += 1
+        self.now_ns, self.wall_ns = turn.now_ns + STEADY_START_NS, turn.wall_ns + WALL_START_NS
+        self.owed_ns = (turn.factor_x100 - _FULL_PACE) * _WORK_NS
+        for source, packet in turn.packets:
+            self._stack.receive(source, packet, self.now_ns)
+        self._stack.advance(self.now_ns)
+        if turn.signal and not self._has_ended:
+            self._deliver_signal(turn.signal)
+
+    def _plan_turns_alone(self) -> Iterator[tuple[int, bool]]:
+        """Yield for each turn the end of its phase, and whether connections are reset in it."""
+        for resets in (False, True):
+            end_ns = self.now_ns + ALONE_NS
+            for _ in range(MAX_TURNS_ALONE):
+                if self.now_ns < end_ns:
+                    yield end_ns, resets
+
+    def _wait_alone(self, turns: Iterator[tuple[int, bool]], until_ns: int | None) -> None:
+        """Begin the next turn without the engine. After the last one, answer the engine, which then kills the process."""
+        if (turn := next(turns, None)) is None:
+            self.after_running_alone()
+            self._turns_alone = None
+            self._channel.send(Waiting([], self._log.take(), None))
+            self.begin_turn()
+            return
+        end_ns, resets = turn
+        self.turns += 1
+        # The program may wait for an answer without a timeout. A reset lets it go on.
+        if not (resets and self._stack.reset_remote_connections()):
+            passed_ns = max(0, (end_ns if until_ns is None else min(until_ns, end_ns)) - self.now_ns)
+            self.now_ns += passed_ns
+            self.wall_ns += passed_ns
+        self._stack.advance(self.now_ns)
+
+    def run_without_program(self) -> NoReturn:
+        """Run the machine's network without the program, as a kernel does after a process has ended.
+
+        Return only by being killed.
+        """
+        self._has_ended = True
+        self._stack.process_ended()
+        while True:
+            self.wait(None)

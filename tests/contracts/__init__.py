@@ -1,1 +1,0 @@
-"""Tests of the contracts: what declared data mean."""

@@ -1,0 +1,62 @@
+"""When the last fault of a run is over, as checks see it."""
+
+import pytest
+
+from simharness.model.checks import Event, Trace
+from simharness.model.links import LinkPolicy
+from simharness.model.mutations import (
+    Heal,
+    LossBurst,
+    MessageDelay,
+    Mutation,
+    Partition,
+    PeerKill,
+    PeerResurrect,
+    Restart,
+    as_table,
+)
+from simharness.model.scenario import Scenario
+from tests.documents import block
+
+S = 1_000_000_000
+CUT = Partition(at_ns=1 * S, peers_a=("a",), peers_b=("b",))
+SCENARIO = Scenario(name="x", seed=0, duration_ns=60 * S, default_tick_period_ns=1, default_link=LinkPolicy(), peers=())
+
+
+def trace(*mutations: Mutation, more: tuple[Event, ...] = ()) -> Trace:
+    """Return a run with these mutations, then other events."""
+    faults = [
+        Event(number, one.at_ns, None, "Mutation", {"kind": "Mutation", "mutation": as_table(one)})
+        for number, one in enumerate(mutations)
+    ]
+    return Trace(SCENARIO, [*faults, *more])
+
+
+@pytest.mark.parametrize(
+    ("mutations", "end_ns"),
+    [
+        ((), 0),
+        ((CUT,), 60 * S),
+        ((CUT, Heal(at_ns=9 * S)), 9 * S),
+        ((PeerKill(at_ns=S, peer="a"), Heal(at_ns=9 * S)), 60 * S),
+        ((PeerKill(at_ns=S, peer="a"), PeerResurrect(at_ns=4 * S, peer="a")), 4 * S),
+        ((Restart(at_ns=S, peers=("a", "b"), down_ns=2 * S, gap_ns=S),), 6 * S),
+        ((LossBurst(at_ns=S, duration_ns=7 * S, links=(), prob_ppm=1), Heal(at_ns=2 * S)), 8 * S),
+        ((MessageDelay(at_ns=S, duration_ns=S, delay_ns=3 * S, message_kind="m"),), 5 * S),
+    ],
+)
+def test_the_last_fault_is_over(mutations: tuple[Mutation, ...], end_ns: int) -> None:
+    """By itself, or by the mutation that ends it; a fault that nothing ends lasts until the end of the run."""
+    assert trace(*mutations).faults_end_ns == end_ns
+
+
+def test_the_example_of_the_documentation() -> None:
+    """docs/properties.md: a job that is never done is a failure, unless the run ends too early after the last fault."""
+    space: dict[str, object] = {}
+    exec(block("docs/properties.md", "test", "eventually").text, space)  # noqa: S102  # our own documentation
+    check = space["jobs_are_done"]
+    assert callable(check)
+    accepted = [Event(7 + job, S, "a", "Accepted", {"kind": "Accepted", "job": job}) for job in (1, 2)]
+    done = Event(20, 2 * S, "a", "Done", {"kind": "Done", "job": 1})
+    assert check(trace(CUT, Heal(at_ns=9 * S), more=(*accepted, done))) == (2, [accepted[1]])
+    assert check(trace(CUT, more=(*accepted, done))) == (0, [])
