@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from simharness.model.host import Host as Host
     from simharness.model.host import HostContext as HostContext
     from simharness.model.host import HostMessage as HostMessage
+    from simharness.model.host import JsonKind as JsonKind
     from simharness.model.host import Kind as Kind
     from simharness.model.host import PeerFacts as PeerFacts
     from simharness.model.host import ProcessExited as ProcessExited
@@ -51,7 +52,6 @@ if TYPE_CHECKING:
     from simharness.model.host import Wire as Wire
     from simharness.model.host import WorkerExited as WorkerExited
     from simharness.model.idle_ticks import IdleTicks as IdleTicks
-    from simharness.model.json_kind import JsonKind as JsonKind
     from simharness.model.scenario import PeerDecl as PeerDecl
     from simharness.model.scenario import Scenario as Scenario
     from simharness.properties.conformance import HostKindConformance as HostKindConformance

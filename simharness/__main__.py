@@ -3,7 +3,7 @@
 import os
 import signal
 
-from simharness.model.garbage_collection import collect_no_more, collect_rarely
+from simharness.model.process import collect_no_more, collect_rarely
 
 _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 

@@ -3,9 +3,8 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.model.choices import choose
 from simharness.model.code_reference import load_reference
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, choose
 from simharness.model.scenario import Scenario
 from simharness.registry import system_with, systems
 from simharness.system import Option

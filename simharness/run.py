@@ -12,14 +12,12 @@ from simharness.checks.evaluation import EVENTS, Evaluation
 from simharness.model.assertions import Verdict
 from simharness.model.call_trace import CallTrace
 from simharness.model.checks import Event, Trace
-from simharness.model.component_protocols import DeliveryObserver
 from simharness.model.errors import EngineAbort
+from simharness.model.execution import RUNAWAY, DeliveryObserver, Limits, Termination
 from simharness.model.host import KindRegistry
-from simharness.model.limits import RUNAWAY, Limits
 from simharness.model.program_events import as_logged
 from simharness.model.records import Record, SnapshotRecord
 from simharness.model.scenario import Scenario
-from simharness.model.termination import Termination
 from simharness.registry import KINDS
 from simharness.runner import engine_for
 from simharness.scenario import loader

@@ -21,13 +21,11 @@ from simharness.engine.engine import Engine
 from simharness.engine.traced_engine import CallTracingEngine, MessageTracingEngine
 from simharness.model.assertions import Verdict
 from simharness.model.call_trace import CallTrace, read_messages
-from simharness.model.component_protocols import DeliveryObserver, LiveEvaluator, RecordSink
 from simharness.model.errors import InputError
+from simharness.model.execution import RUNAWAY, DeliveryObserver, Limits, LiveEvaluator, RecordSink, Termination
 from simharness.model.host import Kind, KindRegistry
-from simharness.model.limits import RUNAWAY, Limits
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
-from simharness.model.termination import Termination
 from simharness.model.version import VERSION
 from simharness.network.link_network import LinkNetwork
 from simharness.overrides import bugs_switched_on

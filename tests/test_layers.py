@@ -106,10 +106,10 @@ def test_no_module_imports_itself_through_others() -> None:
 @pytest.mark.parametrize(
     ("file", "line", "good"),
     [
-        ("model/ids.py", "from simharness.model.units import U64_MAX", True),
-        ("model/ids.py", "import orjson", True),
-        ("model/ids.py", "import hypothesis", False),
-        ("model/ids.py", "from simharness.scenario import loader", False),
+        ("model/scenario.py", "from simharness.model.units import U64_MAX", True),
+        ("model/scenario.py", "import orjson", True),
+        ("model/scenario.py", "import hypothesis", False),
+        ("model/scenario.py", "from simharness.scenario import loader", False),
         ("model/host.py", "from simharness.model.rng import HostRng", True),
         ("model/host.py", "def f():\n    from simharness.engine import queue", False),
         ("engine/queue.py", "from simharness.model.network import Drop", True),

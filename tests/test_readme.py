@@ -12,8 +12,8 @@ from types import ModuleType
 import pytest
 
 from simharness.bundle.event_encoding import encode_line
+from simharness.model.execution import MAX_MESSAGES, Limits
 from simharness.model.host import Kind
-from simharness.model.limits import MAX_MESSAGES, Limits
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
 from simharness.run import simulate

@@ -81,5 +81,5 @@ def test_what_the_engine_records_is_listed_too() -> None:
     """Ruling C10: engine, network and mutations."""
     assert set(ENGINE_EVENTS) == {CALL_INTERRUPTED} | recorded(
         *("engine/engine.py", "engine/host_runtime.py", "network/network_events.py"),
-        *("model/message_events.py", "model/records.py"),
+        "model/records.py",
     )

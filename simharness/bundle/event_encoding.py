@@ -7,8 +7,8 @@ import orjson
 
 from simharness.model.canonical_json import pretty, unwritable
 from simharness.model.errors import EngineAbort
-from simharness.model.ids import ID_RULE, is_valid_id
 from simharness.model.records import EventRecord, MutationRecord, SnapshotRecord
+from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.units import U64_MAX
 
 

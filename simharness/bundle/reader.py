@@ -26,7 +26,7 @@ from simharness.bundle.regular_file import LONGEST_FILE, open_regular, read_regu
 from simharness.bundle.type_conversion import convert
 from simharness.model.canonical_json import parse
 from simharness.model.errors import InputError, Problem, RefusedError
-from simharness.model.ids import ID_RULE, is_valid_id
+from simharness.model.scenario import ID_RULE, is_valid_id
 
 
 class EventLine(NamedTuple):

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from simharness.bundle.event_encoding import encode_snapshot
-from simharness.model.ids import is_valid_id
 from simharness.model.records import SnapshotRecord
+from simharness.model.scenario import is_valid_id
 
 
 class _Written(NamedTuple):

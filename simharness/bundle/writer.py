@@ -24,8 +24,8 @@ from simharness.bundle.output_paths import (
 from simharness.bundle.reader import Bundle
 from simharness.bundle.snapshots import SnapshotFiles
 from simharness.model.canonical_json import pretty
+from simharness.model.execution import Termination
 from simharness.model.records import Record, SnapshotRecord
-from simharness.model.termination import Termination
 
 
 class BundleWriter:

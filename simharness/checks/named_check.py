@@ -11,9 +11,9 @@ from simharness.model.assertions import Assertion
 from simharness.model.checks import CheckResult, Event, Trace
 from simharness.model.code_reference import reference_of
 from simharness.model.errors import InputError
+from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import Scenario
-from simharness.model.side_effects import side_effects_limited
 from simharness.scenario.named_check import load_check
 
 _MAX_EVIDENCE = 32

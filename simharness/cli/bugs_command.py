@@ -13,7 +13,7 @@ from simharness import registry
 from simharness.bundle.output_paths import check_own, put_file
 from simharness.cli import argument_types, formatting, patched_project
 from simharness.cli.exit_codes import FAILED, PASSED
-from simharness.model.choices import choose
+from simharness.model.errors import choose
 from simharness.model.units import NS_PER_S
 from simharness.properties.planted_bugs import BugRow, Found, PlantedBug, bugs_of
 from simharness.sweep.process_pool import ordered

@@ -8,8 +8,8 @@ from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, PASSED
 from simharness.cli.parser import CommandParser, WrongUsageError, cannot_be_loaded
 from simharness.cli.stdio import complain, guarded
 from simharness.model.errors import EngineAbort, InputError, RefusedError
+from simharness.model.process import ended_by_signals
 from simharness.model.safe_repr import printable
-from simharness.model.signals import ended_by_signals
 from simharness.model.version import VERSION
 from simharness.registry import names, system_with
 from simharness.system import Command

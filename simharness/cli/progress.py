@@ -7,8 +7,8 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from simharness.engine.engine import Engine
+from simharness.model.execution import Termination
 from simharness.model.safe_repr import without_controls
-from simharness.model.termination import Termination
 from simharness.model.units import NS_PER_S
 
 _STEPS: Final = 200

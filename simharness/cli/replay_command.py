@@ -10,7 +10,7 @@ from simharness.bundle.reader import Bundle, open_checked
 from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.model.errors import InputError
-from simharness.model.limits import UNLIMITED
+from simharness.model.execution import UNLIMITED
 from simharness.overrides import bugs_switched_on
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle

@@ -19,11 +19,10 @@ from simharness.model import canonical_json
 from simharness.model.assertions import Verdict
 from simharness.model.disk import interrupted_call_note
 from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError
-from simharness.model.limits import BUDGET_RULES, MAX_MESSAGES, RUNAWAY, Limits
+from simharness.model.execution import BUDGET_RULES, MAX_MESSAGES, RUNAWAY, Limits, Termination
 from simharness.model.program_events import PROGRAM_KIND, PROGRAM_WAITING, program_output
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.scenario import Scenario
-from simharness.model.termination import Termination
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds

@@ -14,7 +14,7 @@ from simharness.cli import argument_types, formatting, progress
 from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.seed_options import add_seed_options, chosen_seeds
-from simharness.model.limits import BUDGET_RULES, RUNAWAY
+from simharness.model.execution import BUDGET_RULES, RUNAWAY
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
 from simharness.properties.failures import run_command, with_hash_seed

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from simharness.model.delay import Delay
+from simharness.model.links import Delay
 from simharness.model.scenario import Scenario
 from simharness.model.topology import Direct, Topology
 from simharness.model.units import NS_PER_MS

@@ -5,8 +5,8 @@ from functools import partial
 from inspect import isgenerator
 from typing import Final, NamedTuple, cast
 
-from simharness.model.component_protocols import DeliveryObserver
 from simharness.model.errors import EngineAbort
+from simharness.model.execution import DeliveryObserver
 from simharness.model.host import Action, Host, HostMessage, ScheduleTimer
 from simharness.model.units import PPM
 

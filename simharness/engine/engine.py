@@ -27,10 +27,9 @@ from simharness.engine.queue import (
     Entry,
     band,
 )
-from simharness.model.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
 from simharness.model.disk import CrashableDisk, DiskFullError, PowerLostError
 from simharness.model.errors import EngineAbort, SimharnessError
-from simharness.model.garbage_collection import rare_collections
+from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
 from simharness.model.host import (
     HostMessage,
     Kind,
@@ -53,15 +52,14 @@ from simharness.model.mutations import (
     ProcessExit,
     ProcessSignal,
     Restart,
+    Triggered,
     WorkerExit,
     kind_of,
 )
+from simharness.model.process import rare_collections, side_effects_limited
 from simharness.model.records import CALL_INTERRUPTED, MutationRecord, SnapshotRecord
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario, SnapshotDecl
-from simharness.model.side_effects import side_effects_limited
-from simharness.model.termination import Termination
-from simharness.model.triggers import Triggered
 
 SAME_INSTANT_LIMIT: Final = 1_000_000
 """Dispatches at one instant before a run counts as a zero-delay loop (ruling E20)."""

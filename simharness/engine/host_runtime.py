@@ -25,9 +25,9 @@ from simharness.engine.queue import (
     band,
 )
 from simharness.model import canonical_json
-from simharness.model.component_protocols import DeliveryObserver, LiveEvaluator, Network, RecordSink
 from simharness.model.disk import CrashableDisk
 from simharness.model.errors import EngineAbort, SimharnessError
+from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink
 from simharness.model.host import (
     Action,
     Halt,
@@ -42,15 +42,13 @@ from simharness.model.host import (
     TimerFired,
     Wire,
 )
-from simharness.model.message_events import delivered_event, sent_event
-from simharness.model.mutations import Mutation, PeerResurrect
+from simharness.model.mutations import Mutation, PeerResurrect, Triggered, aimed
 from simharness.model.network import Arrive, Drop, Notice, SendOutcome
-from simharness.model.records import EventRecord, Record
+from simharness.model.process import side_effects_limited
+from simharness.model.records import EventRecord, Record, delivered_event, sent_event
 from simharness.model.rng import Root
 from simharness.model.safe_repr import describe_exception, frames_of, shown, text_of
 from simharness.model.scenario import Scenario
-from simharness.model.side_effects import side_effects_limited
-from simharness.model.triggers import Triggered, aimed
 
 _OWN_FILES: Final = tuple([f"simharness/engine/{name}.py" for name in ("host_runtime", "clocks", "peer_state")])
 

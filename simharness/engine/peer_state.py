@@ -6,12 +6,12 @@ from typing import Any, Final
 from simharness.engine.clocks import TRUE, WallClock, WallClockHost
 from simharness.engine.disk_faults import DiskFaults  # noqa: TC001  # the engine loads it anyway
 from simharness.engine.queue import START, TICK, Entry
-from simharness.model.component_protocols import DeliveryObserver
 from simharness.model.disk import CrashableDisk
 from simharness.model.errors import EngineAbort
+from simharness.model.execution import DeliveryObserver
 from simharness.model.host import Clock, Host, HostContext, Kind, accepted, why_no_host
 from simharness.model.idle_ticks import IdleTicks
-from simharness.model.message_events import records_sizes
+from simharness.model.records import records_sizes
 from simharness.model.rng import Root
 from simharness.model.scenario import PeerDecl, Scenario
 

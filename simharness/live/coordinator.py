@@ -15,11 +15,11 @@ from simharness.live.processes import Child, bound_sockets
 from simharness.live.traffic import Traffic
 from simharness.model.call_trace import Message
 from simharness.model.errors import EngineAbort
+from simharness.model.execution import Termination
 from simharness.model.host import KindRegistry
 from simharness.model.mutations import Mutation, PeerKill, PeerPause, PeerResurrect, RelayBoot, RelayKill
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.model.scenario import Scenario
-from simharness.model.termination import Termination
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.runner import kinds_of
 from simharness.scenario.emit import emit

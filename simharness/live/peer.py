@@ -26,9 +26,9 @@ from simharness.model.host import (
     Wire,
     why_no_host,
 )
-from simharness.model.message_events import delivered_event, records_sizes, sent_event
 from simharness.model.mutations import Mutation, PeerPause, PeerSlow
 from simharness.model.network import Arrive, DropReason
+from simharness.model.records import delivered_event, records_sizes, sent_event
 from simharness.model.rng import Root
 from simharness.model.scenario import PeerDecl
 

@@ -18,7 +18,7 @@ from simharness.live.check import check, check_address
 from simharness.live.coordinator import Coordinator
 from simharness.model.assertions import Verdict
 from simharness.model.errors import EngineAbort, InputError
-from simharness.model.termination import Termination
+from simharness.model.execution import Termination
 from simharness.registry import Kinds
 from simharness.runner import facts_of
 from simharness.scenario.emit import emit

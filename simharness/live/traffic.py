@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from simharness.live.channel import Event, Seen
 from simharness.live.datagrams import unframe
 from simharness.model.call_trace import Message
+from simharness.model.execution import MAX_MESSAGES
 from simharness.model.host import Kind, Wire
-from simharness.model.limits import MAX_MESSAGES
 
 Sending = tuple[str, str, int]
 """Sender, receiver and time of sending."""

@@ -6,8 +6,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.model.fields import Fields
 from simharness.model.host import Kind, Wire
+from simharness.model.native import Fields
 from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import Scenario
 

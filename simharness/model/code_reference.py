@@ -10,8 +10,8 @@ from types import ModuleType
 from typing import Any
 
 from simharness.model.errors import InputError
+from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
-from simharness.model.side_effects import side_effects_limited
 
 
 def load_reference(reference: str, *, field: str = "(code)", installed_only: bool = False) -> Any:

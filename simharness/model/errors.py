@@ -59,3 +59,25 @@ class EngineAbort(SimharnessError):  # noqa: N818  # the specification uses this
         where = "" if host_id is None else f" host {host_id}"
         when = "" if at_ns is None else f" at {at_ns} ns"
         super().__init__(f"EngineAbort::{rule}:{where}{when}: {detail}")
+
+
+def choose(name: str, choices: Iterable[str], *, what: str, field: str = "(arguments)") -> str:
+    """Return `name`.
+
+    Raises:
+        InputError: If it is not one of the choices. The error lists them.
+    """
+    known = tuple(choices)
+    if name not in known:
+        rule = f"unknown {what} {name!r}; choose from {', '.join(known)}"
+        raise InputError(file="(command line)", field=field, rule=rule)
+    return name
+
+
+def choose_defects(names: Iterable[str], known: Iterable[str]) -> tuple[str, ...]:
+    """Return the defects of the command line, without duplicates. Upper and lower case are equal.
+
+    Raises:
+        InputError: If one is unknown.
+    """
+    return tuple(dict.fromkeys([choose(name.upper(), known, what="bug", field="--bug") for name in names]))

@@ -2,8 +2,8 @@
 
 from typing import Any, Literal, NamedTuple
 
-from simharness.model.delay import NO_DELAY, Delay
-from simharness.model.fields import Fields
+from simharness.model.links import NO_DELAY, Delay
+from simharness.model.native import Fields
 
 DropReason = Literal[
     "no_route",

@@ -2,8 +2,10 @@
 
 from typing import Any, Final
 
-from simharness.model.fields import Fields
+from simharness.model.host import Kind, Wire
 from simharness.model.mutations import Mutation, as_table
+from simharness.model.native import Fields
+from simharness.model.scenario import Scenario
 
 CALL_INTERRUPTED: Final = "CallInterrupted"
 """A fault of its disk has crashed a host in the middle of a call (ruling M11)."""
@@ -70,3 +72,31 @@ class MutationRecord(Fields):
 
 
 Record = EventRecord | SnapshotRecord | MutationRecord
+
+
+_HEAD_BYTES: Final = 20
+"""The number of payload bytes in a `Delivered` event."""
+
+
+def records_sizes(scenario: Scenario, kind: Kind) -> bool:
+    """Return whether the run records the sizes of a kind's messages: an assertion needs them, and the kind does not record them."""
+    judged = any(assertion.reads_message_sizes for assertion in scenario.assertions)
+    return judged and "MessageSent" not in (kind.event_kinds or ())
+
+
+def sent_event(target: str, wire: Wire) -> dict[str, Any]:
+    """Return the event of a message that was sent."""
+    return {"kind": "MessageSent", "peer": target, "message_kind": wire.tag, "size": len(wire.payload)}
+
+
+def delivered_event(source: str, target: str, wire: Wire, byte_len: int, sent_at_ns: int) -> dict[str, Any]:
+    """Return the event of a message that was delivered. `byte_len` includes what the transport adds."""
+    return {
+        "kind": "Delivered",
+        "from": source,
+        "to": target,
+        "type_tag": wire.tag,
+        "byte_len": byte_len,
+        "sent_at_ns": sent_at_ns,
+        "head": wire.payload[:_HEAD_BYTES].hex(),
+    }

@@ -1,13 +1,24 @@
 """The validated scenario (§8.1): the only input of a run."""
 
-from typing import Any, Literal
+import re
+from functools import lru_cache
+from typing import Any, Final, Literal
 
 import msgspec
 
 from simharness.model.assertions import Assertion
 from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
-from simharness.model.mutations import Mutation
-from simharness.model.triggers import Triggered
+from simharness.model.mutations import Mutation, Triggered
+
+ID_RULE: Final = "an id is 1 to 64 characters of A-Z a-z 0-9 . _ - and does not start with a dot"
+_ID: Final = re.compile(r"(?!\.)[A-Za-z0-9._-]{1,64}")
+
+
+@lru_cache(maxsize=4_096)  # readers check the id of each record
+def is_valid_id(text: str) -> bool:
+    """Tell whether `text` may name a peer or a relay; ids become directory names (ruling L9)."""
+    return _ID.fullmatch(text) is not None
+
 
 MeshShape = Literal["full", "ring", "star", "chain"]
 

@@ -5,8 +5,8 @@ Meshes are never expanded in memory: a full mesh of a thousand peers takes one e
 
 from collections.abc import Iterable, Iterator
 
-from simharness.model.fields import Fields
 from simharness.model.links import LinkPolicy, LinkRef
+from simharness.model.native import Fields
 from simharness.model.scenario import MeshDecl, Scenario
 
 

@@ -4,7 +4,7 @@ from typing import Final
 
 from siphash24 import siphash24
 
-from simharness.model.native_integer import i64
+from simharness.model.native import i64
 from simharness.model.units import U64_MAX
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from simharness.model.fields import Fields
+from simharness.model.native import Fields
 
 _FEW: Final = 16
 

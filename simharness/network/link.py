@@ -4,8 +4,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.model.delay import NO_DELAY, Delay
-from simharness.model.links import LinkPolicy
+from simharness.model.links import NO_DELAY, Delay, LinkPolicy
 from simharness.model.mutations import DuplicateBurst, LatencySpike, LinkMutation, PolicyMutation, RelayBuffer
 from simharness.model.network import Arrive, Notice
 from simharness.model.rng import Root, Stream

@@ -6,7 +6,7 @@ from typing import Final, assert_never
 
 from msgspec.structs import astuple, replace
 
-from simharness.model.delay import NO_DELAY, Delay
+from simharness.model.links import NO_DELAY, Delay
 from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from simharness.model.fields import Fields
 from simharness.model.links import RelayDecl
 from simharness.model.mutations import RelayCapacityChange
+from simharness.model.native import Fields
 from simharness.model.units import transmission_ns
 from simharness.network.queues import Occupancy, Tail
 

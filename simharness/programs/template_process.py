@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.model.signals import signals_blocked
+from simharness.model.process import signals_blocked
 from simharness.programs.call_monitor import CallMonitor, EscapeError
 from simharness.programs.module_search import search_path
 from simharness.programs.process_protocol import (

@@ -7,8 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from simharness.model.delay import Delay
-from simharness.model.links import LinkRef
+from simharness.model.links import Delay, LinkRef
 from simharness.model.mutations import (
     DiskCrash,
     DiskFull,

@@ -11,7 +11,7 @@ from simharness.bundle.event_encoding import encode_line
 from simharness.checks.claims import claim_of, milliseconds
 from simharness.model.assertions import Evidence, Verdict
 from simharness.model.disk import interrupted_call_note
-from simharness.model.limits import RUNAWAY, Limits
+from simharness.model.execution import RUNAWAY, Limits
 from simharness.model.program_events import PROGRAM_FAILED, program_report
 from simharness.model.records import CALL_INTERRUPTED, EventRecord, Record
 from simharness.model.safe_repr import printable, without_controls

@@ -8,8 +8,20 @@ from hypothesis import strategies as st
 
 from simharness.model.fault_ends import end_of
 from simharness.model.links import LinkRef
-from simharness.model.mutations import MessageDelay, MessageLoss, Mutation, OneWayCut, Partition, Restart, kind_of
-from simharness.model.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
+from simharness.model.mutations import (
+    OTHERS,
+    RECORDER,
+    SAME_KIND,
+    After,
+    MessageDelay,
+    MessageLoss,
+    Mutation,
+    OneWayCut,
+    Partition,
+    Restart,
+    Triggered,
+    kind_of,
+)
 from simharness.model.units import NS_PER_MS
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import (

@@ -10,8 +10,8 @@ import msgspec
 from simharness.model.assertions import Verdict, worst_outcome
 from simharness.model.canonical_json import compact
 from simharness.model.errors import EngineAbort
+from simharness.model.execution import BUDGET_RULES, RUNAWAY, Limits
 from simharness.model.host import KindRegistry
-from simharness.model.limits import BUDGET_RULES, RUNAWAY, Limits
 from simharness.model.scenario import Scenario, faults_of
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects

@@ -18,14 +18,12 @@ from msgspec.structs import replace
 
 from simharness import registry
 from simharness.checks.typo_hint import bounded_kind, recordable
-from simharness.model.choices import choose
 from simharness.model.code_reference import load_reference
-from simharness.model.errors import EngineAbort, InputError
+from simharness.model.errors import EngineAbort, InputError, choose
+from simharness.model.execution import Limits
 from simharness.model.fault_ends import LASTING, end_of, is_end
-from simharness.model.limits import Limits
-from simharness.model.mutations import Mutation, kind_of
+from simharness.model.mutations import Mutation, Triggered, kind_of
 from simharness.model.scenario import Scenario
-from simharness.model.triggers import Triggered
 from simharness.model.units import NS_PER_MS
 from simharness.properties import session_options
 from simharness.properties.coverage import needs_observer

@@ -19,9 +19,17 @@ from msgspec import structs
 from simharness.checks.templates import Facts
 from simharness.model.assertions import Assertion
 from simharness.model.fault_ends import is_end
-from simharness.model.mutations import DuplicateBurst, Mutation, PeerKill, RelayCapacityChange, Restart, kind_of
+from simharness.model.mutations import (
+    DuplicateBurst,
+    Mutation,
+    PeerKill,
+    RelayCapacityChange,
+    Restart,
+    Triggered,
+    kind_of,
+    mutation_of,
+)
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.model.triggers import Triggered, mutation_of
 from simharness.model.units import NS_PER_MS, U64_MAX
 from simharness.properties.declared_assertions import Declared, bound
 from simharness.properties.fault_state import FaultState

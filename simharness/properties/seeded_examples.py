@@ -14,10 +14,10 @@ from hypothesis.strategies import data, just
 
 from simharness.model.code_reference import load_reference, reference_of
 from simharness.model.errors import InputError, SimharnessError
-from simharness.model.limits import RUNAWAY, Limits
+from simharness.model.execution import RUNAWAY, Limits
+from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
-from simharness.model.side_effects import side_effects_limited
 from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine, limits_of, machine_settings
 from simharness.properties.origins import origin_of_seed

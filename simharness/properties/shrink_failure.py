@@ -9,8 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.model.errors import InputError
+from simharness.model.execution import Limits
 from simharness.model.host import KindRegistry
-from simharness.model.limits import Limits
 from simharness.model.scenario import Scenario
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.judge_run import aborted, first_difference_again

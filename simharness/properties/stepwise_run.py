@@ -9,14 +9,12 @@ from simharness.checks.streaming import StreamingEvaluator
 from simharness.checks.templates import Facts
 from simharness.model.assertions import Verdict
 from simharness.model.errors import EngineAbort, InputError
+from simharness.model.execution import RUNAWAY, Limits, Termination
 from simharness.model.fault_ends import end_of, ends, is_end, over_ns
 from simharness.model.host import KindRegistry
-from simharness.model.limits import RUNAWAY, Limits
-from simharness.model.mutations import Mutation
+from simharness.model.mutations import Mutation, Triggered, aimed
 from simharness.model.records import MutationRecord, Record
 from simharness.model.scenario import Scenario, SnapshotDecl
-from simharness.model.termination import Termination
-from simharness.model.triggers import Triggered, aimed
 from simharness.model.units import NS_PER_S
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns
 from simharness.properties.effects import Effects

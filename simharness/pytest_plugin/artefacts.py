@@ -7,7 +7,7 @@ from typing import Final
 from simharness.bundle.atomic_write import TempPath
 from simharness.bundle.output_paths import put_file, structured_io
 from simharness.model.errors import EngineAbort, InputError, RefusedError
-from simharness.model.limits import MAX_MESSAGES
+from simharness.model.execution import MAX_MESSAGES
 from simharness.model.scenario import faults_of
 from simharness.properties.failures import VIEW, Failure, folder, folder_name, look_lines, replay_lines
 from simharness.properties.session_options import Session

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from simharness.bundle.atomic_write import remove_leftovers
 from simharness.model.errors import RefusedError
+from simharness.model.process import ended_by_signals
 from simharness.model.safe_repr import without_controls
 from simharness.model.scenario import Scenario
-from simharness.model.signals import ended_by_signals
 from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, folder, raised

@@ -13,12 +13,18 @@ from simharness.model.host import Kind, KindRegistry, PeerFacts, accepted
 from simharness.model.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.model.mutations import (
     MUTATION_TYPES,
+    OTHERS,
+    RECORDER,
+    SAME_KIND,
+    After,
     ClockOffset,
     Mutation,
     OneWayCut,
     Partition,
     RelayCapacityChange,
     RelayPeerConnDown,
+    Triggered,
+    aimed,
 )
 from simharness.model.scenario import (
     LinkDecl,
@@ -28,7 +34,6 @@ from simharness.model.scenario import (
     ShrinkLimits,
     SnapshotDecl,
 )
-from simharness.model.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, aimed
 from simharness.registry import assertion_class, assertion_table
 from simharness.scenario.default_assertions import default_assertions
 from simharness.scenario.error_text import shown, type_word, unknown

@@ -10,10 +10,9 @@ from typing import Any, Final
 import msgspec
 import tomli_w
 
-from simharness.model.mutations import as_table
+from simharness.model.mutations import Triggered, as_table
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
-from simharness.model.triggers import Triggered
 
 _EXPLICIT: Final = ("preserve_state", "queue_discipline")
 

@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from typing import Any, Final, Literal
 
-from simharness.model.ids import ID_RULE, is_valid_id
 from simharness.model.links import LinkRef
+from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.scenario.error_text import shown
 from simharness.scenario.merged_tables import Document
 from simharness.scenario.schema import Complain

@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 
 from simharness.model.errors import Problem, ScenarioError
 from simharness.model.host import KindRegistry
+from simharness.model.process import side_effects_limited
 from simharness.model.scenario import Scenario
-from simharness.model.side_effects import side_effects_limited
 from simharness.scenario.build import Reconfigure, build
 from simharness.scenario.extends import FIELD, extends_of, read_chain, relative_to_tree, tree_of
 from simharness.scenario.merged_tables import merge

@@ -9,10 +9,9 @@ from simharness.model.assertions import Assertion
 from simharness.model.canonical_json import unwritable
 from simharness.model.errors import InputError
 from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
-from simharness.model.mutations import Mutation
+from simharness.model.mutations import After, Mutation, Triggered
 from simharness.model.safe_repr import shown
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
-from simharness.model.triggers import After, Triggered
 from simharness.registry import assertion_class
 from simharness.scenario.schema import by_reference
 

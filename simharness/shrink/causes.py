@@ -9,13 +9,12 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from simharness.engine.engine import Engine
+from simharness.model.execution import Termination
 from simharness.model.fault_ends import is_end
 from simharness.model.host import KindRegistry
-from simharness.model.mutations import Mutation
+from simharness.model.mutations import Mutation, Triggered, mutation_of
 from simharness.model.rng import RedrawnRoot
 from simharness.model.scenario import Scenario, faults_of
-from simharness.model.termination import Termination
-from simharness.model.triggers import Triggered, mutation_of
 from simharness.model.units import NS_PER_MS
 from simharness.shrink.passes import faults_with_ends, is_presumed, sublists, with_mutations
 from simharness.shrink.shrinker import Shrinker

@@ -9,10 +9,9 @@ from msgspec.structs import replace
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.model.assertions import Assertion
 from simharness.model.fault_ends import end_of, is_end, target_of
-from simharness.model.mutations import Mutation, ProcessSignal, kind_of
+from simharness.model.mutations import Mutation, ProcessSignal, Triggered, kind_of, mutation_of
 from simharness.model.rng import Stream
 from simharness.model.scenario import PeerDecl, Scenario, faults_of
-from simharness.model.triggers import Triggered, mutation_of
 
 _Item = TypeVar("_Item")
 _Entry = TypeVar("_Entry", bound=Struct)

@@ -17,12 +17,11 @@ from simharness.checks.named_check import NamedCheck
 from simharness.engine.engine import Engine
 from simharness.model.assertions import Assertion
 from simharness.model.errors import InputError, RefusedError
+from simharness.model.execution import RUNAWAY, Limits, Termination
 from simharness.model.host import KindRegistry
-from simharness.model.limits import RUNAWAY, Limits
+from simharness.model.mutations import mutation_of
 from simharness.model.rng import Stream
 from simharness.model.scenario import Scenario, faults_of
-from simharness.model.termination import Termination
-from simharness.model.triggers import mutation_of
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.runner import kinds_of
 from simharness.scenario.emit import emit

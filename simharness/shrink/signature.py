@@ -10,15 +10,13 @@ from simharness.checks.streaming import StreamingEvaluator
 from simharness.engine.engine import Engine
 from simharness.model.assertions import Assertion
 from simharness.model.errors import EngineAbort
+from simharness.model.execution import RUNAWAY, Limits, Termination
 from simharness.model.host import KindRegistry
-from simharness.model.limits import RUNAWAY, Limits
-from simharness.model.mutations import kind_of
+from simharness.model.mutations import Triggered, kind_of
 from simharness.model.program_events import PROGRAM_FAILED
 from simharness.model.records import EventRecord, Record, SnapshotRecord
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
-from simharness.model.termination import Termination
-from simharness.model.triggers import Triggered
 from simharness.runner import engine_for
 
 _SUBJECTS: Final = ("peer", "relay", "name", "message_kind", "event_kind")

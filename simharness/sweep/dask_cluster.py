@@ -17,8 +17,8 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from simharness.model.errors import InputError
+from simharness.model.process import signals_blocked
 from simharness.model.safe_repr import text_of
-from simharness.model.signals import signals_blocked
 from simharness.sweep.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, lost_worker_error, result_of
 
 if TYPE_CHECKING:

@@ -11,11 +11,11 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from simharness.bundle.digest import event_lines
-from simharness.model.limits import Limits
+from simharness.model.execution import Limits
+from simharness.model.process import signals_blocked
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
-from simharness.model.signals import signals_blocked
 from simharness.properties.failures import kinds_only_this_process_knows
 from simharness.registry import KINDS, Kinds
 from simharness.run import first_different_line, simulate

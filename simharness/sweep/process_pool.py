@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from multiprocessing.connection import Connection, wait
 from typing import Final, TypeVar, cast
 
-from simharness.model.signals import signals_blocked
+from simharness.model.process import signals_blocked
 from simharness.sweep.worker_process import (
     ENDS_A_WORKER,
     WorkerEndedError,

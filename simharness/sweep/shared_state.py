@@ -18,8 +18,8 @@ from msgspec.structs import replace
 
 from simharness.bundle.digest import event_lines
 from simharness.checks.claims import milliseconds
+from simharness.model.execution import Limits
 from simharness.model.host import Action, HostContext, HostMessage, Kind, Received, Send, accepted
-from simharness.model.limits import Limits
 from simharness.model.mutations import Restart
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
 from simharness.model.errors import InputError
-from simharness.model.garbage_collection import collect_rarely
+from simharness.model.process import collect_rarely
 
 ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
 """The signals that end a worker. Ctrl-C does not: only the parent handles it."""

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from simharness.model.triggers import Triggered, mutation_of
+from simharness.model.mutations import Triggered, mutation_of
 from simharness.shrink.causes import REDRAWN_RUNS, SEEDS, Cause, Explanation, Needed
 from simharness.view.run_story import fault_label, text
 from simharness.view.time_axis import TimeAxis, seconds, svg

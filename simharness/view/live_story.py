@@ -9,8 +9,7 @@ from simharness.bundle.reader import Bundle, MessageLine
 from simharness.checks.post_run import evaluate
 from simharness.model.call_trace import Call, Message
 from simharness.model.checks import Event, Trace
-from simharness.model.host import Wire
-from simharness.model.json_kind import JsonKind
+from simharness.model.host import JsonKind, Wire
 from simharness.model.safe_repr import shown
 from simharness.model.scenario import Scenario
 from simharness.view.run_story import RunView, failure_of

@@ -11,9 +11,9 @@ from simharness.model.assertions import Evidence, Verdict
 from simharness.model.call_trace import UNDECODABLE, Call, CallTrace, Message, decoded_content, read_messages
 from simharness.model.canonical_json import readable
 from simharness.model.checks import Event, Trace
+from simharness.model.execution import RUNAWAY, Limits
 from simharness.model.fault_ends import LASTING, ends
 from simharness.model.host import KindRegistry
-from simharness.model.limits import RUNAWAY, Limits
 from simharness.model.mutations import Mutation
 from simharness.model.program_events import program_output
 from simharness.model.safe_repr import printable

@@ -8,8 +8,8 @@ from typing import Any
 
 from simharness.bundle.manifest import RunFacts
 from simharness.bundle.writer import BundleWriter
-from simharness.model.garbage_collection import rare_collections
-from simharness.model.limits import UNLIMITED
+from simharness.model.execution import UNLIMITED
+from simharness.model.process import rare_collections
 from simharness.model.records import Record
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from simharness.model.component_protocols import LiveEvaluator
+from simharness.model.execution import LiveEvaluator
 from simharness.model.host import KindRegistry
 from simharness.model.records import EventRecord, Record
 from simharness.model.rng import Root

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from simharness.bundle.manifest import RunFacts
 from simharness.bundle.writer import BundleWriter
 from simharness.model.canonical_json import compact
+from simharness.model.execution import Termination
 from simharness.model.mutations import PeerKill
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.model.termination import Termination
 
 SCENARIO: Final = 'name = "hand-made"\n'
 FACTS: Final = RunFacts(

@@ -9,7 +9,7 @@ from simharness.bundle.output_paths import put_file
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter
 from simharness.model.errors import InputError
-from simharness.model.termination import Termination
+from simharness.model.execution import Termination
 from tests.bundle.support import FACTS, event
 
 END = Termination(reason="duration", at_ns=9)

@@ -17,8 +17,8 @@ from simharness.bundle.memory_sink import MemorySink
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter
 from simharness.model.errors import EngineAbort, InputError
+from simharness.model.execution import Termination
 from simharness.model.records import Record, SnapshotRecord
-from simharness.model.termination import Termination
 from tests.bundle.support import END, FACTS, SCENARIO, event, kill, record_lists, snapshot, tree, write
 
 

@@ -12,11 +12,11 @@ from simharness.checks import post_run
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.model.assertions import Assertion, Outcome, Verdict
 from simharness.model.canonical_json import compact, parse
+from simharness.model.execution import Termination
 from simharness.model.links import LinkPolicy
 from simharness.model.mutations import Mutation, PeerKill, PeerResurrect, RelayKill
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.model.scenario import PeerDecl, Scenario
-from simharness.model.termination import Termination
 from simharness.scenario.emit import emit
 
 TICK: Final = 1

@@ -15,9 +15,9 @@ from simharness.checks.counts import EventCount
 from simharness.checks.post_run import evaluate, write_verdicts
 from simharness.model.assertions import Assertion
 from simharness.model.errors import InputError
+from simharness.model.execution import Termination
 from simharness.model.mutations import kind_of
 from simharness.model.scenario import PeerDecl
-from simharness.model.termination import Termination
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,

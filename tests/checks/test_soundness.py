@@ -5,8 +5,8 @@ from hypothesis import event, given
 from hypothesis import strategies as st
 
 from simharness.model.assertions import Assertion
+from simharness.model.execution import Termination
 from simharness.model.scenario import PeerDecl
-from simharness.model.termination import Termination
 from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from tests.checks.literal import Reading

@@ -13,10 +13,10 @@ from simharness.checks.counts import EventCount, EventRate
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.model.assertions import Assertion
 from simharness.model.errors import EngineAbort
+from simharness.model.execution import Termination
 from simharness.model.mutations import Heal
 from simharness.model.records import Record, SnapshotRecord
 from simharness.model.scenario import PeerDecl
-from simharness.model.termination import Termination
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,

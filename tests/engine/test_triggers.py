@@ -9,8 +9,19 @@ from simharness.engine.engine import Engine
 from simharness.model.errors import ScenarioError
 from simharness.model.host import Action, RecordEvent
 from simharness.model.links import LinkRef
-from simharness.model.mutations import LossBurst, Mutation, Partition, PeerKill, PeerPause
-from simharness.model.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, aimed
+from simharness.model.mutations import (
+    OTHERS,
+    RECORDER,
+    SAME_KIND,
+    After,
+    LossBurst,
+    Mutation,
+    Partition,
+    PeerKill,
+    PeerPause,
+    Triggered,
+    aimed,
+)
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads

@@ -6,7 +6,7 @@ from typing import Any
 from simharness.bundle.reader import Bundle
 from simharness.live.channel import Seen
 from simharness.live.run import LiveResult, run_live
-from simharness.model.limits import MAX_MESSAGES
+from simharness.model.execution import MAX_MESSAGES
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle

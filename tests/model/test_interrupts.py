@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from simharness.model.signals import ended_by_signals
+from simharness.model.process import ended_by_signals
 
 
 class Interrupted:

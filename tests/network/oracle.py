@@ -10,8 +10,7 @@ from typing import Any
 
 from msgspec.structs import astuple, replace
 
-from simharness.model.delay import Delay
-from simharness.model.links import LinkPolicy, LinkRef, RelayDecl
+from simharness.model.links import Delay, LinkPolicy, LinkRef, RelayDecl
 from simharness.model.mutations import Mutation, kind_of
 from simharness.model.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice, SendOutcome
 from simharness.model.rng import Root, Stream

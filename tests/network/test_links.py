@@ -7,8 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple
 
-from simharness.model.delay import Delay
-from simharness.model.links import Occupancy
+from simharness.model.links import Delay, Occupancy
 from simharness.model.mutations import Heal, LossBurst, Partition
 from simharness.model.network import Arrive, Drop
 from simharness.network.link import Link

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.model.delay import Delay
+from simharness.model.links import Delay
 from simharness.model.mutations import (
     RelayBoot,
     RelayCapacityChange,

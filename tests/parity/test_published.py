@@ -12,7 +12,7 @@ from msgspec.structs import asdict
 
 from simharness.bundle.memory_sink import MemorySink
 from simharness.bundle.reader import Bundle
-from simharness.model.delay import Delay
+from simharness.model.links import Delay
 from simharness.registry import Kinds
 from simharness.runner import engine_for, run_to_bundle
 from simharness.scenario.loader import load

@@ -10,7 +10,7 @@ import simharness as sim
 from simharness.model.errors import InputError
 from simharness.model.host import PeerFacts
 from simharness.model.mutations import Mutation, PeerKill, ProcessExit, ProcessSignal
-from simharness.model.tagged_values import untagged
+from simharness.model.program_events import untagged
 from simharness.programs.kind import KIND
 from simharness.properties.failures import of_verdicts
 from simharness.scenario.emit import emit

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Sequence
 
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.model.assertions import Verdict
+from simharness.model.execution import Termination
 from simharness.model.records import Record
 from simharness.model.scenario import Scenario
-from simharness.model.termination import Termination
 from simharness.run import Ordered
 
 

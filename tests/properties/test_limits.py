@@ -7,7 +7,7 @@ import pytest
 
 from simharness.bundle.memory_sink import MemorySink
 from simharness.model.errors import EngineAbort
-from simharness.model.limits import RUNAWAY, UNLIMITED, Limits
+from simharness.model.execution import RUNAWAY, UNLIMITED, Limits
 from simharness.registry import Kinds
 from simharness.runner import engine_for, run_to_bundle
 from simharness.scenario.loader import load

@@ -19,9 +19,8 @@ from simharness import (
 )
 from simharness.checks.counts import EventCount
 from simharness.model.host import Halt, RecordEvent, ScheduleTimer, Send
-from simharness.model.mutations import LossBurst
+from simharness.model.mutations import LossBurst, Triggered
 from simharness.model.scenario import faults_of
-from simharness.model.triggers import Triggered
 from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
 from simharness.properties.failures import describe, folder_name, replay_lines

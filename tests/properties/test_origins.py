@@ -13,9 +13,8 @@ from simharness.checks.templates import Facts, Template
 from simharness.cli.main import main
 from simharness.model.assertions import Assertion
 from simharness.model.links import LinkRef
-from simharness.model.mutations import LossBurst, PeerPause
+from simharness.model.mutations import LossBurst, PeerPause, mutation_of
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.model.triggers import mutation_of
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.properties.machine import Base, property_named
 from simharness.properties.profiles import FIX

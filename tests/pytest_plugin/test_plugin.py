@@ -18,7 +18,7 @@ from hypothesis import find
 
 import simharness
 from simharness import meshes
-from simharness.model.signals import ended_by_signals
+from simharness.model.process import ended_by_signals
 from simharness.properties.failures import Failure, folder, look_lines, replay_lines
 from simharness.properties.session_options import Options, Session
 from simharness.pytest_plugin import session_hooks

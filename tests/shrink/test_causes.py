@@ -7,10 +7,9 @@ import simharness as sim
 from simharness.checks.named_check import NamedCheck
 from simharness.model.errors import InputError
 from simharness.model.links import LinkRef
-from simharness.model.mutations import LossBurst, PeerPause, Restart
+from simharness.model.mutations import OTHERS, RECORDER, SAME_KIND, After, LossBurst, PeerPause, Restart, Triggered
 from simharness.model.rng import RedrawnRoot, Root
 from simharness.model.scenario import Scenario
-from simharness.model.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides
 from simharness.registry import Kinds

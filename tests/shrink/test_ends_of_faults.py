@@ -6,6 +6,8 @@ from msgspec.structs import replace
 from simharness.model.fault_ends import LASTING
 from simharness.model.links import RelayDecl
 from simharness.model.mutations import (
+    RECORDER,
+    After,
     ClockDrift,
     ClockOffset,
     Heal,
@@ -18,9 +20,9 @@ from simharness.model.mutations import (
     RelayBoot,
     RelayCapacityChange,
     RelayKill,
+    Triggered,
 )
 from simharness.model.scenario import faults_of
-from simharness.model.triggers import RECORDER, After, Triggered
 from simharness.shrink.passes import faults_with_ends, with_mutations, without
 from tests.benchmarks.meshes import echo_text, loaded
 

@@ -17,6 +17,7 @@ from simharness.model.errors import EngineAbort, InputError, ScenarioError
 from simharness.model.host import Kind
 from simharness.model.links import LinkRef
 from simharness.model.mutations import (
+    After,
     ClockDrift,
     ClockOffset,
     Heal,
@@ -24,9 +25,9 @@ from simharness.model.mutations import (
     Partition,
     PeerKill,
     PeerPause,
+    Triggered,
 )
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
-from simharness.model.triggers import After, Triggered
 from simharness.properties.scenario_strategies import scenarios
 from simharness.registry import Kinds
 from simharness.run import simulate

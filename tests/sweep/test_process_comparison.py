@@ -8,7 +8,7 @@ from pathlib import Path
 import orjson
 import pytest
 
-from simharness.model.limits import RUNAWAY
+from simharness.model.execution import RUNAWAY
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
 from simharness.sweep import process_comparison

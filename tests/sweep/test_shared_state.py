@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from simharness.model.limits import RUNAWAY
+from simharness.model.execution import RUNAWAY
 from simharness.registry import Kinds
 from simharness.sweep.shared_state import shared_state
 from tests.cli.support import command

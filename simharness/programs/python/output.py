@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
-from simharness.model.tagged_values import OBJECT_TAG, tagged
+from simharness.model.program_events import OBJECT_TAG, tagged
 
 _ADDRESS: Final = re.compile(r"\b0x[0-9a-fA-F]{6,}\b")
 _HEX_NUMBER: Final = re.compile(r"0x[0-9a-fA-F]+")

@@ -9,8 +9,8 @@ import msgspec
 
 from simharness.checks.evaluation import Evaluation
 from simharness.model.assertions import Verdict
-from simharness.model.garbage_collection import rare_collections
 from simharness.model.host import KindRegistry
+from simharness.model.process import rare_collections
 from simharness.run import Run, evaluate, simulate
 from simharness.scenario.emit import emit
 from simharness.systems.training.checks.job_facts import job_of

@@ -11,8 +11,7 @@ from simharness.bundle.output_paths import check_own, put_file, structured_io
 from simharness.cli import formatting
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.parser import refuse_with
-from simharness.model.choices import choose_defects
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, choose_defects
 from simharness.model.units import NS_PER_S
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable

@@ -13,8 +13,7 @@ from simharness.cli import argument_types, formatting, progress
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.parser import add_actions, refuse_with
 from simharness.cli.seed_options import add_seed_options, seeds
-from simharness.model.choices import choose_defects
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, choose_defects
 from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor.commands import seed, sweep
 from simharness.systems.supervisor.commands.batch_file import merged

@@ -10,7 +10,7 @@ from simharness.cli import formatting, progress
 from simharness.cli.default_paths import SWEEPS
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.seed_options import chosen_seeds
-from simharness.model.choices import choose_defects
+from simharness.model.errors import choose_defects
 from simharness.sweep.resumable import rows_of_seeds
 from simharness.sweep.row_file import Row, RowFile
 from simharness.systems.supervisor.commands.seed import write_minimised

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from simharness.bundle.reader import SnapshotFile
-from simharness.model.delay import Delay
+from simharness.model.links import Delay
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.calibration.distances import Distribution, distribution
 from simharness.systems.swim.calibration.event_counts import Tally

@@ -14,7 +14,7 @@ from simharness.cli import argument_types, formatting, progress
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.model import canonical_json
 from simharness.model.errors import InputError
-from simharness.model.ids import ID_RULE, is_valid_id
+from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.units import NS_PER_MS
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 
 from simharness.bundle.output_paths import SCENARIO
 from simharness.bundle.reader import Bundle, EventLine, SnapshotFile
-from simharness.model.ids import ID_RULE, is_valid_id
+from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.production_format import node_names as roles

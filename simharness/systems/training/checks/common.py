@@ -9,7 +9,7 @@ from typing import Final
 
 from simharness.checks.checker import Checker, Handler, Payload, Subscription
 from simharness.checks.evidence_ref import EvidenceRef
-from simharness.model.fields import Fields
+from simharness.model.native import Fields
 from simharness.model.scenario import Scenario
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Place, place

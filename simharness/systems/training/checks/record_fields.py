@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from simharness.checks.checker import Payload, integer
 from simharness.checks.evidence_ref import EvidenceRef
-from simharness.model.fields import Fields
+from simharness.model.native import Fields
 
 DIGEST_BYTES: Final = 16
 _U32: Final = 2**32 - 1

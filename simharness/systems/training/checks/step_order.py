@@ -7,7 +7,7 @@ from bisect import bisect_right
 
 from simharness.checks.checker import Checker, Payload, Subscription, integer, mutation_of, whole_stream
 from simharness.checks.evidence_ref import EvidenceRef
-from simharness.model.fields import Fields
+from simharness.model.native import Fields
 from simharness.model.scenario import Scenario
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.hub_connectivity import Reach

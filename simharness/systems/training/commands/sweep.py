@@ -13,8 +13,7 @@ from simharness.cli.exit_codes import INCONCLUSIVE
 from simharness.cli.parser import refuse_with
 from simharness.cli.seed_options import chosen_seeds
 from simharness.cli.sweep_command import exit_code, what_is_wrong
-from simharness.model.choices import choose
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, choose
 from simharness.model.records import EventRecord, MutationRecord
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_S

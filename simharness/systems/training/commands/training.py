@@ -14,8 +14,7 @@ from simharness.cli.argument_types import small_count
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.parser import add_actions, refuse_with
 from simharness.cli.seed_options import add_seed_options
-from simharness.model.choices import choose_defects
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, choose_defects
 from simharness.registry import Kinds
 from simharness.runner import simulator_version
 from simharness.scenario.error_text import printable

@@ -7,9 +7,9 @@ import pytest
 
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.model.assertions import Assertion, Verdict
+from simharness.model.execution import Termination
 from simharness.model.records import EventRecord, Record
 from simharness.model.scenario import PeerDecl
-from simharness.model.termination import Termination
 from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.supervisor.config import SupervisorDefect
 from simharness.systems.supervisor.world.params import SHAPES, Shape

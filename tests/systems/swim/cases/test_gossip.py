@@ -9,7 +9,7 @@ import pytest
 from simharness.bundle.reader import Bundle
 from simharness.engine.engine import Engine
 from simharness.model.errors import ScenarioError
-from simharness.model.termination import Termination
+from simharness.model.execution import Termination
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.loader import Loaded, Source

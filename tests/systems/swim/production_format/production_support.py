@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from simharness.bundle.manifest import RunFacts
 from simharness.bundle.writer import BundleWriter
+from simharness.model.execution import Termination
 from simharness.model.records import Record
-from simharness.model.termination import Termination
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.loader import load

@@ -6,9 +6,9 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from simharness.model.assertions import Assertion
+from simharness.model.execution import Termination
 from simharness.model.links import LinkPolicy
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.model.termination import Termination
 from simharness.scenario.emit import emit
 from simharness.systems.training.assertions import (
     TrainProvenance,

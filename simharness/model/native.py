@@ -1,6 +1,18 @@
-"""The base class of values that a run creates in large numbers."""
+"""Types that the compiled build replaces by native ones.
+
+`i64` is a signed machine word in a compiled module, and `int` otherwise. Only the compiler needs `mypy_extensions`.
+"""
+
+from typing import TYPE_CHECKING
 
 import msgspec
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
+else:
+    i64 = int
+
+__all__ = ["Fields", "i64"]
 
 
 class Fields(msgspec.Struct, gc=False):

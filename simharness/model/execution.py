@@ -1,11 +1,38 @@
-"""Protocols of the components that the engine calls."""
+"""The limits of a run (ruling E26), how it ends, and the protocols of the components that the engine calls."""
 
-from typing import Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 
-from simharness.model.delay import Delay
+import msgspec
+
+from simharness.model.links import Delay
 from simharness.model.mutations import Mutation
 from simharness.model.network import Dial, Drop, MutationEffect, SendOutcome
 from simharness.model.records import Record
+
+
+class Limits(NamedTuple):
+    """The limits of one run; None means no limit."""
+
+    dispatches: int | None
+    """Dispatches in the whole run."""
+    pending: int | None
+    """Entries in the queue at one time."""
+
+
+MAX_MESSAGES: Final = 20_000
+"""The most messages that a bundle holds, if its command has no other limit."""
+BUDGET_RULES: Final = ("dispatch-budget", "pending-budget")
+"""The rules of the aborts at these limits."""
+RUNAWAY: Final = Limits(100_000_000, 1_000_000)
+UNLIMITED: Final = Limits(None, None)
+
+
+class Termination(msgspec.Struct, frozen=True, kw_only=True):
+    """How a run ended (ruling B6)."""
+
+    reason: Literal["duration", "early", "aborted"]
+    at_ns: int
+    detail: str = ""
 
 
 class RecordSink(Protocol):

@@ -1,10 +1,12 @@
-"""The signals that end a command: Ctrl-C, SIGTERM and SIGHUP."""
+"""Process-wide state of the simulator: signal handlers, side effects of user code (rulings C2, C9), the garbage collector."""
 
+import gc
+import os
 import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import chdir, contextmanager, redirect_stdout
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -75,3 +77,52 @@ def signals_blocked() -> Iterator[None]:
             signal.signal(number, handler)
         if late:
             signal.raise_signal(late[0])
+
+
+@contextmanager
+def side_effects_limited() -> Iterator[None]:
+    """Send printed text to standard error, restore the working directory, and let `os._exit` raise `SystemExit`.
+
+    Else a host or a check could end a command or pytest without any output, and with exit code 0.
+    """
+    real_exit, caller = os._exit, _process_and_thread()
+
+    def exit_or_raise(status: int) -> NoReturn:
+        if _process_and_thread() != caller:  # a forked child must end; in another thread, no caller would catch it
+            real_exit(status)
+        raise SystemExit(status)
+
+    os._exit = exit_or_raise
+    try:
+        with redirect_stdout(sys.stderr), chdir("."):
+            yield
+    finally:
+        os._exit = real_exit
+
+
+def _process_and_thread() -> tuple[int, int]:
+    return os.getpid(), threading.get_ident()
+
+
+_OBJECTS: Final = 100_000
+
+
+def collect_rarely() -> None:
+    """Collect after 100,000 new objects. A run makes many objects that stay and few cycles, so collections find little."""
+    gc.set_threshold(_OBJECTS)
+
+
+@contextmanager
+def rare_collections() -> Iterator[None]:
+    """Collect rarely inside the block only, for runs in a process of another program, such as pytest."""
+    before = gc.get_threshold()
+    collect_rarely()
+    try:
+        yield
+    finally:
+        gc.set_threshold(*before)
+
+
+def collect_no_more() -> None:
+    """Skip the collections at the end of the process. They search all objects, although the system takes the memory back."""
+    gc.freeze()
