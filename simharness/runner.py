@@ -172,7 +172,7 @@ def facts_of(loaded: Loaded) -> RunFacts:
         seed=scenario.seed,
         duration_ns=scenario.duration_ns,
         host_architecture=platform.machine(),
-        defects=bugs_switched_on(scenario),
+        bugs=bugs_switched_on(scenario),
         substitutions=("wall_ms is virtual time divided by 10**6",),
     )
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.systems.swim.config import Defect
+from simharness.systems.swim.config import Bug
 from tests.benchmarks.__main__ import BENCHMARKS
 from tests.benchmarks.false_deaths import disturbed, mistakes
 from tests.benchmarks.measuring import Scale
@@ -12,7 +12,7 @@ from tests.benchmarks.measuring import Scale
 @pytest.mark.slow
 def test_false_deaths_are_counted() -> None:
     """A node that does not ping a suspect before it declares it Dead has some. The current one has none under the same faults."""
-    assert mistakes(disturbed(0, (Defect.DEAD_WITHOUT_ASKING,))).false_deaths
+    assert mistakes(disturbed(0, (Bug.DEAD_WITHOUT_ASKING,))).false_deaths
     assert mistakes(disturbed(0)) == ([], [])
 
 

@@ -74,12 +74,12 @@ def test_a_finding_names_file_line_rule_and_symbol() -> None:
 
 def test_a_set_field_of_another_module_is_known() -> None:
     """A field is a set wherever it is read, as long as every declaration of that name in the tree agrees."""
-    declared = "class Config:\n    defects: frozenset[str]\n"
-    reader = "def show(config):\n    return list(config.defects)\n"
+    declared = "class Config:\n    bugs: frozenset[str]\n"
+    reader = "def show(config):\n    return list(config.bugs)\n"
     both = {"simharness/model/a.py": declared, "simharness/engine/b.py": reader}
     rule = only("set-order")
     assert [(finding.file, finding.line) for finding in findings(both, rule)] == [("simharness/engine/b.py", 2)]
-    disagreeing = {**both, "simharness/model/c.py": "class Report:\n    defects: tuple[str, ...]\n"}
+    disagreeing = {**both, "simharness/model/c.py": "class Report:\n    bugs: tuple[str, ...]\n"}
     assert findings(disagreeing, rule) == []
 
 

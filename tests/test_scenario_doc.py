@@ -15,9 +15,9 @@ from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from simharness.scenario.merged_tables import ARRAYS, SCALARS, TABLES
 from simharness.scenario.schema import spec_of
-from simharness.systems.swim.config import ALIASES, FIELDS, Defect
+from simharness.systems.swim.config import ALIASES, FIELDS, Bug
 from simharness.systems.training import kind_config as training
-from simharness.systems.training.config import TrainingDefect
+from simharness.systems.training.config import TrainingBug
 from tests.checks.registered import ASSERTION_TYPES
 from tests.documents import ROOT, Block, blocks
 
@@ -81,7 +81,7 @@ def test_every_kind_is_described() -> None:
 
 
 def test_every_host_kind_is_described() -> None:
-    """Every built-in host kind, every field of a `swim` or `[training]` table and every defect stands in the document.
+    """Every built-in host kind, every field of a `swim` or `[training]` table and every bug stands in the document.
 
     For the other kinds: every field that a resolved table of the examples has.
     """
@@ -89,4 +89,4 @@ def test_every_host_kind_is_described() -> None:
     examples = [loads(example.text, kinds) for example in EXAMPLES if example.name.startswith("file ")]
     resolved = {field for scenario in examples for peer in scenario.peers for field in peer.kind_config}
     fields = {*resolved, *FIELDS, *ALIASES, *training.FIELDS}
-    assert not {*fields, *Kinds().names(), *Defect.__members__, *TrainingDefect.__members__} - words()
+    assert not {*fields, *Kinds().names(), *Bug.__members__, *TrainingBug.__members__} - words()

@@ -30,7 +30,7 @@ def test_the_console_blocks(name: str, tmp_path: Path) -> None:
 
 
 def test_the_schedule(capsys: pytest.CaptureFixture[str]) -> None:
-    """The schedule prints its trace; with the defect switched on the trace ends as it is shown."""
+    """The schedule prints its trace; with the bug switched on the trace ends as it is shown."""
     module = ModuleType("schedule")
     exec(compile(block(DOCUMENT, "test", "schedule").text, DOCUMENT, "exec"), module.__dict__)  # noqa: S102  # our own text
     assert capsys.readouterr().out == block(DOCUMENT, "trace", "plain").text

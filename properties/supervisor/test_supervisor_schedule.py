@@ -14,7 +14,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 from simharness.model.units import NS_PER_S
 from simharness.properties import session_options
 from simharness.properties.profiles import ANY_SPEED
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.world import settling_phase
 from simharness.systems.supervisor.world.invariants import Violation
 from simharness.systems.supervisor.world.params import SHAPES, Profile, draw, table
@@ -41,7 +41,7 @@ _calls = st.integers(1, _MAX_CALLS)
 class ScheduleMachine(RuleBasedStateMachine):
     """One world, and the schedule that its rules have written so far."""
 
-    defects: Defects = NO_DEFECTS
+    bugs: Bugs = NO_BUGS
 
     def __init__(self) -> None:
         super().__init__()
@@ -73,7 +73,7 @@ class ScheduleMachine(RuleBasedStateMachine):
         }
         draws = Draws.of_seed(SEED)
         self.profile = draw(draws, drawn["shape"], given)
-        self.world = World(draws, self.profile, schedule=self.schedule_source, defects=self.defects)
+        self.world = World(draws, self.profile, schedule=self.schedule_source, bugs=self.bugs)
 
     @property
     def going(self) -> World:
@@ -205,7 +205,7 @@ def test_schedules_keep_the_invariants_and_replay() -> None:
 
 
 @pytest.mark.parametrize(
-    ("defect", "invariants", "budget"),
+    ("bug", "invariants", "budget"),
     [
         ("BLIND_APPEND", ("2", "9", "12", "14"), 200),
         ("RESEND_START", ("14",), 200),
@@ -213,11 +213,11 @@ def test_schedules_keep_the_invariants_and_replay() -> None:
         pytest.param("FENCE_WITHOUT_VERIFY", ("11", "X1", "L"), 5_000, marks=pytest.mark.slow),
     ],
 )
-def test_the_rules_find_a_known_bug(defect: str, invariants: tuple[str, ...], budget: int) -> None:
+def test_the_rules_find_a_known_bug(bug: str, invariants: tuple[str, ...], budget: int) -> None:
     """If one rule of the protocol is switched off, the machine finds a violation of an invariant for this rule."""
 
     class Broken(ScheduleMachine):
-        defects: ClassVar[Any] = frozenset({SupervisorDefect(defect)})
+        bugs: ClassVar[Any] = frozenset({SupervisorBug(bug)})
 
     only_search: dict[str, Any] = {"phases": (Phase.generate,), "derandomize": True, "database": None}
     options = settings(**{**ANY_SPEED, **only_search}, max_examples=budget, stateful_step_count=STEPS)

@@ -72,7 +72,7 @@ def _talkative(numbers: Numbers) -> sim.Scenario:
 class MessageSize(sim.SpaceMachine):
     """No message is longer than 4,096 bytes, however many names and however much metadata the members have.
 
-    Loss causes suspicions, so the gossip queues are never empty. Exists for COMBINED_PIGGYBACK: with this defect every message
+    Loss causes suspicions, so the gossip queues are never empty. Exists for COMBINED_PIGGYBACK: with this bug every message
     carries names and metadata as nested arrays of numbers. A Ping then has nine kilobytes, and such messages delay each other at
     the relay.
     """

@@ -224,7 +224,7 @@ class RumoursSettled(sim.SpaceMachine):
     """When a peer answers a probe, the prober drops all older suspicions about it and never spreads them.
 
     The third of three peers is isolated, too briefly for a death, and suspects the others. It sends this suspicion to one of them
-    while that peer has an open probe of the other. Exists for CLAIM_SURVIVES_ACK: with this defect the suspicion survives the Ack
+    while that peer has an open probe of the other. Exists for CLAIM_SURVIVES_ACK: with this bug the suspicion survives the Ack
     and goes out with the next Ping. It is believed if the answer to that Ping is late.
     """
 

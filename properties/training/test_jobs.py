@@ -41,7 +41,7 @@ def _go_on(facts: Facts) -> Iterator[Assertion]:
 class RingUnderFaults(sim.SimulationMachine):
     """Ring training keeps the six invariants under faults of workers, hub, links and clocks, and commits steps again after them.
 
-    Faults may start at time 0, before any worker has a checkpoint. Exists for the defects of the ring, which commit, apply or roll
+    Faults may start at time 0, before any worker has a checkpoint. Exists for the bugs of the ring, which commit, apply or roll
     back steps wrongly under certain fault sequences.
     """
 

@@ -5,7 +5,7 @@ from typing import Final
 import msgspec
 import pytest
 
-from simharness.systems.training.planted_bugs import BUGS, DIRECTED, TrainingBug, failing_in, smallest, tries_of
+from simharness.systems.training.planted_bugs import BUGS, DIRECTED, PlantedTrainingBug, failing_in, smallest, tries_of
 from simharness.systems.training.report.first_failure import INVARIANTS
 
 ALONE: Final = {
@@ -19,7 +19,7 @@ ALONE: Final = {
 """Invariant to a bug, with its strategy, that only this invariant finds."""
 
 
-def planted(name: str, strategy: str = "") -> TrainingBug:
+def planted(name: str, strategy: str = "") -> PlantedTrainingBug:
     """Return a planted bug without the guards of production."""
     return next(bug for bug in BUGS if bug.name == name and strategy in ("", bug.strategy) and not bug.guards)
 

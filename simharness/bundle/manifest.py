@@ -39,6 +39,7 @@ class Manifest(TypedDict):
     duration_ns: _Count
     time_unit: Literal["ns"]
     defects: NotRequired[list[str]]
+    """The planted bugs that were switched on."""
     termination: End
     finalize_received: bool
     substitutions: list[str]
@@ -57,8 +58,8 @@ class RunFacts(msgspec.Struct, frozen=True, kw_only=True):
     seed: int
     duration_ns: int
     host_architecture: str
-    defects: tuple[str, ...] = ()
-    """The defects that were switched on (ruling K1)."""
+    bugs: tuple[str, ...] = ()
+    """The bugs that were switched on (ruling K1)."""
     substitutions: tuple[str, ...] = ()
     """Renderer inputs that the virtual clock replaces (§9.5)."""
     termination_source: str | None = None
@@ -87,7 +88,7 @@ def manifest(
         "seed": facts.seed,
         "duration_ns": facts.duration_ns,
         "time_unit": "ns",
-        "defects": facts.defects or None,
+        "defects": facts.bugs or None,
         "termination": end,
         "finalize_received": finalize_received,
         "substitutions": facts.substitutions,

@@ -184,10 +184,10 @@ def print_divergence(found: "Divergence", left: str, right: str) -> None:
             print(f"{mark} {line}")
 
 
-def print_defects(defects: Sequence[str]) -> None:
-    """Print which defects are switched on, if any. Each command that runs them prints this line first (ruling K1)."""
-    if defects:
-        print(f"defects switched on: {', '.join(defects)}")
+def print_bugs(bugs: Sequence[str]) -> None:
+    """Print which bugs are switched on, if any. Each command that runs them prints this line first (ruling K1)."""
+    if bugs:
+        print(f"bugs switched on: {', '.join(bugs)}")
 
 
 def print_json(value: object) -> None:

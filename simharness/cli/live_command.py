@@ -42,12 +42,12 @@ def run(args: argparse.Namespace) -> int:
     loaded = load(args.file, kinds, seed=args.seed, reconfigure=options.reconfigure)
     options.refuse_if_unused([loaded.scenario])
     file, scenario = printable(args.file), loaded.scenario
-    defects = bugs_switched_on(scenario)
-    report: dict[str, Any] = {"file": file, "seed": scenario.seed, "defects": defects}
+    bugs = bugs_switched_on(scenario)
+    report: dict[str, Any] = {"file": file, "seed": scenario.seed, "bugs": bugs}
     place = Path(args.out) if args.out is not None else _RUNS.joinpath(default_name(args.file))
     refuse(loaded, place, args.address, file=file)
     if not args.json:
-        formatting.print_defects(defects)
+        formatting.print_bugs(bugs)
         processes = formatting.count(len(scenario.peers) + len(scenario.relays), "process", "processes")
         head = f"{file}  seed {scenario.seed}  {formatting.seconds(scenario.duration_ns)} real  {processes}"
         print(f"scenario     {head}", flush=True)

@@ -38,7 +38,7 @@ def run(args: argparse.Namespace) -> int:
     kinds = Kinds()
     loaded = load(original.root.joinpath("scenario.toml"), kinds)
     if not args.json:
-        formatting.print_defects(bugs_switched_on(loaded.scenario))
+        formatting.print_bugs(bugs_switched_on(loaded.scenario))
     with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
         same = result.digest == recorded

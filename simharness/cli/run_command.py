@@ -222,10 +222,10 @@ def _run_one(
 ) -> tuple[int, dict[str, Any]]:
     """Run one scenario; after an abort, the other files still run."""
     scenario = loaded.scenario
-    defects = bugs_switched_on(scenario)
-    report: dict[str, Any] = {"file": file, "seed": scenario.seed, "defects": defects}
+    bugs = bugs_switched_on(scenario)
+    report: dict[str, Any] = {"file": file, "seed": scenario.seed, "bugs": bugs}
     if not args.json:
-        formatting.print_defects(defects)
+        formatting.print_bugs(bugs)
         print(f"scenario     {file}  seed {scenario.seed}  {formatting.seconds(scenario.duration_ns)} virtual")
     quotes: dict[str, str] = {}
     waits = None if args.json else LinkWaits(scenario)

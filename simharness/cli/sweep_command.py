@@ -90,12 +90,12 @@ def _print_comparison(comparison: Comparison) -> None:
 
 
 def _report(args: argparse.Namespace, task: Task, totals: Totals, difference: Comparison, *, resumed: int) -> None:
-    """Print the result. The first line names the failure and the defects that were switched on."""
+    """Print the result. The first line names the failure and the bugs that were switched on."""
     first = totals.first_failing
     differs = difference.lines
     report: dict[str, Any] = {
         "space": task.name,
-        "defects": task.overrides.bugs,
+        "bugs": task.overrides.bugs,
         "options": task.overrides.options,
         "seeds": totals.seeds,
         "resumed": resumed,
@@ -161,7 +161,7 @@ def what_is_wrong(outcomes: Mapping[str, int]) -> str:
 
 def _switched_on(task: Task) -> str:
     options, bugs = "".join(f", {text}" for text in task.overrides.options), task.overrides.bugs
-    return options + (f", defects switched on: {', '.join(bugs)}" if bugs else "")
+    return options + (f", bugs switched on: {', '.join(bugs)}" if bugs else "")
 
 
 def _counts(counts: Any) -> str:

@@ -74,8 +74,8 @@ def choose(name: str, choices: Iterable[str], *, what: str, field: str = "(argum
     return name
 
 
-def choose_defects(names: Iterable[str], known: Iterable[str]) -> tuple[str, ...]:
-    """Return the defects of the command line, without duplicates. Upper and lower case are equal.
+def choose_bugs(names: Iterable[str], known: Iterable[str]) -> tuple[str, ...]:
+    """Return the bugs of the command line, without duplicates. Upper and lower case are equal.
 
     Raises:
         InputError: If one is unknown.

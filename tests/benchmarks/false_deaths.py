@@ -21,7 +21,7 @@ from simharness.properties.topologies import peer_ids
 from simharness.registry import KINDS
 from simharness.runner import engine_for
 from simharness.scenario.emit import emit
-from simharness.systems.swim.config import Defect
+from simharness.systems.swim.config import Bug
 from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster
 
 EPISODES: Final = 50
@@ -56,7 +56,7 @@ def timing_of(seed: int) -> Timing:
     return TIMINGS[seed % len(TIMINGS)]
 
 
-def disturbed(seed: int, defects: Sequence[Defect] = (), episodes: int = EPISODES) -> Scenario:
+def disturbed(seed: int, bugs: Sequence[Bug] = (), episodes: int = EPISODES) -> Scenario:
     """Return a cluster with episodes of one to four faults at once, which often hit the same peer.
 
     An episode is as long as a suspicion, and at least two probe intervals pass before the next one. In the last one a peer dies
@@ -87,7 +87,7 @@ def disturbed(seed: int, defects: Sequence[Defect] = (), episodes: int = EPISODE
         interval_ms=timing.interval,
         timeout_ms=timing.timeout,
         suspicion_ms=timing.suspicion,
-        config={"defects": list(defects)},
+        config={"bugs": list(bugs)},
         script=tuple(sorted(script, key=lambda mutation: mutation.at_ns)),
     )
     return msgspec.structs.replace(cluster, seed=seed)

@@ -36,7 +36,7 @@ from simharness.systems.raft.strategies import LINK, clusters
 class RaftWithBug(property_named("raft_under_faults")):
     """Raft with a planted bug."""
 
-    scenarios = clusters(LINK, "{bug}")
+    scenarios = clusters(LINK, ["{bug}"])
 
 
 TestRaftWithBug = RaftWithBug.TestCase

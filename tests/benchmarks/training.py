@@ -118,7 +118,7 @@ def training_steady(scale: Scale) -> list[Row]:
     bug = next(bug for bug in BUGS if bug.name == "EAGER_ROLLBACK")
     seeds = range(scale.of(60, 2))
     honest = [simulate(scenario_of(Case(seed, "ring", POLICIES[seed % 2]), bug.mix), KINDS) for seed in seeds]
-    wrong = msgspec.structs.replace(bug.mix, table={**bug.mix.table, "defects": [bug.name], "guards": False})
+    wrong = msgspec.structs.replace(bug.mix, table={**bug.mix.table, "bugs": [bug.name], "guards": False})
     eager = [simulate(scenario_of(Case(seed, "ring", POLICIES[seed % 2]), wrong), KINDS) for seed in seeds]
     usual = hub_connectivity.STEADY_TICKS
     rows = []

@@ -281,7 +281,7 @@ def test_unwritable_snapshots_abort(tmp_path: Path, bad: bytes) -> None:
 
 
 def test_manifest_keys(tmp_path: Path) -> None:
-    """Ruling B6: the keys in order; `defects` and the source of a live run only when there are any."""
+    """Ruling B6: the keys in order; `bugs` and the source of a live run only when there are any."""
     plain = Bundle(write(tmp_path / "plain", [snapshot(1, 1)])).manifest
     assert list(plain) == [
         "simulator_version", "scenario_path", "scenario_sha256", "source", "seed", "duration_ns", "time_unit", "termination",
@@ -293,7 +293,7 @@ def test_manifest_keys(tmp_path: Path) -> None:
     assert plain["termination"] == {"reason": "duration", "at_ns": 100, "detail": ""}
     facts = type(FACTS)(
         simulator_version="1", scenario_path="x", source=(), seed=1, duration_ns=1, host_architecture="y",
-        defects=("A", "B"), termination_source="live",
+        bugs=("A", "B"), termination_source="live",
     )  # fmt: skip
     with BundleWriter(tmp_path / "live", scenario_toml="", facts=facts) as writer:
         manifest = Bundle(writer.finish(Termination(reason="early", at_ns=3), finalize_received=False)).manifest

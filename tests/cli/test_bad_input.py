@@ -147,7 +147,7 @@ def test_a_read_only_directory(simharness: Terminal) -> None:
         ("--bug", "ONE_STEP", ("ONE_STEP_REFUTE", "REFUTE_STALE_CLAIM", "UNORDERED_MEMBERS")),
     ],
 )
-def test_an_unknown_profile_or_defect_is_named_with_the_choice(
+def test_an_unknown_profile_or_bug_is_named_with_the_choice(
     simharness: Terminal, option: str, value: str, choices: tuple[str, ...]
 ) -> None:
     """One problem on the option, however many peers there are, with every name that would do (ruling C4)."""

@@ -118,24 +118,24 @@ def test_early_termination_says_so(simharness: Terminal) -> None:
     assert "ended early" not in simharness("run", simharness.write("y.toml", HOLDS), "--out", "y").out
 
 
-def test_defects_come_first(simharness: Terminal) -> None:
-    """A run with a defect on says so on its first output line and in the manifest; so does its replay (ruling K1)."""
+def test_bugs_come_first(simharness: Terminal) -> None:
+    """A run with a bug on says so on its first output line and in the manifest; so does its replay (ruling K1)."""
     file = simharness.write("x.toml", SWIM)
     said = simharness("run", file, "--out", "x", "--bug", "ONE_STEP_REFUTE")
-    assert said.out.splitlines()[0] == "defects switched on: ONE_STEP_REFUTE"
+    assert said.out.splitlines()[0] == "bugs switched on: ONE_STEP_REFUTE"
     assert b'"ONE_STEP_REFUTE"' in (simharness.tree()["x/manifest.json"] or b"")
-    assert simharness("replay", "x").out.splitlines()[0] == "defects switched on: ONE_STEP_REFUTE"
+    assert simharness("replay", "x").out.splitlines()[0] == "bugs switched on: ONE_STEP_REFUTE"
     said = simharness("run", file, "--out", "clean")
-    assert "defects" not in said.out
+    assert "bugs" not in said.out
     assert b'"defects"' not in (simharness.tree()["clean/manifest.json"] or b"")
 
 
-def test_a_profile_sets_its_defects_and_defaults(simharness: Terminal) -> None:
+def test_a_profile_sets_its_bugs_and_defaults(simharness: Terminal) -> None:
     """`--option swim.profile=deployed` switches on the whole set; what the file says itself stays."""
     said = simharness(
         "run", simharness.write("x.toml", SWIM), "--out", "x", "--option", "swim.profile=deployed", "--json"
     )
-    assert said.json["runs"][0]["defects"] == sorted(PROFILES["deployed"].defects)
+    assert said.json["runs"][0]["bugs"] == sorted(PROFILES["deployed"].bugs)
     emitted = (simharness.tree()["x/scenario.toml"] or b"").decode()
     assert "probe_interval_ns = 1000000000" in emitted
     assert 'profile = "deployed"' in emitted

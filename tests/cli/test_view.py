@@ -55,7 +55,7 @@ def test_the_picture_in_the_docs_is_that_of_its_scenario(simharness: Terminal) -
 
 def test_the_scenario_passes_without_its_bug(tmp_path: Path) -> None:
     """The faults alone do not give a term two leaders."""
-    correct = SCENARIO.read_text("utf-8").replace('planted_bug = "vote_not_saved"', 'planted_bug = ""')
+    correct = SCENARIO.read_text("utf-8").replace('bugs = ["vote_not_saved"]', "bugs = []")
     file = tmp_path / "correct.toml"
     file.write_text(correct, "utf-8")
     assert [verdict.outcome for verdict in sim.simulate(file).verdicts] == ["Pass"]
@@ -135,7 +135,7 @@ def test_faults_last_until_they_are_ended() -> None:
 
 def test_two_runs_are_shown_at_their_first_difference(simharness: Terminal) -> None:
     """With the bug, the server votes a second time in the term; without it, it refuses."""
-    correct = SCENARIO.read_text("utf-8").replace('planted_bug = "vote_not_saved"', 'planted_bug = ""')
+    correct = SCENARIO.read_text("utf-8").replace('bugs = ["vote_not_saved"]', "bugs = []")
     simharness.directory.joinpath("correct.toml").write_text(correct, "utf-8")
     assert simharness("view", str(SCENARIO), "correct.toml", "--out", "x.html").code == 0
     shown = Path("x.html").read_text("utf-8")

@@ -1,4 +1,4 @@
-"""Rules for code that runs as simulated processes: generators, draws, deadlines, and defects that stay as they were chosen."""
+"""Rules for code that runs as simulated processes: generators, draws, deadlines, and bugs that stay as they were chosen."""
 
 import ast
 import re
@@ -16,7 +16,7 @@ _CLOCKS: Final = ("now", "start")
 _STREAMS: Final = ("simharness.model.rng.", "simharness.model.xoshiro.")
 _DRAWS: Final = ("u64", "u32", "triple", "halves", "substream", "shared", "host_rng")
 _HOME_OF_DRAWS: Final = "simharness/systems/supervisor/world/schedule_source.py"
-_DEFECT_CLASS: Final = re.compile(r"(?:[A-Z]\w*)?Defect")
+_BUG_CLASS: Final = re.compile(r"(?:[A-Z]\w*)?Bug")
 _SETS: Final = ("set", "frozenset")
 
 
@@ -50,29 +50,29 @@ def _catches_closing(handler: ast.ExceptHandler) -> bool:
     return any(_last_name(one) in _CATCHES_CLOSING for one in caught)
 
 
-def defect_set(source: Source, _sets: Sets) -> Iterator[Hit]:
-    """Making a set of defects, or changing a frozen value: what is switched off is chosen outside and fixed for the run (S8).
+def bug_set(source: Source, _sets: Sets) -> Iterator[Hit]:
+    """Making a set of bugs, or changing a frozen value: what is switched off is chosen outside and fixed for the run (S8).
 
-    Elsewhere a member of a `...Defect` enum is only asked for: `Defect.NAME in defects`.
+    Elsewhere a member of a `...Bug` enum is only asked for: `Bug.NAME in bugs`.
     """
     for node in source.nodes:
         match node:
             case ast.Attribute(attr="__setattr__"):
                 yield Hit(node, "a frozen value stays as it was built")
             case ast.Attribute(value=ast.Name() | ast.Attribute() as base, attr=member) if (
-                member.isupper() and _is_defects(base) and not _is_asked_for(source, node)
+                member.isupper() and _is_bugs(base) and not _is_asked_for(source, node)
             ):
-                yield Hit(node, f"{member} is only asked for here: `in defects`")
-            case ast.Call(func=func, args=args) if _is_defects(func) or (
-                source.is_builtin(func, "map", *_SETS) and args and _is_defects(args[0])
+                yield Hit(node, f"{member} is only asked for here: `in bugs`")
+            case ast.Call(func=func, args=args) if _is_bugs(func) or (
+                source.is_builtin(func, "map", *_SETS) and args and _is_bugs(args[0])
             ):
-                yield Hit(node, "defects are chosen by configuration, a command or a test option")
-            case ast.comprehension(iter=values) if _is_defects(values) and _gives_a_set(source, node):
-                yield Hit(values, "defects are chosen by configuration, a command or a test option")
+                yield Hit(node, "bugs are chosen by configuration, a command or a test option")
+            case ast.comprehension(iter=values) if _is_bugs(values) and _gives_a_set(source, node):
+                yield Hit(values, "bugs are chosen by configuration, a command or a test option")
 
 
-def _is_defects(node: ast.AST) -> bool:
-    return _DEFECT_CLASS.fullmatch(_last_name(node)) is not None
+def _is_bugs(node: ast.AST) -> bool:
+    return _BUG_CLASS.fullmatch(_last_name(node)) is not None
 
 
 def _is_asked_for(source: Source, node: ast.expr) -> bool:

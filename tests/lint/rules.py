@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from tests.lint.processes import deadline_compare, defect_set, direct_draw, generator_cleanup
+from tests.lint.processes import bug_set, deadline_compare, direct_draw, generator_cleanup
 from tests.lint.sets import Sets, is_order_free, set_order, set_pop
 from tests.lint.source import Hit, Source
 
@@ -277,7 +277,7 @@ RULES: Final[dict[str, Rule]] = {
     "async-code": async_code,
     "dynamic-code": dynamic_code,
     "generator-cleanup": generator_cleanup,
-    "defect-set": defect_set,
+    "bug-set": bug_set,
     "deadline-compare": deadline_compare,
     "direct-draw": direct_draw,
 }

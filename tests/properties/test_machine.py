@@ -277,7 +277,7 @@ def test_nondeterminism_is_found_and_shown():
 
 @pytest.mark.slow
 def test_unordered_members_are_caught_by_running_twice():
-    """Defect UNORDERED_MEMBERS: member order from a per-process counter is lost determinism (design table)."""
+    """Bug UNORDERED_MEMBERS: member order from a per-process counter is lost determinism (design table)."""
 
     class Unordered(SimulationMachine):
         scenarios = swim_meshes(peers=ints(4, 5), latency_ms=20, loss_ppm=50_000)

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from simharness.properties.machine import property_named
 from simharness.properties.planted_bugs import bugs_of, with_file
 from simharness.registry import systems
-from simharness.systems.supervisor.config import SupervisorDefect
-from simharness.systems.swim.config import Defect
-from simharness.systems.training.config import TrainingDefect
+from simharness.systems.supervisor.config import SupervisorBug
+from simharness.systems.swim.config import Bug
+from simharness.systems.training.config import TrainingBug
 
 SWIM = {bug.name: bug for _, bug in bugs_of(["swim"])}
 PAUSE = SWIM["OWN_PAUSE_COUNTED"]
@@ -16,7 +16,7 @@ PAUSE = SWIM["OWN_PAUSE_COUNTED"]
 
 def test_every_bug_is_in_the_table() -> None:
     """Each bug that a scenario can switch on has a search (ruling K1)."""
-    for system, names in (("swim", Defect), ("supervisor", SupervisorDefect), ("training", TrainingDefect)):
+    for system, names in (("swim", Bug), ("supervisor", SupervisorBug), ("training", TrainingBug)):
         assert {bug.name for _, bug in bugs_of([system])} == set(names)
 
 

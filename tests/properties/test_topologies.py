@@ -55,7 +55,7 @@ def test_a_base_passes_the_loader(shape, data):
 def test_a_swim_base_passes_the_loader(base):
     """The kind's own validation has filled in its defaults, and validates them again unchanged."""
     assert loads(emit(base), KINDS) == base
-    assert all(peer.kind_config["defects"] == [] for peer in base.peers)
+    assert all(peer.kind_config["bugs"] == [] for peer in base.peers)
     assert base.snapshots[0].at_ns == 1_000 * NS_PER_MS
 
 
@@ -130,15 +130,15 @@ def test_what_a_kind_refuses_is_named():
 
 
 def test_the_session_switches_swim_on():
-    """K1: the session's profile and defects reach every SWIM peer of a space, beside the space's own."""
+    """K1: the session's profile and bugs reach every SWIM peer of a space, beside the space's own."""
     options = Options(overrides=Overrides.parse(("ACK_DISPATCHED_AS_PING",), ["swim.profile=deployed"]))
     with session_options.using(options):
-        base = find(swim_meshes(defects=("UNORDERED_MEMBERS",)), lambda _: True)
+        base = find(swim_meshes(bugs=("UNORDERED_MEMBERS",)), lambda _: True)
     table = base.peers[0].kind_config
     assert table["profile"] == "deployed"
-    for defect in ("ACK_DISPATCHED_AS_PING", "UNORDERED_MEMBERS", "REFUTE_STALE_CLAIM"):
-        assert defect in table["defects"]
-    assert find(swim_meshes(), lambda _: True).peers[0].kind_config["defects"] == []
+    for bug in ("ACK_DISPATCHED_AS_PING", "UNORDERED_MEMBERS", "REFUTE_STALE_CLAIM"):
+        assert bug in table["bugs"]
+    assert find(swim_meshes(), lambda _: True).peers[0].kind_config["bugs"] == []
 
 
 def test_relay_policies_are_numbers_or_spaces():

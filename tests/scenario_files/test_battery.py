@@ -289,7 +289,7 @@ PARTS: Final = (f"{F}/only_partition.toml", f"{F}/only_conn_down.toml")
 HASTY: Final = {
     "probe_timeout_ns": 300_000_000,
     "suspicion_timeout_ns": 1_200_000_000,
-    "defects": ["REFUTE_STALE_CLAIM", "HEARSAY_OVER_EVIDENCE"],
+    "bugs": ["REFUTE_STALE_CLAIM", "HEARSAY_OVER_EVIDENCE"],
 }
 """A direct timeout below the round trip, on the deployed rules of refutation."""
 
@@ -318,9 +318,9 @@ def test_f_the_compound_is_no_more_than_its_parts(stem: str) -> None:
 
 def test_f_a_compound_bug_is_told_from_the_union_of_parts() -> None:
     """With names that a false death erases, neither part violates anything and the compound does: a compound bug."""
-    defects = ["FALSE_DEATH_ERASES_NAMES", "DEAD_WITHOUT_ASKING"]
-    assert union_of_parts(defects=defects) == set()
-    assert {kind for kind, _ in violated(f"{F}/central.toml", defects=defects)} == {"name_resolves_within"}
+    bugs = ["FALSE_DEATH_ERASES_NAMES", "DEAD_WITHOUT_ASKING"]
+    assert union_of_parts(bugs=bugs) == set()
+    assert {kind for kind, _ in violated(f"{F}/central.toml", bugs=bugs)} == {"name_resolves_within"}
     assert failed(verdicts(f"{F}/erased_names.toml")) == ["name_resolves_within"]
 
 

@@ -82,20 +82,20 @@ def test_every_study_counts_something(name: str) -> None:
     assert count(run.records, scenario, run.verdicts, observer)[counter] > 0
 
 
-def defects(scenario: Scenario) -> bool:
+def bugs(scenario: Scenario) -> bool:
     tables = [table for peer in scenario.peers for table in (peer.kind_config, peer.kind_config.get("node") or {})]
-    return any(table.get("defects") for table in tables)
+    return any(table.get("bugs") for table in tables)
 
 
 @every_file
-def test_only_expected_failures_name_a_profile_with_defects(name: str) -> None:
+def test_only_expected_failures_name_a_profile_with_bugs(name: str) -> None:
     """Ruling K1: a scenario that is expected to pass runs the source as it is."""
-    assert not defects(declared(name)) or header(name).expected == "fail-until-fix"
+    assert not bugs(declared(name)) or header(name).expected == "fail-until-fix"
 
 
 # --- twins --------------------------------------------------------------------------------------------------------------
 
-SWITCHES: Final = ("defects", "profile", "max_message_bytes", "max_piggyback", "subprocess")
+SWITCHES: Final = ("bugs", "profile", "max_message_bytes", "max_piggyback", "subprocess")
 """Fields of a `kind_config` that a fault may consist in."""
 
 NO_TWIN: Final[Mapping[str, str]] = {
@@ -118,7 +118,7 @@ NO_TWIN: Final[Mapping[str, str]] = {
 
 
 def is_fault(name: str) -> bool:
-    """Whether something goes wrong in a scenario: a mutation, a defect, a worker that fails."""
+    """Whether something goes wrong in a scenario: a mutation, a bug, a worker that fails."""
     return bool(declared(name).mutations) or header(name).expected == "fail-until-fix"
 
 

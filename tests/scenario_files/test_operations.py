@@ -33,7 +33,7 @@ def test_a_reported_failure_is_gone(name: str) -> None:
     scenario = declared(f"operations/{name}.toml")
     assert failed(simulate(scenario, KINDS).verdicts) == []
     peers = tuple(
-        msgspec.structs.replace(peer, kind_config=peer.kind_config | {"defects": OLD_RULES[name]})
+        msgspec.structs.replace(peer, kind_config=peer.kind_config | {"bugs": OLD_RULES[name]})
         for peer in scenario.peers
     )
     assert len(failed(simulate(msgspec.structs.replace(scenario, peers=peers), KINDS).verdicts)) == 1

@@ -84,8 +84,8 @@ def test_each_remedy_changes_one_thing() -> None:
     assert msgspec.structs.replace(narrow, egress_capacity_bps_per_link=broad.egress_capacity_bps_per_link) == broad
     for before, after in zip(hol.peers, capped.peers, strict=True):
         changed = {key for key in before.kind_config if before.kind_config[key] != after.kind_config[key]}
-        assert changed == {"defects", "max_message_bytes"}
-        assert before.kind_config["defects"] == ["COMBINED_PIGGYBACK"]
+        assert changed == {"bugs", "max_message_bytes"}
+        assert before.kind_config["bugs"] == ["COMBINED_PIGGYBACK"]
 
 
 def test_probe_budget_is_far_above_the_healthy_round_trip() -> None:

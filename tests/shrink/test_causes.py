@@ -82,14 +82,14 @@ def test_too_few_runs() -> None:
 
 def test_an_owner_of_a_name_dies() -> None:
     """The planted bug deletes the name of a dead node although another one has it too."""
-    needed, _ = _explain(_with_defect("name_of_two", "NAME_DIES_WITH_ONE_OWNER"))
+    needed, _ = _explain(_with_bug("name_of_two", "NAME_DIES_WITH_ONE_OWNER"))
     assert needed == [("a: down, at 10.000 s", [])]
 
 
 @pytest.mark.slow
 def test_restarts_without_names() -> None:
     """The planted bug leaves restarted peers without the names of others. A pause before the restarts is not to blame."""
-    scenario = _with_defect("names_after_restarts", "RESTART_ASKS_NOBODY")
+    scenario = _with_bug("names_after_restarts", "RESTART_ASKS_NOBODY")
     pause = PeerPause(at_ns=5 * NS_PER_S, peer="a", duration_ns=100 * NS_PER_MS)
     needed, found = _explain(replace(scenario, mutations=(pause, *scenario.mutations)), 100)
     assert needed == [("restart: b, c, d, e, at 10.000 s", [])]
@@ -99,14 +99,14 @@ def test_restarts_without_names() -> None:
 @pytest.mark.slow
 def test_a_death_during_pauses() -> None:
     """The death that the assertion is about stays. Many pauses have one description."""
-    needed, _ = _explain(_with_defect("short_pauses", "PAUSE_RESTARTS_SUSPICIONS"), 60)
+    needed, _ = _explain(_with_bug("short_pauses", "PAUSE_RESTARTS_SUSPICIONS"), 60)
     assert {faults.partition(",")[0] for faults, _ in needed} == {"b: down", "a: paused", "c: paused"}
 
 
 @pytest.mark.slow
 def test_an_entry_of_an_old_term() -> None:
     """Of the faults after each election, those that keep a new leader from copying its entries are needed."""
-    bug = {"planted_bug": "old_term_committed", "snapshot_every": 3}
+    bug = {"bugs": ["old_term_committed"], "snapshot_every": 3}
     loaded = load(
         ROOT / "scenarios/raft/leader_dies.toml", Kinds(), seed=2, reconfigure=lambda _, config: {**config, **bug}
     )
@@ -128,8 +128,8 @@ def test_an_entry_of_an_old_term() -> None:
     assert needed.startswith("loss burst: @recorder to @same_kind, 3 times, 0.050 s after BecameLeader 1 to ")
 
 
-def _with_defect(file: str, defect: str) -> Scenario:
-    overrides = Overrides.parse([defect])
+def _with_bug(file: str, bug: str) -> Scenario:
+    overrides = Overrides.parse([bug])
     return load(ROOT / f"scenarios/operations/{file}.toml", Kinds(), reconfigure=overrides.reconfigure).scenario
 
 

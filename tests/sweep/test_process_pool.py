@@ -128,7 +128,7 @@ def test_a_signal_while_a_worker_starts(monkeypatch: pytest.MonkeyPatch, capfd: 
 @pytest.mark.parametrize("first", [False, True])
 def test_tallies_do_not_depend_on_the_processes(first: bool) -> None:
     """A block stops at the same seed with one process and with two."""
-    task = Task(first=0, last=110, shapes=("slurm",), defects=("UNGATED_START",), index=1, shards=2)
+    task = Task(first=0, last=110, shapes=("slurm",), bugs=("UNGATED_START",), index=1, shards=2)
     plain = [run_block(task, block, stop_at_first=first) for block in task.blocks()]
     plain = plain[:1] if first else plain
     assert list(tallies(task, 1, stop_at_first=first)) == plain

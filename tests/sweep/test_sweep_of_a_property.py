@@ -209,7 +209,7 @@ def test_what_a_check_prints_is_no_part_of_the_json(simharness: Terminal) -> Non
 
 
 def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
-    """Else the summary would name a defect that no run had."""
+    """Else the summary would name a bug that no run had."""
     said = simharness("sweep", "raft_under_faults", "--seed", "0", "--bug", "ONE_STEP_REFUTE")
     assert (said.code, "no scenario here has a swim or stage peer" in said.err) == (2, True)
 

@@ -57,7 +57,7 @@ def test_a_planted_bug_fails_a_streaming_check(simharness: Terminal) -> None:
     assert simharness("run", file).code == 0
     said = simharness("run", file, "--bug", "OFF_BY_ONE", "--out", "x", "--json")
     (run,) = said.json["runs"]
-    assert (said.code, run["defects"], run["termination"]["reason"]) == (1, ["off_by_one"], "early")
+    assert (said.code, run["bugs"], run["termination"]["reason"]) == (1, ["off_by_one"], "early")
     assert (simharness("eval", "x").code, simharness("replay", "x").code) == (1, 0)
 
 

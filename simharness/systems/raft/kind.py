@@ -8,11 +8,11 @@ import msgspec
 from simharness.model.host import ConfigError, GroupConfigError, HostContext, Kind, PeerFacts, Validated, Wire
 from simharness.model.scenario import PeerDecl
 from simharness.model.units import NS_PER_MS
+from simharness.systems.raft.bugs import Bug, with_bugs
 from simharness.systems.raft.client import Client
-from simharness.systems.raft.faulty import FAULTY
 from simharness.systems.raft.host import RaftHost
 from simharness.systems.raft.messages import Message
-from simharness.systems.raft.raft import Raft, Timing
+from simharness.systems.raft.raft import Timing
 from simharness.systems.raft.store import Store
 
 SERVER: Final = "raft"
@@ -37,8 +37,8 @@ class RaftConfig(msgspec.Struct):
     """How long a client waits for the end of an operation."""
     pause_ns: _Positive = 200 * NS_PER_MS
     """The longest pause of a client between two operations."""
-    planted_bug: str = ""
-    """The name of a planted bug, or "" for none."""
+    bugs: tuple[Bug, ...] = ()
+    """The planted bugs that are switched on."""
 
 
 class RaftCodec:
@@ -79,10 +79,8 @@ class RaftKind(Kind):
         self.kind_tag, self.event_kinds = kind_tag, event_kinds
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check the name of the planted bug and the initial state."""
+        """Check the initial state."""
         complaints = []
-        if config["planted_bug"] not in ("", *FAULTY):
-            complaints.append(ConfigError("kind_config.planted_bug", f'must be "" or one of {", ".join(FAULTY)}'))
         if facts.initial_state != STATE:
             complaints.append(ConfigError("initial_state", f'must be "{STATE}"'))
         return Validated(dict(config), tuple(complaints))
@@ -102,9 +100,8 @@ class RaftKind(Kind):
 
 def _server(context: HostContext) -> Store:
     config = context.config
-    bug = config["planted_bug"]
     return Store(
-        FAULTY.get(bug, Raft),
+        with_bugs(config["bugs"]),
         server_id=context.host_id,
         others=[peer for peer in _peers(context, SERVER) if peer != context.host_id],
         disk=context.disk,

@@ -1,4 +1,4 @@
-"""The planted bugs of Raft: what each one breaks, and the check that must find it. `faulty.py` has their code."""
+"""The planted bugs of Raft: what each one breaks, and the check that must find it. `bugs.py` has their code."""
 
 from functools import partial
 from typing import Final

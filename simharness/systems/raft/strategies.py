@@ -1,5 +1,7 @@
 """Generated clusters of Raft servers and clients."""
 
+from collections.abc import Sequence
+
 from hypothesis import strategies as st
 
 from simharness.model.links import LinkPolicy
@@ -14,11 +16,11 @@ TICK_NS = 50 * NS_PER_MS
 
 
 @st.composite
-def clusters(draw: st.DrawFn, link: st.SearchStrategy[LinkPolicy], planted_bug: str = "") -> Scenario:
+def clusters(draw: st.DrawFn, link: st.SearchStrategy[LinkPolicy], bugs: Sequence[str] = ()) -> Scenario:
     """Three servers and two clients."""
     peers = SERVERS + CLIENTS
     config = {
-        "planted_bug": planted_bug,
+        "bugs": list(bugs),
         "snapshot_every": draw(st.sampled_from((10, 3))),
         # Impatient clients: while one waits for a server that was cut off, it notices nothing.
         "timeout_ns": 300 * NS_PER_MS,

@@ -14,7 +14,5 @@ SYSTEM: Final = System(
         "raft_under_faults": f"{LIBRARY}/raft/test_raft.py:RaftUnderFaults",
     },
     bugs="simharness.systems.raft.planted_bugs:BUGS",
-    options={
-        "bug": Option({"raft": "planted_bug", "raft_client": "planted_bug"}, "simharness.systems.raft.faulty:FAULTY")
-    },
+    options={"bug": Option({"raft": "bugs", "raft_client": "bugs"}, "simharness.systems.raft.bugs:Bug", is_list=True)},
 )

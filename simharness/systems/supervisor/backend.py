@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final, Literal, Protocol
 
 from simharness.systems.supervisor.backend_object import BackendObject
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, Shape, SupervisorDefect, Timing
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, Shape, SupervisorBug, Timing
 from simharness.systems.supervisor.effects import (
     BackendCall,
     BackendReply,
@@ -230,8 +230,8 @@ class Adapter:
     after `bound_ns` of the instant at which it started.
     """
 
-    def __init__(self, backend: MemoryBackend, *, job: str, timing: Timing, defects: Defects = NO_DEFECTS) -> None:
-        self._backend, self._job, self._timing, self._defects = backend, job, timing, defects
+    def __init__(self, backend: MemoryBackend, *, job: str, timing: Timing, bugs: Bugs = NO_BUGS) -> None:
+        self._backend, self._job, self._timing, self._bugs = backend, job, timing, bugs
 
     def execute(self, call: BackendCall, now: int) -> BackendReply:
         """Do a call, whole and at once."""
@@ -241,7 +241,7 @@ class Adapter:
         """Start a call: refuse a bounded one that comes too late, without any effect (B3, B4)."""
         if not isinstance(call, BoundedCall):
             return None
-        late = now > call.deadline_ns and SupervisorDefect.LATE_CLIENT_DEADLINE not in self._defects
+        late = now > call.deadline_ns and SupervisorBug.LATE_CLIENT_DEADLINE not in self._bugs
         return Refused() if late else None
 
     def bound_ns(self, call: BoundedCall, started_at: int) -> int:
@@ -261,7 +261,7 @@ class Adapter:
             The reply that its sender gets if nothing is in the way.
         """
         if isinstance(call, Start):
-            gated = SupervisorDefect.UNGATED_START not in self._defects
+            gated = SupervisorBug.UNGATED_START not in self._bugs
             return Created(obj=self._backend.create(job=self._job, n=call.n, a=call.a, now=now, gated=gated).obj)
         if isinstance(call, Find):
             return self.found(now)

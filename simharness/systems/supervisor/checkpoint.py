@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.effects import (
     FileSystem,
     FsData,
@@ -86,7 +86,7 @@ def publish(step: int, trainer: str) -> Process[bool]:
     return True
 
 
-def resolve(defects: Defects = NO_DEFECTS) -> Process[int]:
+def resolve(bugs: Bugs = NO_BUGS) -> Process[int]:
     """Find the greatest valid checkpoint by listing, and make it durable before it is recorded (R19).
 
     Returns:
@@ -96,13 +96,13 @@ def resolve(defects: Defects = NO_DEFECTS) -> Process[int]:
         listing = yield FsList(fs=FS)
         assert isinstance(listing, FsListing)
         name = greatest(listing.files)
-        if SupervisorDefect.TRUST_LATEST_POINTER in defects:
+        if SupervisorBug.TRUST_LATEST_POINTER in bugs:
             pointer = yield FsRead(fs=FS, name=LATEST)
             pointed = pointer.data.decode("ascii", "replace") if isinstance(pointer, FsData) else ""
             name = pointed if step_of(pointed, listing.files.get(pointed, b"")) is not None else None
         if name is None:
             return 0
-        if SupervisorDefect.RESOLVE_WITHOUT_SYNC in defects:
+        if SupervisorBug.RESOLVE_WITHOUT_SYNC in bugs:
             return _step(name)
         synced = yield FsSync(fs=FS, name=name, epoch=listing.epoch)
         if isinstance(synced, FsDone):

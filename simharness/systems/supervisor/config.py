@@ -1,4 +1,4 @@
-"""The declaration of a job, and the list of the supervisor's defects. Integers only; durations in nanoseconds."""
+"""The declaration of a job, and the list of the supervisor's bugs. Integers only; durations in nanoseconds."""
 
 from enum import StrEnum
 from typing import Final, Literal
@@ -12,7 +12,7 @@ Recovery = Literal["resubmit", "hold"]
 SECOND: Final = 10**9
 
 
-class SupervisorDefect(StrEnum):
+class SupervisorBug(StrEnum):
     """A rule of the protocol, switched off (K1). Each is one `if` where the rule is kept, and one in `apply` if it has a row."""
 
     STALE_FIND_EVIDENCE = "STALE_FIND_EVIDENCE"
@@ -57,8 +57,8 @@ class SupervisorDefect(StrEnum):
     VERIFIED_STOPPED_AS_EVIDENCE = "VERIFIED_STOPPED_AS_EVIDENCE"
 
 
-Defects = frozenset[SupervisorDefect]
-NO_DEFECTS: Final[Defects] = frozenset()
+Bugs = frozenset[SupervisorBug]
+NO_BUGS: Final[Bugs] = frozenset()
 
 
 class Timing(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -1,14 +1,14 @@
 """The next step of a supervisor (§5.3 of the design): a pure function of the record, its own memory and the clock.
 
-Rules are tried in order and the first that applies wins. Names R1 to R22 are the protocol rules of §4.3. A function of `faulty`
+Rules are tried in order and the first that applies wins. Names R1 to R22 are the protocol rules of §4.3. A function of `bugs.py`
 does nothing unless its planted bug is switched on.
 """
 
 from typing import Final
 
+from simharness.systems.supervisor import bugs as planted
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor import faulty
-from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, SupervisorBug
 from simharness.systems.supervisor.decisions import Commit, Decision, Done, Resolve, Send, Wait
 from simharness.systems.supervisor.effects import (
     Open,
@@ -44,7 +44,7 @@ UNDECLARED_WAIT_NS: Final = SECOND
 """How long to wait for the declaration of a job: nothing says yet how often to look."""
 
 
-def next_step(s: State, ob: LocalView, now: int, me: str, defects: Defects = NO_DEFECTS) -> Decision:
+def next_step(s: State, ob: LocalView, now: int, me: str, bugs: Bugs = NO_BUGS) -> Decision:
     """Return what incarnation `me` does next.
 
     Args:
@@ -52,7 +52,7 @@ def next_step(s: State, ob: LocalView, now: int, me: str, defects: Defects = NO_
         ob: The incarnation's memory; it is not changed.
         now: The instant, in ns.
         me: Name of the incarnation.
-        defects: Rules switched off.
+        bugs: Rules switched off.
     """
     if s.settled:
         return Done()
@@ -62,9 +62,9 @@ def next_step(s: State, ob: LocalView, now: int, me: str, defects: Defects = NO_
     if facts:
         return Commit(facts)
     found = ob.find
-    if found and found.version != s.version and SupervisorDefect.STALE_FIND_EVIDENCE not in defects:
+    if found and found.version != s.version and SupervisorBug.STALE_FIND_EVIDENCE not in bugs:
         found = None
-    look = Look(s, ob, found, now, me, defects)
+    look = Look(s, ob, found, now, me, bugs)
     new = _new_objects(look) + _changed_listings(look)
     if new:
         return Commit(new)
@@ -89,8 +89,8 @@ def _changed_listings(look: Look) -> Batch:
     if look.found is None:
         return ()
     changes: list[ev.Event] = []
-    since = look.found.start if SupervisorDefect.ABSENT_SINCE_ASKED in look.defects else look.now
-    remembered = SupervisorDefect.ABSENCE_REMEMBERED in look.defects
+    since = look.found.start if SupervisorBug.ABSENT_SINCE_ASKED in look.bugs else look.now
+    remembered = SupervisorBug.ABSENCE_REMEMBERED in look.bugs
     for o in look.s.objs.values():
         listed = o.obj in look.found.views
         # Two sources of listings may never agree, and each change in the record asks for a new Find.
@@ -110,11 +110,11 @@ def _cleanup(look: Look) -> Decision:
     unwanted = [o for o in s.objs.values() if o.role == "seen"]
     if unwanted:
         return Commit(tuple(ev.ObjectRetired(obj=o.obj, at=now) for o in unwanted))
-    step = calls(look) or find_if_stale(look) or faulty.open_in_cleanup(look)
+    step = calls(look) or find_if_stale(look) or planted.open_in_cleanup(look)
     step = step or stop_and_verify(look, s.objs.values())
     if step:
         return step
-    if not (is_clean(s, look.defects) and _nothing_listed_lives(look)):
+    if not (is_clean(s, look.bugs) and _nothing_listed_lives(look)):
         return rest(look)
     if s.cancelled_at is None or s.cleanup_completed:
         return Commit((ev.Settled(at=now),))
@@ -122,7 +122,7 @@ def _cleanup(look: Look) -> Decision:
 
 
 def _nothing_listed_lives(look: Look) -> bool:
-    if SupervisorDefect.VERIFIED_STOPPED_AS_EVIDENCE in look.defects:
+    if SupervisorBug.VERIFIED_STOPPED_AS_EVIDENCE in look.bugs:
         return True
     assert look.found is not None
     return all(look.ended(view) and not look.bit(view) for view in look.found.views.values())
@@ -131,7 +131,7 @@ def _nothing_listed_lives(look: Look) -> bool:
 def _report_cleanup(look: Look) -> Decision:
     """Report the clean-up after a second clean Find, far enough from the first for a new object to be listed (R14)."""
     report = Commit((ev.CleanupCompleted(at=look.now),))
-    if SupervisorDefect.SINGLE_CANCEL_SWEEP in look.defects:
+    if SupervisorBug.SINGLE_CANCEL_SWEEP in look.bugs:
         return report
     since = look.waiting_since(look.s.clean_since)
     if since is None:
@@ -148,7 +148,7 @@ def _running(look: Look) -> Decision:
     if sub is None:
         first = Commit((ev.SubmissionAuthorised(n=1, resume=0, why="first", at=now),))
         return find_if_stale(look) or held_wait(look) if s.hold else first
-    step = calls(look) or faulty.second_choice(look, sub)
+    step = calls(look) or planted.second_choice(look, sub)
     if step:
         return step
     unwanted = [o for o in s.objs.values() if o.role == "seen" and (o.n != sub.n or sub.over or sub.canon is not None)]
@@ -161,7 +161,7 @@ def _running(look: Look) -> Decision:
 
 def _stop_condemned(look: Look) -> Decision | None:
     """Look at the backend if that is due, and see to the end of what may be stopped."""
-    condemned = (o for o in look.s.objs.values() if not o.verified and is_condemned(look.s, o, look.defects))
+    condemned = (o for o in look.s.objs.values() if not o.verified and is_condemned(look.s, o, look.bugs))
     return find_if_stale(look) or stop_and_verify(look, condemned)
 
 
@@ -180,7 +180,7 @@ def _over(look: Look, sub: Submission) -> Decision:
     if sub.ended is not None and not sub.hold_served and _recovery(s, sub.ended) == "hold":
         return _policy_hold(look, sub.ended)
     found = look.ob.ckpt
-    remembered = SupervisorDefect.RESUME_REMEMBERED in look.defects
+    remembered = SupervisorBug.RESUME_REMEMBERED in look.bugs
     if found is None or (found.version != s.version and not remembered):
         return Resolve()
     why = "resubmit" if s.resubmit or sub.ended is None else sub.ended
@@ -198,7 +198,7 @@ def _recovery(s: State, cause: str) -> str:
 
 def _policy_hold(look: Look, cause: str) -> Decision:
     s, now = look.s, look.now
-    if barring_calls(s, look.defects, kind="release"):  # R11
+    if barring_calls(s, look.bugs, kind="release"):  # R11
         return rest(look)
     shared = s.declared.shared
     hold = ev.Hold(by="policy", why="shared" if shared else cause, at=now)
@@ -213,16 +213,16 @@ def _launch(look: Look, sub: Submission) -> Decision:
     seen = [o for o in s.objs.values() if o.n == sub.n and o.role == "seen"]
     if seen:  # the object of the lowest attempt becomes canonical (R4)
         chosen = ev.ObjectChosen(n=sub.n, obj=min(seen, key=lambda o: o.a).obj)
-        return faulty.local_choice(look, sub, seen) or Commit((chosen,))
+        return planted.local_choice(look, sub, seen) or Commit((chosen,))
     attempt = sub.unresolved
     if attempt is not None:
         is_unsent = look.is_own(attempt.by) and (attempt.n, attempt.a) not in look.ob.sent  # R2
-        if is_unsent or faulty.resends_start(look, attempt):
+        if is_unsent or planted.resends_start(look, attempt):
             return Send(Start(n=sub.n, a=attempt.a, version=s.version))
         return _stop_condemned(look) or rest(look, attempt.deadline + 1)
     if s.hold:
         return _stop_condemned(look) or held_wait(look)
-    if len(sub.attempts) >= timing.retry_bound and SupervisorDefect.UNBOUNDED_ATTEMPTS not in look.defects:
+    if len(sub.attempts) >= timing.retry_bound and SupervisorBug.UNBOUNDED_ATTEMPTS not in look.bugs:
         return Commit((ev.LaunchExhausted(n=sub.n, at=now),))
     if sub.attempts and now <= sub.attempts[-1].deadline:  # it was refused: the scheduler may need some time
         return rest(look, sub.attempts[-1].deadline + 1)
@@ -245,9 +245,9 @@ def _keep(look: Look, sub: Submission, canon: Obj) -> Decision:
     if sub.fenced:
         return rest(look)
     if view.lost and sub.open_authorised:
-        return faulty.early_stop(look, canon) or Commit((ev.FenceAuthorised(n=sub.n, obj=canon.obj, at=now),))
+        return planted.early_stop(look, canon) or Commit((ev.FenceAuthorised(n=sub.n, obj=canon.obj, at=now),))
     if not sub.open_authorised:
-        if s.hold and SupervisorDefect.OPEN_WHILE_HELD not in look.defects:
+        if s.hold and SupervisorBug.OPEN_WHILE_HELD not in look.bugs:
             return held_wait(look)
         return Commit((ev.OpenAuthorised(n=sub.n, obj=canon.obj),)) if _earlier_ended(look, sub) else rest(look)
     return _serve(look, view) or (held_wait(look) if s.hold else rest(look))
@@ -271,7 +271,7 @@ def _earlier_ended(look: Look, sub: Submission) -> bool:
         if not look.s.objs[before.canon].verified:
             return False
         view = look.view(before.canon)
-        second_look = SupervisorDefect.VERIFIED_STOPPED_AS_EVIDENCE not in look.defects
+        second_look = SupervisorBug.VERIFIED_STOPPED_AS_EVIDENCE not in look.bugs
         if second_look and view is not None and not look.ended(view):
             return False
     return True
@@ -284,7 +284,7 @@ def _serve(look: Look, view: View) -> Decision | None:
         return Send(Open(obj=obj, version=s.version))
     if s.declared.shape != "slurm":
         return None
-    if barring_calls(s, look.defects, obj=obj):
+    if barring_calls(s, look.bugs, obj=obj):
         return None
     if s.hold and view.state == "pending" and not view.held:
         return _authorise(look, "hold", view)
@@ -304,6 +304,6 @@ def _authorise(look: Look, kind: CallKind, view: View) -> Decision | None:
     cid = f"c{len(s.calls) + 1}"
     runs = view.runs if view.state == "running" else None
     call = ev.CallAuthorised(cid=cid, kind=kind, obj=obj, by=look.me, deadline=deadline, runs=runs)
-    if SupervisorDefect.DEADLINE_AFTER_SEND in look.defects:
+    if SupervisorBug.DEADLINE_AFTER_SEND in look.bugs:
         return Send(bounded(s, call), (call,))
     return Commit((call,))

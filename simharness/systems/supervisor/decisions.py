@@ -13,7 +13,7 @@ class Commit(msgspec.Struct, frozen=True):
 
 
 class Send(msgspec.Struct, frozen=True):
-    """Make this backend call. `then` is committed after it: only the defect DEADLINE_AFTER_SEND has any."""
+    """Make this backend call. `then` is committed after it: only the bug DEADLINE_AFTER_SEND has any."""
 
     call: BackendCall
     then: Batch = ()

@@ -24,7 +24,7 @@ from simharness.model.host import (
     Validated,
     Wire,
 )
-from simharness.systems.supervisor.config import SupervisorDefect
+from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.invariants import Violation
 from simharness.systems.supervisor.world.params import FIELDS, complaints, draw
 from simharness.systems.supervisor.world.schedule import read
@@ -65,11 +65,11 @@ class SupervisorHost:
     def __init__(self, context: HostContext) -> None:
         self.id = context.host_id
         config = dict(context.config)
-        schedule, defects = config.pop("schedule", None), config.pop("defects", ())
+        schedule, bugs = config.pop("schedule", None), config.pop("bugs", ())
         draws = Draws(context.rng)
         self._draws, self._profile = draws, draw(draws, None, config)
         self._replay = None if schedule is None else ReplayedSchedule(read(schedule))
-        self._defects = frozenset(map(SupervisorDefect, defects))
+        self._bugs = frozenset(map(SupervisorBug, bugs))
         self._world: World | None = None
         self._start_ns = 0
         self._over = False
@@ -79,9 +79,7 @@ class SupervisorHost:
         if self._world is not None:
             return _NOTHING
         self._start_ns = now_ns
-        world = self._world = World(
-            self._draws, self._profile, schedule=self._replay, defects=self._defects, record=True
-        )
+        world = self._world = World(self._draws, self._profile, schedule=self._replay, bugs=self._bugs, record=True)
         assert isinstance(world.checks, Recorded)
         return [*map(RecordEvent, world.checks.take()), self._timer(world, now_ns)]
 
@@ -127,7 +125,7 @@ class SupervisorHost:
 
 
 class SupervisorKind(Kind):
-    """`kind_config`: any field of a profile (the others are drawn from the seed), `defects`, `schedule`. Starts "fresh".
+    """`kind_config`: any field of a profile (the others are drawn from the seed), `bugs`, `schedule`. Starts "fresh".
 
     No mutation may be aimed at it: the schedule of the world contains the faults of processes and machines.
     """
@@ -147,11 +145,11 @@ class SupervisorKind(Kind):
         given = {name: value for name, value in config.items() if name in FIELDS}
         found += [ConfigError(f"kind_config.{field}", rule) for field, rule in complaints(given)]
         for name in config:
-            if name not in (*FIELDS, "defects", "schedule"):
-                choices = ", ".join((*FIELDS, "defects", "schedule"))
+            if name not in (*FIELDS, "bugs", "schedule"):
+                choices = ", ".join((*FIELDS, "bugs", "schedule"))
                 found.append(ConfigError(f"kind_config.{name}", f"unknown field; this kind knows: {choices}"))
         found += _schedule(config.get("schedule"))
-        found += _defects(config.get("defects", []))
+        found += _bugs(config.get("bugs", []))
         return Validated(dict(config), tuple(found))
 
     def new(self, context: HostContext) -> Host:
@@ -173,14 +171,14 @@ def _schedule(schedule: Any) -> list[ConfigError]:
     return found
 
 
-def _defects(defects: Any) -> list[ConfigError]:
-    if not isinstance(defects, list):
-        return [ConfigError("kind_config.defects", "must be a list of names")]
-    known = ", ".join(SupervisorDefect)
+def _bugs(bugs: Any) -> list[ConfigError]:
+    if not isinstance(bugs, list):
+        return [ConfigError("kind_config.bugs", "must be a list of names")]
+    known = ", ".join(SupervisorBug)
     return [
-        ConfigError(f"kind_config.defects[{place}]", f"unknown defect {name!r}; choose from {known}")
-        for place, name in enumerate(defects)
-        if name not in list(SupervisorDefect)
+        ConfigError(f"kind_config.bugs[{place}]", f"unknown bug {name!r}; choose from {known}")
+        for place, name in enumerate(bugs)
+        if name not in list(SupervisorBug)
     ]
 
 

@@ -69,7 +69,7 @@ class LocalView:
         self.cess: CessationAnswer | None = None
         self.ckpt: ResolvedCheckpoint | None = None
         self.first_look: int | None = None
-        """When the first Find was sent: only the defect WAITS_START_ANEW asks."""
+        """When the first Find was sent: only the bug WAITS_START_ANEW asks."""
 
     def sending(self, call: BackendCall, now: int) -> None:
         """Note that a call goes out now: before it does, so that a reply is not needed to know it was sent (R2)."""

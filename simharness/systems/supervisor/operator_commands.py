@@ -9,7 +9,7 @@ from typing import Final, Literal
 import msgspec
 
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, JobSpec, complaints
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, complaints
 from simharness.systems.supervisor.events import Answer, Batch, EscalationKind, Event
 from simharness.systems.supervisor.record_transitions import Illegal, apply
 from simharness.systems.supervisor.state import Escalation, State
@@ -49,9 +49,9 @@ def declare(spec: JobSpec) -> Batch:
     )
 
 
-def command(s: State, asked: Command, now: int, defects: Defects = NO_DEFECTS) -> Batch | Refusal:
+def command(s: State, asked: Command, now: int, bugs: Bugs = NO_BUGS) -> Batch | Refusal:
     """Return what a command commits at the version of `s`, or why it is refused."""
-    return _checked(s, asked, _COMMANDS[asked](s, now), defects)
+    return _checked(s, asked, _COMMANDS[asked](s, now), bugs)
 
 
 def answers(kind: EscalationKind) -> tuple[Answer, ...]:
@@ -59,7 +59,7 @@ def answers(kind: EscalationKind) -> tuple[Answer, ...]:
     return tuple(_ANSWERS[kind])
 
 
-def answer(s: State, escalation_id: str, given: Answer, now: int, defects: Defects = NO_DEFECTS) -> Batch | Refusal:
+def answer(s: State, escalation_id: str, given: Answer, now: int, bugs: Bugs = NO_BUGS) -> Batch | Refusal:
     """Return what an answer commits at the version of `s`, or why it is refused."""
     question = s.escalations.get(escalation_id)
     asked = f"answer {given} to {escalation_id}"
@@ -73,7 +73,7 @@ def answer(s: State, escalation_id: str, given: Answer, now: int, defects: Defec
     if given != "moot" and _is_over(s, question):
         return Refusal(asked=asked, rule="the question is about something that is over; its answer is moot")
     answered = ev.EscalationAnswered(id=escalation_id, answer=given, at=now)
-    return _checked(s, asked, (answered, *consequence(s, question, now)), defects)
+    return _checked(s, asked, (answered, *consequence(s, question, now)), bugs)
 
 
 def _is_over(s: State, question: Escalation) -> bool:
@@ -83,10 +83,10 @@ def _is_over(s: State, question: Escalation) -> bool:
     return question.kind == "launch_exhausted" and (s.current is None or str(s.current.n) != question.subject)
 
 
-def _checked(s: State, asked: str, batch: Batch, defects: Defects) -> Batch | Refusal:
+def _checked(s: State, asked: str, batch: Batch, bugs: Bugs) -> Batch | Refusal:
     for event in batch:
         try:
-            s = apply(s, event, defects)
+            s = apply(s, event, bugs)
         except Illegal as illegal:
             return Refusal(asked=asked, rule=illegal.rule)
     return batch

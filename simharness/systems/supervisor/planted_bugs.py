@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from simharness.properties.planted_bugs import Found, PlantedBug
-from simharness.systems.supervisor.config import SupervisorDefect
+from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.minimise import minimise, regression
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import run
@@ -15,7 +15,7 @@ LONGER: Final = 3
 """Without invariant X1, a numbered invariant must find the bug within so many times its budget."""
 
 
-class SupervisorBug(PlantedBug, frozen=True, kw_only=True):
+class PlantedSupervisorBug(PlantedBug, frozen=True, kw_only=True):
     """A planted bug. The budget is the number of seeds of each shape."""
 
     searched_with: str = "seeds of the supervisor's world"
@@ -25,14 +25,14 @@ class SupervisorBug(PlantedBug, frozen=True, kw_only=True):
 
     def search(self, budget: int) -> Found:
         """Run the seeds in order until an invariant finds the bug, and minimise that run. If none can, any violation counts."""
-        defects, runs = frozenset({SupervisorDefect(self.name)}), 0
+        bugs, runs = frozenset({SupervisorBug(self.name)}), 0
         for seed in range(budget):
             for shape in self.shapes:
                 runs += 1
-                by = run(seed, shape, defects=defects, skip=self.skip).violated
+                by = run(seed, shape, bugs=bugs, skip=self.skip).violated
                 if by is not None and (by in self.found_by or not self.found_by):
-                    found = run(seed, shape, defects=defects, skip=self.skip, keep=True)
-                    small = minimise(found, defects=defects, skip=self.skip)
+                    found = run(seed, shape, bugs=bugs, skip=self.skip, keep=True)
+                    small = minimise(found, bugs=bugs, skip=self.skip)
                     _, text = regression(small, found_with=(self.name,))
                     return Found(runs=runs, by=by, size=small.size, scenario=text)
         return Found(runs=runs)
@@ -40,10 +40,10 @@ class SupervisorBug(PlantedBug, frozen=True, kw_only=True):
 
 def _bug(
     name: str, breaks: str, found_by: str, budget: int, shapes: tuple[Shape, ...] = SHAPES, exempt: str = ""
-) -> Iterator[SupervisorBug]:
+) -> Iterator[PlantedSupervisorBug]:
     """Yield the search for a bug, and a longer one without X1 if X1 is among the invariants that may find it."""
     kinds = tuple(found_by.split())
-    bug = SupervisorBug(name=name, breaks=breaks, found_by=kinds, budget=budget, shapes=shapes, exempt=exempt)
+    bug = PlantedSupervisorBug(name=name, breaks=breaks, found_by=kinds, budget=budget, shapes=shapes, exempt=exempt)
     yield bug
     if "X1" in kinds:
         yield msgspec.structs.replace(bug, budget=LONGER * budget, skip=("X1",), variant="without X1")

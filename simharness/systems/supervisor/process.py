@@ -4,7 +4,7 @@ from enum import StrEnum
 from typing import Final
 
 from simharness.systems.supervisor.checkpoint import resolve
-from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, SupervisorBug
 from simharness.systems.supervisor.decide import next_step
 from simharness.systems.supervisor.decisions import Commit, Decision, Done, Resolve, Send, Wait
 from simharness.systems.supervisor.effects import (
@@ -50,27 +50,27 @@ class Ending(StrEnum):
     TOMBSTONED = "tombstoned"
 
 
-def supervisor(ctx: Context, store: Store, defects: Defects = NO_DEFECTS) -> Process[Ending]:
+def supervisor(ctx: Context, store: Store, bugs: Bugs = NO_BUGS) -> Process[Ending]:
     """Supervise a job until its record is closed.
 
     Args:
         ctx: The facts that this incarnation can read without a call.
         store: The job's record.
-        defects: Rules switched off.
+        bugs: Rules switched off.
 
     Raises:
         Illegal: If the record holds what no supervisor and no person may have put there.
     """
-    return _Incarnation(ctx, store, defects).run()
+    return _Incarnation(ctx, store, bugs).run()
 
 
 class _Incarnation:
     """State of the loop between two of its rounds."""
 
-    __slots__ = ("_commits", "_ctx", "_defects", "_local_view", "_state", "_store")
+    __slots__ = ("_bugs", "_commits", "_ctx", "_local_view", "_state", "_store")
 
-    def __init__(self, ctx: Context, store: Store, defects: Defects) -> None:
-        self._ctx, self._store, self._defects = ctx, store, defects
+    def __init__(self, ctx: Context, store: Store, bugs: Bugs) -> None:
+        self._ctx, self._store, self._bugs = ctx, store, bugs
         self._local_view, self._state, self._commits = LocalView(), State(), 0
 
     def run(self) -> Process[Ending]:
@@ -87,9 +87,9 @@ class _Incarnation:
                         return Ending.TOMBSTONED
                     yield Sleep(until_ns=self._ctx.now() + STORE_RETRY_NS)
                     continue
-                self._state = extend(self._state, reply.batches, self._defects)
+                self._state = extend(self._state, reply.batches, self._bugs)
                 self._local_view.drop_old_news(self._state)
-                step = next_step(self._state, self._local_view, self._ctx.now(), self._ctx.incarnation, self._defects)
+                step = next_step(self._state, self._local_view, self._ctx.now(), self._ctx.incarnation, self._bugs)
                 self._local_view.unread = False
                 ending = yield from self._perform(step)
                 if ending is not None:
@@ -112,7 +112,7 @@ class _Incarnation:
             case Wait(until_ns=until):
                 yield Sleep(until_ns=until)
             case Resolve():
-                found = yield from resolve(self._defects)
+                found = yield from resolve(self._bugs)
                 self._local_view.ckpt = ResolvedCheckpoint(self._state.version, found)
             case Send(call=call, then=then):
                 yield from self._send(call)
@@ -126,7 +126,7 @@ class _Incarnation:
         self._local_view.sending(call, sent_at)
         reply = yield call
         assert isinstance(reply, (Found, Ok, Refused, Unknown, Created, Ceased)), "a reply of another call"
-        if isinstance(reply, Unknown) and SupervisorDefect.UNKNOWN_MEANS_REFUSED in self._defects:
+        if isinstance(reply, Unknown) and SupervisorBug.UNKNOWN_MEANS_REFUSED in self._bugs:
             reply = Refused()
         self._local_view.learn(call, reply, self._state, sent_at, self._ctx.now())
         if isinstance(call, Find) and not isinstance(reply, Found):

@@ -1,6 +1,6 @@
 """The fold of a record: which event is legal where, and what it changes (§4.2 of the design, one function a row).
 
-`apply` gives the state after one event or raises `Illegal`; the state it was given is untouched either way. With a defect on,
+`apply` gives the state after one event or raises `Illegal`; the state it was given is untouched either way. With a bug on,
 the row that keeps the reverted rule is relaxed too, so that it is the world that shows the damage and not the fold.
 """
 
@@ -10,7 +10,7 @@ from typing import Any, Final, NoReturn
 from msgspec.structs import replace
 
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, JobSpec, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, SupervisorBug
 from simharness.systems.supervisor.events import Batch, Event
 from simharness.systems.supervisor.state import (
     Attempt,
@@ -87,13 +87,13 @@ def _with_obj(s: State, o: Obj, **changes: Any) -> State:
     return replace(s, objs={**s.objs, o.obj: o}, **changes)
 
 
-def _job_declared(s: State, e: ev.JobDeclared, _defects: Defects) -> State:
+def _job_declared(s: State, e: ev.JobDeclared, _bugs: Bugs) -> State:
     _need(e, "the first event, once", holds=s.spec is None)
     spec = JobSpec(job=e.job, shape=e.shape, policy=e.policy, shared=e.shared, abandon=e.abandon, timing=e.timing)
     return replace(s, spec=spec)
 
 
-def _submission_authorised(s: State, e: ev.SubmissionAuthorised, _defects: Defects) -> State:
+def _submission_authorised(s: State, e: ev.SubmissionAuthorised, _bugs: Bugs) -> State:
     _launch(s, e)
     _need(e, "submissions are numbered in order", holds=e.n == len(s.subs) + 1)
     _need(e, "no more submissions than MAX", holds=e.n <= s.declared.timing.max_submissions)
@@ -104,19 +104,19 @@ def _submission_authorised(s: State, e: ev.SubmissionAuthorised, _defects: Defec
     return replace(s, subs=(*s.subs, sub), requeue_requested=False, resubmit=False)
 
 
-def _attempt_authorised(s: State, e: ev.AttemptAuthorised, defects: Defects) -> State:
+def _attempt_authorised(s: State, e: ev.AttemptAuthorised, bugs: Bugs) -> State:
     _launch(s, e)
     sub = _running(s, e, e.n)
     _need(e, "the submission has no canonical", holds=sub.canon is None)
     _need(e, "attempts are numbered in order", holds=e.a == len(sub.attempts) + 1)
     bound = s.declared.timing.retry_bound
-    _need(e, "no more attempts than the bound", holds=SupervisorDefect.UNBOUNDED_ATTEMPTS in defects or e.a <= bound)
+    _need(e, "no more attempts than the bound", holds=SupervisorBug.UNBOUNDED_ATTEMPTS in bugs or e.a <= bound)
     _need(e, "no attempt of the submission is unresolved", holds=sub.unresolved is None)
     attempt = Attempt(n=e.n, a=e.a, by=e.by, deadline=e.deadline)
     return _with_sub(s, replace(sub, attempts=(*sub.attempts, attempt)))
 
 
-def _object_seen(s: State, e: ev.ObjectSeen, _defects: Defects) -> State:
+def _object_seen(s: State, e: ev.ObjectSeen, _bugs: Bugs) -> State:
     _need(e, "the attempt exists", holds=1 <= e.n <= len(s.subs) and 1 <= e.a <= len(s.sub(e.n).attempts))
     _need(e, "the object is new", holds=e.obj not in s.objs)
     labelled = e.job == s.declared.job and e.obj.startswith(f"{e.n}/{e.a}/")
@@ -126,15 +126,15 @@ def _object_seen(s: State, e: ev.ObjectSeen, _defects: Defects) -> State:
     return _with_obj(s, Obj(obj=e.obj, n=e.n, a=e.a), clean_since=None)
 
 
-def _attempt_failed(s: State, e: ev.AttemptFailed, _defects: Defects) -> State:
+def _attempt_failed(s: State, e: ev.AttemptFailed, _bugs: Bugs) -> State:
     return _with_attempt(s, e, e.n, e.a, "failed")
 
 
-def _attempt_abandoned(s: State, e: ev.AttemptAbandoned, _defects: Defects) -> State:
+def _attempt_abandoned(s: State, e: ev.AttemptAbandoned, _bugs: Bugs) -> State:
     return _with_attempt(s, e, e.n, e.a, "abandoned", any_abandon=True)
 
 
-def _launch_exhausted(s: State, e: ev.LaunchExhausted, _defects: Defects) -> State:
+def _launch_exhausted(s: State, e: ev.LaunchExhausted, _bugs: Bugs) -> State:
     sub = _running(s, e, e.n)
     _need(e, "the submission has no canonical", holds=sub.canon is None)
     _need(e, "every attempt is used", holds=len(sub.attempts) >= s.declared.timing.retry_bound)
@@ -143,10 +143,10 @@ def _launch_exhausted(s: State, e: ev.LaunchExhausted, _defects: Defects) -> Sta
     return _with_sub(s, replace(sub, exhausted_at=e.at))
 
 
-def _object_chosen(s: State, e: ev.ObjectChosen, defects: Defects) -> State:
+def _object_chosen(s: State, e: ev.ObjectChosen, bugs: Bugs) -> State:
     _open_ended(s, e)
     sub = _running(s, e, e.n)
-    again = SupervisorDefect.RECHOOSE_CANONICAL in defects and not sub.open_authorised
+    again = SupervisorBug.RECHOOSE_CANONICAL in bugs and not sub.open_authorised
     _need(e, "the submission has no canonical", holds=sub.canon is None or again)
     o = _known(s, e, e.obj)
     _need(e, "an object of the submission that was only seen", holds=o.n == e.n and o.role == "seen")
@@ -155,18 +155,18 @@ def _object_chosen(s: State, e: ev.ObjectChosen, defects: Defects) -> State:
     return _with_obj(_with_sub(s, replace(sub, canon=e.obj)), replace(o, role="canonical"))
 
 
-def _object_retired(s: State, e: ev.ObjectRetired, defects: Defects) -> State:
+def _object_retired(s: State, e: ev.ObjectRetired, bugs: Bugs) -> State:
     o = _known(s, e, e.obj)
     sub = s.sub(o.n)
     unwanted = sub.canon is not None or o.n != len(s.subs) or sub.over or s.outcome is not None
-    canonical = SupervisorDefect.RETIRE_CANONICAL in defects and o.role == "canonical"
+    canonical = SupervisorBug.RETIRE_CANONICAL in bugs and o.role == "canonical"
     _need(e, "the object was only seen", holds=o.role == "seen" or canonical)
     _need(e, "another is canonical, or nothing of it runs", holds=unwanted)
     return _with_obj(s, replace(o, role="retired", retired_at=e.at))
 
 
-def _open_authorised(s: State, e: ev.OpenAuthorised, defects: Defects) -> State:
-    opened = _open_ended if SupervisorDefect.OPEN_WHILE_HELD in defects else _launch
+def _open_authorised(s: State, e: ev.OpenAuthorised, bugs: Bugs) -> State:
+    opened = _open_ended if SupervisorBug.OPEN_WHILE_HELD in bugs else _launch
     opened(s, e)
     sub = _running(s, e, e.n)
     _need(e, "the submission is not fenced", holds=not sub.fenced)
@@ -176,7 +176,7 @@ def _open_authorised(s: State, e: ev.OpenAuthorised, defects: Defects) -> State:
     return _with_sub(s, replace(sub, open_authorised=True))
 
 
-def _fence_authorised(s: State, e: ev.FenceAuthorised, _defects: Defects) -> State:
+def _fence_authorised(s: State, e: ev.FenceAuthorised, _bugs: Bugs) -> State:
     _open_ended(s, e)
     _need(e, "kubeflow only", holds=s.declared.shape == "kubeflow")
     sub = _running(s, e, e.n)
@@ -185,20 +185,20 @@ def _fence_authorised(s: State, e: ev.FenceAuthorised, _defects: Defects) -> Sta
     return _with_sub(s, replace(sub, fenced_at=e.at))
 
 
-def _submission_ended(s: State, e: ev.SubmissionEnded, _defects: Defects) -> State:
+def _submission_ended(s: State, e: ev.SubmissionEnded, _bugs: Bugs) -> State:
     sub = _running(s, e, e.n)
     _need(e, "the submission has a canonical", holds=sub.canon is not None)
     return _with_sub(s, replace(sub, ended=e.cause, ended_at=e.at), requeue_requested=False)
 
 
-def _call_authorised(s: State, e: ev.CallAuthorised, defects: Defects) -> State:
+def _call_authorised(s: State, e: ev.CallAuthorised, bugs: Bugs) -> State:
     _open_ended(s, e)
     _need(e, "slurm only", holds=s.declared.shape == "slurm")
     _need(e, "the call is new", holds=e.cid not in s.calls)
     sub = s.current
     _need(e, "the canonical of a current submission", holds=sub is not None and sub.canon == e.obj and not sub.over)
     assert sub is not None
-    _need(e, "no other open call on the object", holds=not barring_calls(s, defects, obj=e.obj))
+    _need(e, "no other open call on the object", holds=not barring_calls(s, bugs, obj=e.obj))
     _need(e, "hold while held, release and requeue while not", holds=(e.kind == "hold") == (s.hold is not None))
     _need(e, "a requeue needs Open authorised", holds=e.kind != "requeue" or sub.open_authorised)
     call = Call(cid=e.cid, kind=e.kind, obj=e.obj, by=e.by, deadline=e.deadline, runs=e.runs)
@@ -206,16 +206,16 @@ def _call_authorised(s: State, e: ev.CallAuthorised, defects: Defects) -> State:
     return replace(s, calls={**s.calls, e.cid: call}, requeue_requested=pending)
 
 
-def _call_closed(s: State, e: ev.CallClosed, defects: Defects) -> State:
+def _call_closed(s: State, e: ev.CallClosed, bugs: Bugs) -> State:
     _need(e, "the call is open", holds=e.cid in s.calls and s.calls[e.cid].closed is None)
     call = replace(s.calls[e.cid], closed=e.how)
     # A request of the person stays until it is carried out.
     again = call.kind == "requeue" and call.runs is not None and e.how in ("refused", "missed") and s.keeps(call.obj)
-    again = again and SupervisorDefect.REQUEUE_FORGOTTEN not in defects
+    again = again and SupervisorBug.REQUEUE_FORGOTTEN not in bugs
     return replace(s, calls={**s.calls, e.cid: call}, requeue_requested=s.requeue_requested or again)
 
 
-def _stop_sent(s: State, e: ev.StopSent, _defects: Defects) -> State:
+def _stop_sent(s: State, e: ev.StopSent, _bugs: Bugs) -> State:
     o = _unverified(s, e, e.obj)
     _need(e, "the first one", holds=o.stopping_since is None)
     return _with_obj(s, replace(o, stopping_since=e.at))
@@ -227,48 +227,48 @@ def _unverified(s: State, event: Event, obj: str) -> Obj:
     return o
 
 
-def _object_absent(s: State, e: ev.ObjectAbsent, _defects: Defects) -> State:
+def _object_absent(s: State, e: ev.ObjectAbsent, _bugs: Bugs) -> State:
     o = _unverified(s, e, e.obj)
     _need(e, "listed until now", holds=o.absent_since is None)
     return _with_obj(s, replace(o, absent_since=e.at))
 
 
-def _object_listed(s: State, e: ev.ObjectListed, _defects: Defects) -> State:
+def _object_listed(s: State, e: ev.ObjectListed, _bugs: Bugs) -> State:
     o = _unverified(s, e, e.obj)
     _need(e, "absent until now", holds=o.absent_since is not None)
     return _with_obj(s, replace(o, absent_since=None))
 
 
-def _stop_verified(s: State, e: ev.StopVerified, defects: Defects) -> State:
+def _stop_verified(s: State, e: ev.StopVerified, bugs: Bugs) -> State:
     o = _unverified(s, e, e.obj)
-    _need(e, "no open requeue call on the object", holds=not requeue_in_flight(s, e.obj, defects))
-    _need(e, "the object is condemned", holds=is_condemned(s, o, defects))
+    _need(e, "no open requeue call on the object", holds=not requeue_in_flight(s, e.obj, bugs))
+    _need(e, "the object is condemned", holds=is_condemned(s, o, bugs))
     return _with_obj(s, replace(o, verified=True))
 
 
-def _object_gone(s: State, e: ev.ObjectGone, defects: Defects) -> State:
+def _object_gone(s: State, e: ev.ObjectGone, bugs: Bugs) -> State:
     o = _unverified(s, e, e.obj)
-    _need(e, "no open requeue call on the object", holds=not requeue_in_flight(s, e.obj, defects))
+    _need(e, "no open requeue call on the object", holds=not requeue_in_flight(s, e.obj, bugs))
     _need(e, "no Find lists it", holds=o.absent_since is not None)
     return _with_obj(s, replace(o, verified=True, gone=True))
 
 
-def _hold(s: State, e: ev.Hold, defects: Defects) -> State:
+def _hold(s: State, e: ev.Hold, bugs: Bugs) -> State:
     _need(e, "not held", holds=s.hold is None)
     _open_ended(s, e)
-    _need(e, "no open release call", holds=not barring_calls(s, defects, kind="release"))
+    _need(e, "no open release call", holds=not barring_calls(s, bugs, kind="release"))
     if e.by == "policy" and s.subs:
         s = _with_sub(s, replace(s.subs[-1], hold_served=True))
     return replace(s, hold=HoldState(by=e.by, why=e.why, at=e.at), requeue_requested=False)
 
 
-def _release(s: State, e: ev.Release, _defects: Defects) -> State:
+def _release(s: State, e: ev.Release, _bugs: Bugs) -> State:
     _need(e, "held", holds=s.hold is not None)
     _open_ended(s, e)
     return replace(s, hold=None)
 
 
-def _requeue_requested(s: State, e: ev.RequeueRequested, _defects: Defects) -> State:
+def _requeue_requested(s: State, e: ev.RequeueRequested, _bugs: Bugs) -> State:
     _need(e, "slurm only", holds=s.declared.shape == "slurm")
     _launch(s, e)
     sub = s.current
@@ -277,7 +277,7 @@ def _requeue_requested(s: State, e: ev.RequeueRequested, _defects: Defects) -> S
     return replace(s, requeue_requested=True)
 
 
-def _resubmit_requested(s: State, e: ev.ResubmitRequested, _defects: Defects) -> State:
+def _resubmit_requested(s: State, e: ev.ResubmitRequested, _bugs: Bugs) -> State:
     sub = s.current
     if sub is None or not sub.over:
         _no(e, "the current submission is over")
@@ -286,52 +286,52 @@ def _resubmit_requested(s: State, e: ev.ResubmitRequested, _defects: Defects) ->
     return _with_sub(s, replace(sub, hold_served=True), resubmit=True, hold=None)
 
 
-def _cancel_requested(s: State, e: ev.CancelRequested, _defects: Defects) -> State:
+def _cancel_requested(s: State, e: ev.CancelRequested, _bugs: Bugs) -> State:
     _open_ended(s, e)
     return replace(s, cancelled_at=e.at, requeue_requested=False)
 
 
-def _give_up(s: State, e: ev.GiveUp, _defects: Defects) -> State:
+def _give_up(s: State, e: ev.GiveUp, _bugs: Bugs) -> State:
     _open_ended(s, e)
     sub = s.current
     _need(e, "nothing is opened", holds=sub is None or sub.over or not sub.open_authorised)
     return replace(s, outcome=Outcome(state="gave_up", cause="person", at=e.at))
 
 
-def _outcome_decided(s: State, e: ev.OutcomeDecided, _defects: Defects) -> State:
+def _outcome_decided(s: State, e: ev.OutcomeDecided, _bugs: Bugs) -> State:
     _need(e, "no outcome yet", holds=s.outcome is None)
     _need(e, "cancelled if and only if cancelled", holds=(e.state == "cancelled") == (s.cancelled_at is not None))
     return replace(s, outcome=Outcome(state=e.state, cause=e.cause, at=e.at))
 
 
-def _cleanup_seen(s: State, e: ev.CleanupSeen, defects: Defects) -> State:
+def _cleanup_seen(s: State, e: ev.CleanupSeen, bugs: Bugs) -> State:
     _need(e, "cancelled, with its outcome", holds=s.cancelled_at is not None and s.outcome is not None)
     _need(e, "once, until a new object is seen", holds=s.clean_since is None)
-    _need(e, "clean", holds=is_clean(s, defects))
+    _need(e, "clean", holds=is_clean(s, bugs))
     return replace(s, clean_since=e.at)
 
 
-def _cleanup_completed(s: State, e: ev.CleanupCompleted, defects: Defects) -> State:
+def _cleanup_completed(s: State, e: ev.CleanupCompleted, bugs: Bugs) -> State:
     _need(e, "cancelled, with its outcome", holds=s.cancelled_at is not None and s.outcome is not None)
     _need(e, "once", holds=not s.cleanup_completed)
-    _need(e, "clean", holds=is_clean(s, defects))
+    _need(e, "clean", holds=is_clean(s, bugs))
     return replace(s, cleanup_completed=True)
 
 
-def _settled(s: State, e: ev.Settled, defects: Defects) -> State:
+def _settled(s: State, e: ev.Settled, bugs: Bugs) -> State:
     _need(e, "the job has an outcome", holds=s.outcome is not None)
-    _need(e, "clean", holds=is_clean(s, defects))
+    _need(e, "clean", holds=is_clean(s, bugs))
     _need(e, "a cancel reports its clean-up first", holds=s.cancelled_at is None or s.cleanup_completed)
     return replace(s, settled=True)
 
 
-def _escalation_raised(s: State, e: ev.EscalationRaised, _defects: Defects) -> State:
+def _escalation_raised(s: State, e: ev.EscalationRaised, _bugs: Bugs) -> State:
     _need(e, "the escalation is new", holds=e.id not in s.escalations)
     question = Escalation(id=e.id, kind=e.kind, subject=e.subject, at=e.at)
     return replace(s, escalations={**s.escalations, e.id: question})
 
 
-def _escalation_answered(s: State, e: ev.EscalationAnswered, _defects: Defects) -> State:
+def _escalation_answered(s: State, e: ev.EscalationAnswered, _bugs: Bugs) -> State:
     question = s.escalations.get(e.id)
     if question is None or question.answer is not None:
         _no(e, "the escalation is open")
@@ -339,7 +339,7 @@ def _escalation_answered(s: State, e: ev.EscalationAnswered, _defects: Defects) 
     return replace(s, escalations={**s.escalations, e.id: answered})
 
 
-ROWS: Final[Mapping[type[Any], Callable[[State, Any, Defects], State]]] = {
+ROWS: Final[Mapping[type[Any], Callable[[State, Any, Bugs], State]]] = {
     ev.JobDeclared: _job_declared,
     ev.SubmissionAuthorised: _submission_authorised,
     ev.AttemptAuthorised: _attempt_authorised,
@@ -374,25 +374,25 @@ ROWS: Final[Mapping[type[Any], Callable[[State, Any, Defects], State]]] = {
 }
 
 
-def apply(s: State, event: Event, defects: Defects = NO_DEFECTS) -> State:
+def apply(s: State, event: Event, bugs: Bugs = NO_BUGS) -> State:
     """Return the state after `event`. Raises: Illegal."""
     if s.settled:
         _no(event, "nothing follows the settlement")
     if s.spec is None and not isinstance(event, ev.JobDeclared):
         _no(event, "the job is declared first")
-    return ROWS[type(event)](s, event, defects)
+    return ROWS[type(event)](s, event, bugs)
 
 
-def extend(s: State, batches: Iterable[Batch], defects: Defects = NO_DEFECTS) -> State:
+def extend(s: State, batches: Iterable[Batch], bugs: Bugs = NO_BUGS) -> State:
     """Return the state after further batches, one version each. Raises: Illegal."""
     for batch in batches:
         version = s.version + 1
         for event in batch:
-            s = apply(s, event, defects)
+            s = apply(s, event, bugs)
         s = replace(s, version=version)
     return s
 
 
-def fold(batches: Iterable[Batch], defects: Defects = NO_DEFECTS) -> State:
+def fold(batches: Iterable[Batch], bugs: Bugs = NO_BUGS) -> State:
     """Return what a record says. Raises: Illegal."""
-    return extend(State(), batches, defects)
+    return extend(State(), batches, bugs)

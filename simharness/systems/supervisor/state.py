@@ -5,7 +5,7 @@ from typing import Literal
 
 import msgspec
 
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, JobSpec, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, SupervisorBug
 from simharness.systems.supervisor.events import Answer, CallEnd, CallKind, EscalationKind, OutcomeState
 
 Role = Literal["seen", "canonical", "retired"]
@@ -173,10 +173,10 @@ class State(_Part, frozen=True, kw_only=True):
         return [attempt for sub in self.subs for attempt in sub.attempts if attempt.status == "authorised"]
 
 
-def is_clean(s: State, defects: Defects = NO_DEFECTS) -> bool:
+def is_clean(s: State, bugs: Bugs = NO_BUGS) -> bool:
     """Tell whether every attempt is resolved, every call closed and every known object verified (R14)."""
-    resolved = SupervisorDefect.SETTLE_UNRESOLVED in defects or not s.unresolved()
-    fenced = SupervisorDefect.SETTLE_BEFORE_FENCE in defects or not s.open_calls()
+    resolved = SupervisorBug.SETTLE_UNRESOLVED in bugs or not s.unresolved()
+    fenced = SupervisorBug.SETTLE_BEFORE_FENCE in bugs or not s.open_calls()
     return resolved and fenced and all(o.verified for o in s.objs.values())
 
 
@@ -189,25 +189,25 @@ def condemned_at(s: State, o: Obj) -> int | None:
     return min((at for at in since if at is not None), default=None)
 
 
-def is_condemned(s: State, o: Obj, defects: Defects) -> bool:
+def is_condemned(s: State, o: Obj, bugs: Bugs) -> bool:
     """Tell whether an object may be stopped (R4)."""
-    if SupervisorDefect.ABANDONED_IS_CONDEMNED in defects and s.sub(o.n).attempts[o.a - 1].status == "abandoned":
+    if SupervisorBug.ABANDONED_IS_CONDEMNED in bugs and s.sub(o.n).attempts[o.a - 1].status == "abandoned":
         return True
     return condemned_at(s, o) is not None
 
 
-def barring_calls(s: State, defects: Defects, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
+def barring_calls(s: State, bugs: Bugs, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
     """Return the open calls that stand in the way of another call on the object, or of a hold (R8, R11)."""
     pending = s.open_calls(obj=obj, kind=kind)
-    if SupervisorDefect.HOLD_DURING_RELEASE in defects:
+    if SupervisorBug.HOLD_DURING_RELEASE in bugs:
         return [call for call in pending if call.kind != "release"]
     return pending
 
 
-def requeue_in_flight(s: State, obj: str, defects: Defects) -> bool:
+def requeue_in_flight(s: State, obj: str, bugs: Bugs) -> bool:
     """Tell whether an open requeue call can still bring the object back (R9)."""
-    if SupervisorDefect.OPEN_DURING_REQUEUE in defects:
+    if SupervisorBug.OPEN_DURING_REQUEUE in bugs:
         return False
-    if SupervisorDefect.SETTLE_BEFORE_FENCE in defects and s.outcome is not None:
+    if SupervisorBug.SETTLE_BEFORE_FENCE in bugs and s.outcome is not None:
         return False
     return bool(s.open_calls(obj=obj, kind="requeue"))

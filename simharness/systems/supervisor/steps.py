@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import Defects, SupervisorDefect, Timing
+from simharness.systems.supervisor.config import Bugs, SupervisorBug, Timing
 from simharness.systems.supervisor.decisions import Commit, Decision, Send, Wait
 from simharness.systems.supervisor.effects import BoundedCall, Cessation, ClearBit, Find, Stop, View
 from simharness.systems.supervisor.events import EscalationKind, Event
@@ -12,14 +12,14 @@ from simharness.systems.supervisor.local_view import Evidence, LocalView
 from simharness.systems.supervisor.state import Call, Obj, State, condemned_at, requeue_in_flight
 
 STALE_POLLS: Final = 4
-"""How many polls the defect STALE_FIND_EVIDENCE lives on one Find."""
+"""How many polls the bug STALE_FIND_EVIDENCE lives on one Find."""
 
 
 class Look:
     """All that one decision looks at. `found`: the Find that counts, if any."""
 
-    def __init__(self, s: State, ob: LocalView, found: Evidence | None, now: int, me: str, defects: Defects) -> None:
-        self.s, self.ob, self.found, self.now, self.me, self.defects = s, ob, found, now, me, defects
+    def __init__(self, s: State, ob: LocalView, found: Evidence | None, now: int, me: str, bugs: Bugs) -> None:
+        self.s, self.ob, self.found, self.now, self.me, self.bugs = s, ob, found, now, me, bugs
 
     @property
     def timing(self) -> Timing:
@@ -28,7 +28,7 @@ class Look:
 
     def is_own(self, by: str) -> bool:
         """Tell whether this incarnation is the one that an authorisation names (R2)."""
-        if SupervisorDefect.NAME_WITHOUT_INCARNATION in self.defects:
+        if SupervisorBug.NAME_WITHOUT_INCARNATION in self.bugs:
             return by.partition(".")[0] == self.me.partition(".")[0]
         return by == self.me
 
@@ -44,7 +44,7 @@ class Look:
 
     def waiting_since(self, recorded: int | None) -> int | None:
         """Return when a wait began that the record knows, or None if it has not begun."""
-        if recorded is not None and SupervisorDefect.WAITS_START_ANEW in self.defects:
+        if recorded is not None and SupervisorBug.WAITS_START_ANEW in self.bugs:
             return max(recorded, self.ob.first_look or 0)
         return recorded
 
@@ -52,11 +52,11 @@ class Look:
         """Return what the evidence shows of an object; absence is no evidence (R7)."""
         assert self.found is not None
         view = self.found.views.get(obj)
-        return GONE if view is None and SupervisorDefect.ABSENT_MEANS_ENDED in self.defects else view
+        return GONE if view is None and SupervisorBug.ABSENT_MEANS_ENDED in self.bugs else view
 
     def ended(self, view: View) -> bool:
         """Tell whether an object is shown ended."""
-        unseen = SupervisorDefect.FENCE_WITHOUT_VERIFY in self.defects and view.lost
+        unseen = SupervisorBug.FENCE_WITHOUT_VERIFY in self.bugs and view.lost
         return not view.alive or (unseen and self.since("stop", view.obj) is not None)
 
     @property
@@ -65,12 +65,12 @@ class Look:
 
         Each answer is used at least once, however late it came. Otherwise a slow backend would never be read.
         """
-        polls = STALE_POLLS if SupervisorDefect.STALE_FIND_EVIDENCE in self.defects else 1
+        polls = STALE_POLLS if SupervisorBug.STALE_FIND_EVIDENCE in self.bugs else 1
         return self.found is None or (not self.ob.unread and self.now - self.found.start >= polls * self.timing.poll_ns)
 
     def bit(self, view: View) -> bool:
         """Tell whether an object is shown with its requeue bit set."""
-        return view.bit and SupervisorDefect.IGNORE_REQUEUE_BIT not in self.defects
+        return view.bit and SupervisorBug.IGNORE_REQUEUE_BIT not in self.bugs
 
 
 GONE: Final = View(obj="", n=0, a=0, alive=False, gated=False, state="ended", cause="lost")
@@ -89,7 +89,7 @@ def known_question(look: Look) -> Decision | None:
     time the question comes without an answer.
     """
     s, sub = look.s, look.s.current
-    if SupervisorDefect.SILENT_IN_OUTAGE in look.defects and (look.found is None or look.ob.unanswered):
+    if SupervisorBug.SILENT_IN_OUTAGE in look.bugs and (look.found is None or look.ob.unanswered):
         return None
     patience = 0 if look.ob.unanswered else look.timing.esc_age_ns
     if s.declared.abandon == "manual":
@@ -164,12 +164,12 @@ def stop_and_verify(look: Look, objects: Iterable[Obj]) -> Decision | None:
             stop = Send(Stop(obj=o.obj, version=look.s.version))
             if o.stopping_since is None:
                 return stop
-            early = SupervisorDefect.STOP_STUCK_AT_ONCE in look.defects
+            early = SupervisorBug.STOP_STUCK_AT_ONCE in look.bugs
             since = condemned_at(look.s, o) if early else look.waiting_since(o.stopping_since)
             question = question or escalate(look, "stop_stuck", o.obj, since)
             if look.due("stop", o.obj, look.timing.stop_retry_ns):
                 again = again or stop
-        elif requeue_in_flight(look.s, o.obj, look.defects):
+        elif requeue_in_flight(look.s, o.obj, look.bugs):
             continue
         elif look.bit(view):
             step = clear_bit(look, view)
@@ -209,7 +209,7 @@ def held_wait(look: Look) -> Decision:
     s, hold, obj = look.s, look.s.hold, _ceasing(look.s)
     assert hold is not None
     if obj is not None:
-        anyhow = SupervisorDefect.CESSATION_BEFORE_FENCE in look.defects
+        anyhow = SupervisorBug.CESSATION_BEFORE_FENCE in look.bugs
         if anyhow or s.objs[obj].verified:
             answer = look.ob.cess
             if answer and answer.ceased and answer.obj == obj and (anyhow or answer.version == s.version):
@@ -224,7 +224,7 @@ def held_wait(look: Look) -> Decision:
 
 def put_question(look: Look, kind: EscalationKind, subject: str) -> tuple[Event, ...]:
     """Return the question as an event, whatever was asked before."""
-    if SupervisorDefect.SILENT_WAIT in look.defects:
+    if SupervisorBug.SILENT_WAIT in look.bugs:
         return ()
     number = 1 + sum(1 for asked in look.s.escalations.values() if (asked.kind, asked.subject) == (kind, subject))
     return (ev.EscalationRaised(id=f"{kind}/{subject}/{number}", kind=kind, subject=subject, at=look.now),)

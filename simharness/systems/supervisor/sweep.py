@@ -5,7 +5,7 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from simharness.sweep.row_file import Row
-from simharness.systems.supervisor.config import Defects
+from simharness.systems.supervisor.config import Bugs
 from simharness.systems.supervisor.world.params import Shape
 from simharness.systems.supervisor.world.runner import Run, run
 
@@ -22,15 +22,15 @@ class Worlds(NamedTuple):
     """The settings of all runs of a sweep. Without a shape, each seed draws one."""
 
     shape: Shape | None
-    defects: Defects
+    bugs: Bugs
 
     def run(self, seed: int, *, keep: bool = False) -> Run:
         """Run one seed. Odd seeds have the largest world, which shows rare races in about half as many runs."""
-        return run(seed, self.shape, is_large=seed % 2 == 1, defects=self.defects, keep=keep)
+        return run(seed, self.shape, is_large=seed % 2 == 1, bugs=self.bugs, keep=keep)
 
     def fields(self) -> Row:
         """Return the fields that all rows share."""
-        return {"shape": self.shape, "defects": sorted(map(str, self.defects))}
+        return {"shape": self.shape, "bugs": sorted(map(str, self.bugs))}
 
     def row_of(self, seed: int) -> Row:
         """Run one seed and return its row."""

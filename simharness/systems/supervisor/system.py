@@ -11,9 +11,7 @@ SYSTEM: Final = System(
         "supervisor_settles_within": "simharness.systems.supervisor.checks:SupervisorSettlesWithin",
     },
     bugs="simharness.systems.supervisor.planted_bugs:BUGS",
-    options={
-        "bug": Option({"supervisor": "defects"}, "simharness.systems.supervisor.config:SupervisorDefect", is_list=True)
-    },
+    options={"bug": Option({"supervisor": "bugs"}, "simharness.systems.supervisor.config:SupervisorBug", is_list=True)},
     commands={
         "supervisor": Command(
             "simharness.systems.supervisor.commands.supervisor",

@@ -1,4 +1,4 @@
-"""Checks of the SWIM protocol. Each one fails with a known defect and holds without it.
+"""Checks of the SWIM protocol. Each one fails with a known bug and holds without it.
 
 They find faults that the assertions of a scenario cannot express. Each check reads only recorded events (ruling K7). Time limits
 include one extra tick, because an event can occur while a tick is running.

@@ -26,8 +26,8 @@ class Fields(msgspec.Struct, gc=False):
     """A few named values. The compiled build makes each subclass a native class, so pass them to no function of msgspec."""
 
 
-class Defect(StrEnum):
-    """A faulty rule that can be enabled: from the deployed version, or planted for tests. `faulty.py` has their code."""
+class Bug(StrEnum):
+    """A faulty rule that can be enabled: from the deployed version, or planted for tests. `bugs.py` has their code."""
 
     REFUTE_STALE_CLAIM = "REFUTE_STALE_CLAIM"
     HEARSAY_OVER_EVIDENCE = "HEARSAY_OVER_EVIDENCE"
@@ -58,32 +58,32 @@ class Defect(StrEnum):
 
 DEPLOYED: Final = frozenset(
     {
-        Defect.REFUTE_STALE_CLAIM,
-        Defect.HEARSAY_OVER_EVIDENCE,
-        Defect.TIMER_SURVIVES_REFUTATION,
-        Defect.ONE_STEP_REFUTE,
-        Defect.FALSE_DEATH_ERASES_NAMES,
-        Defect.DEMAND_QUEUE_STUCK,
-        Defect.PROBE_KEY_SHARED,
-        Defect.COMBINED_PIGGYBACK,
-        Defect.OWN_PAUSE_COUNTED,
-        Defect.CHANGE_RESTARTS_ROUND,
-        Defect.DEAD_WITHOUT_ASKING,
-        Defect.DEATH_RUMOUR_BELIEVED,
-        Defect.OLD_PROBE_ACCUSES,
-        Defect.REPROBE_SPREADS_DEATH,
-        Defect.NAME_DIES_WITH_ONE_OWNER,
-        Defect.RESTART_ASKS_NOBODY,
-        Defect.FAILED_SEND_SPENDS_GOSSIP,
+        Bug.REFUTE_STALE_CLAIM,
+        Bug.HEARSAY_OVER_EVIDENCE,
+        Bug.TIMER_SURVIVES_REFUTATION,
+        Bug.ONE_STEP_REFUTE,
+        Bug.FALSE_DEATH_ERASES_NAMES,
+        Bug.DEMAND_QUEUE_STUCK,
+        Bug.PROBE_KEY_SHARED,
+        Bug.COMBINED_PIGGYBACK,
+        Bug.OWN_PAUSE_COUNTED,
+        Bug.CHANGE_RESTARTS_ROUND,
+        Bug.DEAD_WITHOUT_ASKING,
+        Bug.DEATH_RUMOUR_BELIEVED,
+        Bug.OLD_PROBE_ACCUSES,
+        Bug.REPROBE_SPREADS_DEATH,
+        Bug.NAME_DIES_WITH_ONE_OWNER,
+        Bug.RESTART_ASKS_NOBODY,
+        Bug.FAILED_SEND_SPENDS_GOSSIP,
     }
 )
-"""The defects of the deployed version. Captured runs can show them."""
+"""The bugs of the deployed version. Captured runs can show them."""
 
 
 class Profile(msgspec.Struct, frozen=True, kw_only=True):
-    """Defects and defaults that are used together. `ticks` and `counts` are defaults by field name."""
+    """Bugs and defaults that are used together. `ticks` and `counts` are defaults by field name."""
 
-    defects: frozenset[Defect] = frozenset()
+    bugs: frozenset[Bug] = frozenset()
     ticks: Mapping[str, int] = {}
     counts: Mapping[str, int] = {}
 
@@ -93,7 +93,7 @@ _COUNTS: Final = {"indirect_ping_fanout": 3, "gossip_lambda": 3, "max_piggyback"
 PROFILES: Final[Mapping[str, Profile]] = {
     "current": Profile(ticks={"join_at_ns": 0}, counts=_COUNTS),
     "deployed": Profile(  # from the three N3 runs of 2026-05-20
-        defects=DEPLOYED,
+        bugs=DEPLOYED,
         ticks={
             "probe_interval_ns": 10,
             "probe_timeout_ns": 15,
@@ -137,7 +137,7 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
     names: tuple[str, ...] = ()
     relay_url: str | None = None
     node_name: str | None = None
-    defects: frozenset[Defect] = frozenset()
+    bugs: frozenset[Bug] = frozenset()
     lifeguard: Lifeguard | None = None
 
 
@@ -157,7 +157,7 @@ _MIN_COUNT: Final = {
     "max_message_bytes": 0,
     "initial_incarnation": 0,
 }
-_OTHERS: Final = ("seeds", "names", "metadata", "probe_mode", "profile", "defects", "lifeguard")
+_OTHERS: Final = ("seeds", "names", "metadata", "probe_mode", "profile", "bugs", "lifeguard")
 _LIFEGUARD_BOUNDS: Final = {"max_health_score": (0, 64), "max_suspicion_factor": (1, 1_000), "confirmations": (0, 16)}
 FIELDS: Final = (*_MIN_TICKS, *_MIN_COUNT, *_OTHERS)
 """Every field of the table, by its canonical name."""
@@ -197,7 +197,7 @@ def resolve(
     check.names()
     check.metadata()
     check.choice("probe_mode", ("periodic",), "periodic")
-    check.defects(base)
+    check.bugs(base)
     check.lifeguard()
     check.message_size()
     resolved = {field: check.found[field] for field in FIELDS if field in check.found}
@@ -323,17 +323,15 @@ class _Check:
         if taken:
             self.found["metadata"] = {key: taken[key] for key in ("relay_url", "node_name") if key in taken}
 
-    def defects(self, profile: Profile) -> None:
-        """Read the defects: those of the profile and those listed, in the order of the enum."""
-        named, rule = list[str](), f"must be one of {', '.join(Defect.__members__)}"
-        for index, name in self._strings("defects"):
-            if name in Defect.__members__:
+    def bugs(self, profile: Profile) -> None:
+        """Read the bugs: those of the profile and those listed, in the order of the enum."""
+        named, rule = list[str](), f"must be one of {', '.join(Bug.__members__)}"
+        for index, name in self._strings("bugs"):
+            if name in Bug.__members__:
                 named.append(name)
             else:
-                self.wrong(f"defects[{index}]", rule)
-        self.found["defects"] = [
-            defect.value for defect in Defect if defect in profile.defects or defect.value in named
-        ]
+                self.wrong(f"bugs[{index}]", rule)
+        self.found["bugs"] = [bug.value for bug in Bug if bug in profile.bugs or bug.value in named]
 
     def lifeguard(self) -> None:
         """Read the Lifeguard table. `true` enables it with all defaults. `false` disables it, like a missing table."""
@@ -393,6 +391,6 @@ def config_from(resolved: Mapping[str, Any], tick_period_ns: int) -> SwimConfig:
         names=tuple(resolved["names"]),
         relay_url=metadata.get("relay_url"),
         node_name=metadata.get("node_name"),
-        defects=frozenset(map(Defect, resolved["defects"])),
+        bugs=frozenset(map(Bug, resolved["bugs"])),
         lifeguard=Lifeguard(**resolved["lifeguard"]) if "lifeguard" in resolved else None,
     )

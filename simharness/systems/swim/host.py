@@ -21,6 +21,7 @@ from simharness.model.host import (
 from simharness.model.idle_ticks import IdleTicks
 from simharness.model.scenario import PeerDecl
 from simharness.model.units import NS_PER_MS
+from simharness.systems.swim.bugs import node_class
 from simharness.systems.swim.config import config_from
 from simharness.systems.swim.diagnostics import (
     Fault,
@@ -31,7 +32,6 @@ from simharness.systems.swim.diagnostics import (
     ProbeTimedOut,
     Transition,
 )
-from simharness.systems.swim.faulty import node_class
 from simharness.systems.swim.host_codec import Malformed
 from simharness.systems.swim.ids import Directory, NodeId, node_id
 from simharness.systems.swim.messages import IndirectAck, JoinResponse, Message
@@ -207,7 +207,7 @@ class SwimHost:
         self._directory = directory
         self.idle_ticks = IdleTicks()
         settings = config_from(config, tick_period_ns)
-        self.node = node_class(settings.defects)(
+        self.node = node_class(settings.bugs)(
             directory=directory,
             self_id=node_id(host_id),
             config=settings,

@@ -58,7 +58,7 @@ _ANSWERS: Final = 3
 
 
 class Parts(NamedTuple):
-    """The classes of the parts of a node. Tests replace some of them (`faulty.py`)."""
+    """The classes of the parts of a node. Tests replace some of them (`bugs.py`)."""
 
     members: type[MemberList] = MemberList
     registry: type[Registry] = Registry

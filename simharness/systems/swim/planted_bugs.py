@@ -1,12 +1,12 @@
-"""The planted bugs of SWIM, and the property that must find each one. `defects` in a scenario switches them on."""
+"""The planted bugs of SWIM, and the property that must find each one. `bugs` in a scenario switches them on."""
 
 from collections.abc import Mapping
 from typing import Final
 
 from simharness.properties.machine import property_named
 from simharness.properties.planted_bugs import PlantedBug
-from simharness.systems.swim.config import Defect
-from simharness.systems.swim.faulty import description
+from simharness.systems.swim.bugs import description
+from simharness.systems.swim.config import Bug
 
 _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
     "REFUTE_STALE_CLAIM": ("gossip_flap", "self_incarnation_bounded", 0, 4),
@@ -39,14 +39,14 @@ _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
 
 BUGS: Final = tuple(
     PlantedBug(
-        name=defect.value,
-        breaks=description(defect),
+        name=bug.value,
+        breaks=description(bug),
         searched_with=searched_with,
         found_by=(assertion,),
         budget=property_named(searched_with).budget,
         max_faults=max_faults,
         max_peers=max_peers,
     )
-    for defect in Defect
-    for searched_with, assertion, max_faults, max_peers in (_FOUND_BY[defect],)
+    for bug in Bug
+    for searched_with, assertion, max_faults, max_peers in (_FOUND_BY[bug],)
 )

@@ -36,7 +36,7 @@ def swim_meshes(
     suspicion_timeout_ms: Number = 2_000,
     fanout: Number = 3,
     profile: str | None = None,
-    defects: Sequence[str] = (),
+    bugs: Sequence[str] = (),
     config: Mapping[str, Any] | None = None,
     shape: MeshShape = "full",
     via: st.SearchStrategy[RelayDecl] | None = None,
@@ -45,7 +45,7 @@ def swim_meshes(
 ) -> Scenario:
     """Generate scenarios of SWIM peers that all know each other. Durations are in milliseconds, and whole multiples of the tick.
 
-    `profile` and `defects` are the defaults of the caller. The test session can replace the profile and add defects. `config` holds
+    `profile` and `bugs` are the defaults of the caller. The test session can replace the profile and add bugs. `config` holds
     further fields of the `kind_config`, as in a scenario file. `meshes` describes the other arguments.
     """
     link = links(
@@ -66,7 +66,7 @@ def swim_meshes(
         "indirect_ping_fanout": value_of(draw, fanout),
     }
     own = {} if profile is None else {"profile": profile}
-    raw = {**own, **timings, "defects": list(defects), **(config or {})}
+    raw = {**own, **timings, "bugs": list(bugs), **(config or {})}
     return draw(
         meshes(
             kind="swim",

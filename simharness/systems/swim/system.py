@@ -53,9 +53,7 @@ SYSTEM: Final = System(
     },
     bugs="simharness.systems.swim.planted_bugs:BUGS",
     options={
-        "bug": Option(
-            {"swim": "defects", "stage": "node.defects"}, "simharness.systems.swim.config:Defect", is_list=True
-        ),
+        "bug": Option({"swim": "bugs", "stage": "node.bugs"}, "simharness.systems.swim.config:Bug", is_list=True),
         "profile": Option({"swim": "profile", "stage": "node.profile"}, "simharness.systems.swim.config:PROFILES"),
     },
     commands={

@@ -32,7 +32,7 @@ POLICIES: Final[tuple[Policy, ...]] = get_args(Policy)
 MODELS: Final = ("linear", "sqhinge", "mlp", "payload")
 
 
-class TrainingDefect(StrEnum):
+class TrainingBug(StrEnum):
     """A known mistake in data-parallel training. Each is an `if` at the place that cites its name (design, section 18)."""
 
     UNWEIGHTED_MEAN = "UNWEIGHTED_MEAN"
@@ -81,7 +81,7 @@ _SERVER_ONLY: Final = (
     *("REPORT_PLANNED", "MARK_ALL_CONSUMED", "CHECKPOINT_NO_MOMENTUM", "CHECKPOINT_NO_CURSOR", "CURSOR_AHEAD"),
 )
 STRATEGY_OF: Final = {**dict.fromkeys(_RING_ONLY, "ring"), **dict.fromkeys(_SERVER_ONLY, "ps")}
-"""Defects that exist under one strategy only. The others are in code that both strategies share."""
+"""Bugs that exist under one strategy only. The others are in code that both strategies share."""
 
 
 class TrainConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -126,7 +126,7 @@ class TrainConfig(msgspec.Struct, frozen=True, kw_only=True):
     track_stats: bool
     record_state: bool
     guards: bool
-    defects: frozenset[TrainingDefect]
+    bugs: frozenset[TrainingBug]
 
     @property
     def trained(self) -> int:

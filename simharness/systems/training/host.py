@@ -24,8 +24,8 @@ from simharness.model.host import (
 )
 from simharness.model.rng import HostRng, Stream
 from simharness.systems.training import events, wire
+from simharness.systems.training.bugs.selection import JobWithBugs, with_bugs
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, TrainConfig, config_from
-from simharness.systems.training.faulty.selection import FaultyJob, with_defects
 from simharness.systems.training.job import Job
 from simharness.systems.training.parameter_server import ServedWorker, ServerHub
 from simharness.systems.training.ring import RingWorker
@@ -53,7 +53,7 @@ class _Streams:
 @lru_cache(maxsize=4)
 def _job(config: TrainConfig, streams: _Streams) -> Job:
     """Return the job. It is a function of its arguments, so all hosts of a run can share one."""
-    return with_defects(FaultyJob, config.defects)(config, streams)
+    return with_bugs(JobWithBugs, config.bugs)(config, streams)
 
 
 class TrainHost:

@@ -37,7 +37,7 @@ class Job:
         self.start_digest = self.start.digests().whole
 
     def class_of(self, part: type[Part]) -> type[Part]:
-        """Return the class to use for a part of a process. Tests replace some of them (`faulty/`)."""
+        """Return the class to use for a part of a process. Tests replace some of them (`bugs/`)."""
         return part
 
     def name(self, index: int) -> str:
@@ -91,7 +91,7 @@ class Weighting:
     def _divisors(self, contributions: Sequence[Contribution], members: Sequence[Member]) -> tuple[int, int]:
         """Return the divisor of the gradient and that of the statistics: how many samples contributed, for both."""
         del members
-        count = sum([each.samples for each in contributions]) or 1  # only a defect leads to an empty step
+        count = sum([each.samples for each in contributions]) or 1  # only a bug leads to an empty step
         return count, count
 
 

@@ -15,7 +15,7 @@ from simharness.systems.training.config import (
     STRATEGIES,
     STRATEGY_OF,
     TARGET_ONE,
-    TrainingDefect,
+    TrainingBug,
     per_worker,
     trained_parameters,
 )
@@ -45,7 +45,7 @@ _CHOICES: Final = {"strategy": STRATEGIES, "model": MODELS, "data_policy": POLIC
 """The first is the default; but a strategy is required."""
 _SWITCHES: Final = {"allow_even": False, "track_stats": False, "guards": True}
 _SIZE: Final = integer(1, MAX_SAMPLES)
-_NAMES: Final = choice(tuple(TrainingDefect.__members__), {})
+_NAMES: Final = choice(tuple(TrainingBug.__members__), {})
 
 
 def _spec(required: tuple[str, ...] = (), **checks: Check) -> Spec:
@@ -95,7 +95,7 @@ _SPEC: Final = _spec(
     init=choice(("zeros", "grid"), {}),
     initial_weights=array(integer(-(2**52), 2**52)),
     data=_samples,
-    defects=lambda value: None if value == [] else array(_NAMES)(value),
+    bugs=lambda value: None if value == [] else array(_NAMES)(value),
 )
 FIELDS: Final = tuple(_SPEC.fields)
 """Every field of the table. The default of `init` is `grid` for `mlp` and `zeros` for the others."""
@@ -107,7 +107,7 @@ _DEFAULTS: Final = {
     "batch_size": 4,
     "learning_rate": [1, 16],
     "momentum": [29, 32],
-    "defects": [],
+    "bugs": [],
 }
 
 Complaints = list[tuple[str, str]]
@@ -143,7 +143,7 @@ def resolve(raw: Mapping[str, Any], *, tick_period_ns: int, workers: int) -> tup
     for field, default in (("backup_workers", 0), ("backup_grace_ns", _GRACE_NS)):
         if found.get("strategy") == "ring" and found.get(field, default) != default:
             complain(field, 'needs strategy = "ps"; a ring waits for everybody')
-    _check_defects(found, complain)
+    _check_bugs(found, complain)
     _fill_in_shares(found, raw, workers, complain)
     return {field: found[field] for field in FIELDS if field in found}, wrong
 
@@ -182,20 +182,20 @@ def _check_data(found: dict[str, Any], complain: Complain) -> None:
         complain("data.targets", f"labels of sqhinge are {-TARGET_ONE} and {TARGET_ONE}")
 
 
-def _check_defects(found: dict[str, Any], complain: Complain) -> None:
-    """Check that the job has code for each defect, and put them in the order of the enum."""
-    named, strategy = found.get("defects", []), found.get("strategy")
+def _check_bugs(found: dict[str, Any], complain: Complain) -> None:
+    """Check that the job has code for each bug, and put them in the order of the enum."""
+    named, strategy = found.get("bugs", []), found.get("strategy")
     for at, name in enumerate(named):
         if name in named[:at]:
-            complain(f"defects[{at}]", f"{name} is there twice")
+            complain(f"bugs[{at}]", f"{name} is there twice")
         elif strategy is not None and STRATEGY_OF.get(name, strategy) != strategy:
-            rule = f'{name} is a defect of strategy = "{STRATEGY_OF[name]}"; a {strategy} job has no code for it'
-            complain(f"defects[{at}]", rule)
+            rule = f'{name} is a bug of strategy = "{STRATEGY_OF[name]}"; a {strategy} job has no code for it'
+            complain(f"bugs[{at}]", rule)
         elif name == "STATS_MEAN_OF_MEANS" and found.get("track_stats") is False:
-            complain(f"defects[{at}]", f"{name} needs track_stats = true; without it there are no statistics")
+            complain(f"bugs[{at}]", f"{name} needs track_stats = true; without it there are no statistics")
         elif name == "MICRO_BATCH_MEANS" and found.get("micro_batch_size") == 0:
-            complain(f"defects[{at}]", f"{name} needs micro_batch_size; without it a batch has one part")
-    found["defects"] = [defect.value for defect in TrainingDefect if defect.value in named]
+            complain(f"bugs[{at}]", f"{name} needs micro_batch_size; without it a batch has one part")
+    found["bugs"] = [bug.value for bug in TrainingBug if bug.value in named]
 
 
 def _fill_in_shares(found: dict[str, Any], raw: Mapping[str, Any], workers: int, complain: Complain) -> None:

@@ -35,7 +35,7 @@ _NAMES: Final = {
 }
 
 
-class TrainingBug(PlantedBug, frozen=True, kw_only=True):
+class PlantedTrainingBug(PlantedBug, frozen=True, kw_only=True):
     """A planted bug under one strategy, and the mix of jobs and faults to search in."""
 
     searched_with: str = "seeds of training jobs"
@@ -143,14 +143,14 @@ _MIXES: Final = {
 """The jobs and faults to search in, if deaths of workers do not show a bug."""
 
 
-def _bugs(name: str) -> Iterator[TrainingBug]:
+def _bugs(name: str) -> Iterator[PlantedTrainingBug]:
     """Yield the searches for a bug."""
     found_by, breaks = _BUGS[name]
     for strategy in STRATEGIES:
         if STRATEGY_OF.get(name, strategy) != strategy or (name, strategy) == ("NO_SYNC", "ps"):
             continue  # a server whose journal forgets commits goes back to its checkpoint anyway
         for guards in (False, True):
-            yield TrainingBug(
+            yield PlantedTrainingBug(
                 name=name,
                 breaks=breaks,
                 variant=f"{strategy}, guards" if guards else strategy,
@@ -243,9 +243,9 @@ DIRECTED: Final[Mapping[str, Callable[[Mapping[str, Any]], Scenario]]] = {
 # --- the search -----------------------------------------------------------------------------------------------------
 
 
-def tries_of(bug: TrainingBug, budget: int) -> Iterator[Scenario]:
+def tries_of(bug: PlantedTrainingBug, budget: int) -> Iterator[Scenario]:
     """Yield the scenarios of a search. The first is the schedule made for the bug, if there is one."""
-    fields = {"defects": [bug.name], "guards": bug.guards}
+    fields = {"bugs": [bug.name], "guards": bug.guards}
     made = DIRECTED.get(bug.name)
     if made is not None and budget:
         yield made(fields)

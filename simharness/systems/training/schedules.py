@@ -66,7 +66,7 @@ class Case(NamedTuple):
 
 
 class Mix(msgspec.Struct, frozen=True, kw_only=True):
-    """The space that a sweep draws from. The default is the whole space; the search for a defect can use a smaller one."""
+    """The space that a sweep draws from. The default is the whole space; the search for a bug can use a smaller one."""
 
     kinds: tuple[str, ...] = ()
     """Fault kinds that are always on; none: every kind is on with probability 1/2."""

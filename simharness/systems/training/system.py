@@ -26,8 +26,8 @@ SYSTEM: Final = System(
     bugs="simharness.systems.training.planted_bugs:BUGS",
     options={
         "bug": Option(
-            {"train_hub": "defects", "train_worker": "defects"},
-            "simharness.systems.training.config:TrainingDefect",
+            {"train_hub": "bugs", "train_worker": "bugs"},
+            "simharness.systems.training.config:TrainingBug",
             is_list=True,
         )
     },

@@ -6,7 +6,7 @@ from typing import Final
 import pytest
 
 from simharness.disk.crash import CrashDisk
-from simharness.systems.raft.faulty import FAULTY
+from simharness.systems.raft.bugs import BUG_CLASSES
 from simharness.systems.raft.log import Log
 from simharness.systems.raft.messages import Appended, AppendEntries, Entry, RequestVote, ServerMessage, Vote
 from simharness.systems.raft.raft import Outgoing, Raft, Timing
@@ -166,7 +166,7 @@ RULES: Final[dict[str, Callable[[type[Raft]], None]]] = {
 @pytest.mark.parametrize("bug", RULES)
 def test_the_rule_holds_and_its_bug_breaks_it(bug: str) -> None:
     RULES[bug](Raft)
-    for name, planted in FAULTY.items():
+    for name, planted in BUG_CLASSES.items():
         if name == bug:
             with pytest.raises(AssertionError):
                 RULES[bug](planted)

@@ -92,7 +92,7 @@ def test_a_payload_has_to_be_what_its_tag_says() -> None:
 @pytest.mark.parametrize(
     ("table", "kind", "expected"),
     [
-        ('planted_bug = "none"', "raft", 'field: raft.planted_bug\nrule: must be "" or one of vote_not_saved, '),
+        ('bugs = ["none"]', "raft", "field: raft.bugs[0]\nrule: "),
         ("keys = 0", "raft", "field: raft.keys\nrule: must be an integer from 1 to"),
         ("key = 1", "raft", "field: raft.key\nrule: unknown field"),
         ("", "raft_client", "field: peers[0].kind\nrule: a raft_client needs at least one peer of kind raft"),

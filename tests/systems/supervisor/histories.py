@@ -1,7 +1,7 @@
 """Short histories of one job, each the one before with an event more: what the tests of the record start from."""
 
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import NO_DEFECTS, Abandon, Defects, JobSpec, Policy, Shape
+from simharness.systems.supervisor.config import NO_BUGS, Abandon, Bugs, JobSpec, Policy, Shape
 from simharness.systems.supervisor.events import Event
 from simharness.systems.supervisor.operator_commands import declare
 from simharness.systems.supervisor.record_transitions import fold
@@ -119,6 +119,6 @@ TWO_SEEN = (*A1, abandoned(1, 1), attempt(1, 2), seen(1, 1, 1), seen(1, 2, 2))
 OVER_2 = (*V1, submission(2), attempt(2, 1), seen(2, 1, 2), chosen("2/1/2"))
 
 
-def state(*events: Event, defects: Defects = NO_DEFECTS) -> State:
+def state(*events: Event, bugs: Bugs = NO_BUGS) -> State:
     """Checker a history, one event a batch."""
-    return fold(((event,) for event in events), defects)
+    return fold(((event,) for event in events), bugs)

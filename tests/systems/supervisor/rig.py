@@ -11,7 +11,7 @@ from simharness.disk.crash import CrashDisk
 from simharness.systems.supervisor import effects, operator_commands
 from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
 from simharness.systems.supervisor.backend_object import BackendObject
-from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, JobSpec
+from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, JobSpec
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.process import Ending, supervisor
 from simharness.systems.supervisor.record_transitions import fold
@@ -73,7 +73,7 @@ class SimProcess:
         self.lock = True
         self.ending: Ending | None = None
         self.wake = 0
-        self.process = supervisor(self, rig.store(), rig.defects)
+        self.process = supervisor(self, rig.store(), rig.bugs)
         self.parked: effects.SeamCall = next(self.process)
 
     def now(self) -> int:
@@ -101,14 +101,14 @@ Fault = Callable[[effects.SeamCall], "effects.Reply | None"]
 class Rig:
     """One job. `fault` may answer a call in the world's place; it is then up to it whether the call takes effect."""
 
-    def __init__(self, spec: JobSpec, *, files: bool = False, defects: Defects = NO_DEFECTS) -> None:
-        self.spec, self.files, self.defects = spec, files, defects
+    def __init__(self, spec: JobSpec, *, files: bool = False, bugs: Bugs = NO_BUGS) -> None:
+        self.spec, self.files, self.bugs = spec, files, bugs
         self.now = 0
         self.nature = Calm()
         self.backend = MemoryBackend(shape=spec.shape, nature=self.nature)
-        self.adapter = Adapter(self.backend, job=spec.job, timing=spec.timing, defects=defects)
+        self.adapter = Adapter(self.backend, job=spec.job, timing=spec.timing, bugs=bugs)
         self.env = Env(self.backend)
-        self.record = MemoryRecord(defects)
+        self.record = MemoryRecord(bugs)
         self.disks = {"record": CrashDisk(), "checkpoint": CrashDisk()}
         self.processes: list[SimProcess] = []
         self.sent: list[tuple[str, effects.BackendCall]] = []
@@ -117,7 +117,7 @@ class Rig:
 
     def store(self) -> effects.Store:
         """Return a store as a new process opens it."""
-        return FileStore(self.spec.job, self.defects) if self.files else MemoryStore()
+        return FileStore(self.spec.job, self.bugs) if self.files else MemoryStore()
 
     def spawn(self, incarnation: str = "sup0.0") -> SimProcess:
         """Start an incarnation."""
@@ -171,7 +171,7 @@ class Rig:
 
     def state(self) -> State:
         """Return what the record says."""
-        return fold(self.batches(), self.defects)
+        return fold(self.batches(), self.bugs)
 
     def commit(self, batch: Batch) -> None:
         """Commit as somebody else."""

@@ -7,7 +7,7 @@ import pytest
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.backend import ACTS, Act, Adapter, Env, MemoryBackend
 from simharness.systems.supervisor.backend_object import BackendObject
-from simharness.systems.supervisor.config import SECOND, Defects, Shape, SupervisorDefect, Timing
+from simharness.systems.supervisor.config import SECOND, Bugs, Shape, SupervisorBug, Timing
 from tests.systems.supervisor.rig import Calm
 
 SHAPES: tuple[Shape, ...] = ("slurm", "kubeflow")
@@ -27,11 +27,11 @@ LOST: dict[str, Any] = {**RUNNING, "lost": True}
 class Scene:
     """A backend with one object, the adapter of its job, and a log of what changed."""
 
-    def __init__(self, shape: Shape = "slurm", *, defects: Defects = frozenset(), **fields: Any) -> None:
+    def __init__(self, shape: Shape = "slurm", *, bugs: Bugs = frozenset(), **fields: Any) -> None:
         self.nature = Calm()
         self.log: list[tuple[str, object, object]] = []
         self.backend = MemoryBackend(shape=shape, nature=self.nature)
-        self.adapter = Adapter(self.backend, job="job", timing=TIMING, defects=defects)
+        self.adapter = Adapter(self.backend, job="job", timing=TIMING, bugs=bugs)
         self.env = Env(self.backend)
         given = {"job": "job", "n": 1, "a": 1, "id": 1, "created_at": 0, "visible_at": 0, **fields}
         self.o = self.backend.plant(BackendObject(**given))
@@ -114,7 +114,7 @@ def test_b1_a_start_is_atomic_and_gated(shape: Shape) -> None:
     assert o is not None
     assert (o.gated, o.opened, o.held, o.state, o.runs) == (True, False, False, "pending", 0)
     assert not scene.env.do(o, "place", NOW)
-    mutant = Scene(shape, defects=frozenset({SupervisorDefect.UNGATED_START}), **ENDED)
+    mutant = Scene(shape, bugs=frozenset({SupervisorBug.UNGATED_START}), **ENDED)
     mutant.adapter.execute(effects.Start(n=2, a=3, version=1), NOW)
     assert [o.opened for o in mutant.backend.objects] == [True, True]
 
@@ -143,7 +143,7 @@ def test_b3_a_bounded_call_starts_by_its_deadline(kind: str) -> None:
 
 def test_b3_without_the_look_at_the_clock() -> None:
     """LATE_CLIENT_DEADLINE: a call that starts late takes effect, and its bound counts from then."""
-    mutant = Scene(defects=frozenset({SupervisorDefect.LATE_CLIENT_DEADLINE}), **RUNNING)
+    mutant = Scene(bugs=frozenset({SupervisorBug.LATE_CLIENT_DEADLINE}), **RUNNING)
     late = NOW + 50 * SECOND
     assert mutant.adapter.execute(REQUEUE, late) == effects.Ok()
     assert mutant.o.runs == 1

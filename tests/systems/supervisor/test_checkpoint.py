@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from simharness.disk.crash import CrashDisk
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.checkpoint import content_of, name_of, newest_step, publish, resolve, step_of
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.store.port import perform
 from tests.systems.supervisor.rig import drive
 
@@ -56,19 +56,19 @@ def test_publish_then_resolve() -> None:
     assert drive(resolve(), disk.answer) == 30
     assert drive(newest_step(), disk.answer) == 30
     assert disk.disk.read("LATEST") == b"00000020.old"
-    believed = drive(resolve(frozenset({SupervisorDefect.TRUST_LATEST_POINTER})), disk.answer)
+    believed = drive(resolve(frozenset({SupervisorBug.TRUST_LATEST_POINTER})), disk.answer)
     assert believed == 20
 
 
 def test_a_visible_checkpoint_is_made_durable_before_it_is_used() -> None:
     """R19: a checkpoint between its rename and its sync survives a cut once it was resolved; without the sync it may not."""
-    for defects, left in ((NO_DEFECTS, 30), (frozenset({SupervisorDefect.RESOLVE_WITHOUT_SYNC}), 0)):
+    for bugs, left in ((NO_BUGS, 30), (frozenset({SupervisorBug.RESOLVE_WITHOUT_SYNC}), 0)):
         disk = Disk()
         process = publish(30, "slow")
         call = next(process)
         while not isinstance(call, effects.FsSyncDir):
             call = process.send(disk.answer(call))
-        assert drive(resolve(defects), disk.answer) == 30
+        assert drive(resolve(bugs), disk.answer) == 30
         disk.disk.power_cut()
         assert drive(resolve(), disk.answer) == left
         with pytest.raises(StopIteration) as ended:
@@ -93,7 +93,7 @@ def test_resolve_starts_again_after_a_cut() -> None:
     assert ended.value.value == 0
 
 
-def interleaved(seed: int, defects: Defects = NO_DEFECTS) -> bool:
+def interleaved(seed: int, bugs: Bugs = NO_BUGS) -> bool:
     """Run trainers and a resolver with power cuts; tell whether every answer was durable and none below what was durable."""
     draw = random.Random(seed)  # noqa: S311 - a test, replayed from its seed
     disk = Disk()
@@ -105,7 +105,7 @@ def interleaved(seed: int, defects: Defects = NO_DEFECTS) -> bool:
         who = draw.choice(("a", "b", "resolver"))
         if who not in parked:
             step += draw.randrange(10)
-            process = resolve(defects) if who == "resolver" else publish(step - draw.randrange(5), who)
+            process = resolve(bugs) if who == "resolver" else publish(step - draw.randrange(5), who)
             floor = disk.durable() if who == "resolver" else floor
             parked[who] = process, next(process)
         process, call = parked.pop(who)
@@ -124,7 +124,7 @@ def test_resolved_is_durable_and_not_old(seed: int) -> None:
     assert interleaved(seed)
 
 
-@pytest.mark.parametrize("defect", ["TRUST_LATEST_POINTER", "RESOLVE_WITHOUT_SYNC"])
-def test_the_interleavings_have_teeth(defect: str) -> None:
+@pytest.mark.parametrize("bug", ["TRUST_LATEST_POINTER", "RESOLVE_WITHOUT_SYNC"])
+def test_the_interleavings_have_teeth(bug: str) -> None:
     """With either rule off a few hundred seeds find it."""
-    assert not all(interleaved(seed, frozenset({SupervisorDefect[defect]})) for seed in range(300))
+    assert not all(interleaved(seed, frozenset({SupervisorBug[bug]})) for seed in range(300))

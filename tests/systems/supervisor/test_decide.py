@@ -1,4 +1,4 @@
-"""The decision function (§5.3 of the design): its branches one by one, with and without defects, and what it always keeps."""
+"""The decision function (§5.3 of the design): its branches one by one, with and without bugs, and what it always keeps."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import SECOND, JobSpec, Policy, SupervisorDefect, Timing
+from simharness.systems.supervisor.config import SECOND, JobSpec, Policy, SupervisorBug, Timing
 from simharness.systems.supervisor.decide import next_step
 from simharness.systems.supervisor.decisions import Commit, Decision, Done, Send, Wait
 from simharness.systems.supervisor.events import Batch, Event
@@ -56,7 +56,7 @@ from tests.systems.supervisor.rig import wander
 
 NOW = 1_000 * SECOND
 ME = "sup0.0"
-SILENT = SupervisorDefect.SILENT_WAIT
+SILENT = SupervisorBug.SILENT_WAIT
 LAST_OVER = (  # the last submission that is allowed, over and verified
     *V1,
     *(
@@ -99,7 +99,7 @@ def decide(
     age: int | None = 0,
     behind: int = 0,
     last: Mapping[tuple[str, str], int] | None = None,
-    defect: SupervisorDefect | None = None,
+    bug: SupervisorBug | None = None,
     **memory: Any,
 ) -> Decision:
     """Return what `sup0.0` does after these events.
@@ -111,11 +111,11 @@ def decide(
         age: How long ago the Find began; None if there was none.
         behind: How many versions ago.
         last: (operation, object) -> how long ago it was sent.
-        defect: The rule that is off.
+        bug: The rule that is off.
         memory: Further attributes of the incarnation's memory.
     """
-    defects = frozenset() if defect is None else frozenset({defect})
-    s = state(*history, defects=defects)
+    bugs = frozenset() if bug is None else frozenset({bug})
+    s = state(*history, bugs=bugs)
     ob = LocalView()
     if age is not None:
         ob.find = Evidence(now - age, s.version - behind, {seen.obj: seen for seen in views})
@@ -123,7 +123,7 @@ def decide(
     for name, value in memory.items():
         setattr(ob, name, value)
     before = {name: getattr(ob, name) for name in LocalView.__slots__}
-    step = next_step(s, ob, now, ME, defects)
+    step = next_step(s, ob, now, ME, bugs)
     assert {name: getattr(ob, name) for name in LocalView.__slots__} == before  # pure
     return step
 
@@ -177,14 +177,14 @@ def test_evidence_counts_at_its_own_version_only() -> None:
     assert decide(P1, gone, behind=1) == Send(effects.Find(version=version(P1)))
     assert kinds(decide(P1, gone, age=5 * SECOND)) == ["Find"]
     for off in ({"behind": 1}, {"age": 5 * SECOND}):
-        assert kinds(decide(P1, gone, **off, defect=SupervisorDefect.STALE_FIND_EVIDENCE)) == ["submission_ended"]
+        assert kinds(decide(P1, gone, **off, bug=SupervisorBug.STALE_FIND_EVIDENCE)) == ["submission_ended"]
 
 
 LAUNCH: list[tuple[History, dict[str, Any], list[str]]] = [
     (D, {}, ["submission_authorised"]),
     ((*D, HOLD), {"now": SECOND}, ["Wait"]),
     ((*D, HOLD), {}, ["escalation_raised"]),
-    ((*D, HOLD), {"defect": SILENT}, ["Wait"]),
+    ((*D, HOLD), {"bug": SILENT}, ["Wait"]),
     ((*D, submission(1)), {}, ["attempt_authorised"]),
     ((*D, submission(1), HOLD), {"now": SECOND}, ["Wait"]),
     (A1, {}, ["Start"]),
@@ -194,15 +194,15 @@ LAUNCH: list[tuple[History, dict[str, Any], list[str]]] = [
     (A1, {"sent": {(1, 1)}, "age": None}, ["Find"]),
     (A1, {"sent": {(1, 1)}}, ["attempt_abandoned"]),
     ((*A1[:-1], attempt(1, 1, by="sup1.0", deadline=NOW)), {}, ["Wait"]),
-    ((*A1[:-1], attempt(1, 1, by="sup1.0", deadline=NOW)), {"defect": SupervisorDefect.RESEND_START}, ["Start"]),
+    ((*A1[:-1], attempt(1, 1, by="sup1.0", deadline=NOW)), {"bug": SupervisorBug.RESEND_START}, ["Start"]),
     (EXHAUSTED_1[:-1], {}, ["launch_exhausted"]),
-    (EXHAUSTED_1[:-1], {"defect": SupervisorDefect.UNBOUNDED_ATTEMPTS}, ["attempt_authorised"]),
+    (EXHAUSTED_1[:-1], {"bug": SupervisorBug.UNBOUNDED_ATTEMPTS}, ["attempt_authorised"]),
     (O1, {"age": None}, ["object_chosen"]),
     (TWO_SEEN, {"age": None}, ["object_chosen"]),
-    (TWO_SEEN, {"age": None, "defect": SupervisorDefect.LOCAL_CHOICE}, ["Stop"]),
+    (TWO_SEEN, {"age": None, "bug": SupervisorBug.LOCAL_CHOICE}, ["Stop"]),
     ((*TWO_SEEN, chosen(OBJ)), {"age": None}, ["object_retired"]),
-    ((*TWO_SEEN, chosen(OBJ)), {"age": None, "defect": SupervisorDefect.RETIRE_CANONICAL}, ["object_retired"]),
-    ((*TWO_SEEN, chosen(OBJ)), {"age": None, "defect": SupervisorDefect.RECHOOSE_CANONICAL}, ["object_chosen"]),
+    ((*TWO_SEEN, chosen(OBJ)), {"age": None, "bug": SupervisorBug.RETIRE_CANONICAL}, ["object_retired"]),
+    ((*TWO_SEEN, chosen(OBJ)), {"age": None, "bug": SupervisorBug.RECHOOSE_CANONICAL}, ["object_chosen"]),
 ]
 
 
@@ -271,7 +271,7 @@ KEEP: list[tuple[History, tuple[effects.View, ...], dict[str, Any], list[str]]] 
     ((*P1, HOLD), (view(),), {"now": SECOND}, ["Wait"]),
     (P1, (view(**PENDING, held=True),), {}, ["call_authorised"]),
     ((*P1, REQUEUE), (view(),), {}, ["call_authorised"]),
-    ((*P1, REQUEUE), (view(),), {"defect": SupervisorDefect.DEADLINE_AFTER_SEND}, ["BoundedCall"]),
+    ((*P1, REQUEUE), (view(),), {"bug": SupervisorBug.DEADLINE_AFTER_SEND}, ["BoundedCall"]),
     ((*P1, call("requeue")), (view(),), {"now": 5 * SECOND}, ["BoundedCall"]),
     ((*P1, call("requeue")), (view(),), {"now": 5 * SECOND, "sent": {"c1"}}, ["Wait"]),
     ((*P1, call("release", by="sup1.0")), (view(),), {"now": 15 * SECOND + 20}, ["Wait"]),
@@ -280,29 +280,29 @@ KEEP: list[tuple[History, tuple[effects.View, ...], dict[str, Any], list[str]]] 
     (
         (*P1, call("release", by="sup1.0"), REQUEUE),
         (view(),),
-        {"now": SECOND, "defect": SupervisorDefect.HOLD_DURING_RELEASE},
+        {"now": SECOND, "bug": SupervisorBug.HOLD_DURING_RELEASE},
         ["call_authorised"],
     ),
     (P1, (view(bit=True),), {}, ["ClearBit"]),
     (P1, (view(bit=True),), {"last": {("clearbit", OBJ): SECOND}}, ["Wait"]),
-    (P1, (view(bit=True),), {"defect": SupervisorDefect.IGNORE_REQUEUE_BIT}, ["Wait"]),
+    (P1, (view(bit=True),), {"bug": SupervisorBug.IGNORE_REQUEUE_BIT}, ["Wait"]),
     (P1, (), {}, ["object_absent"]),
     ((*P1, absent(1)), (), {"now": 180 * SECOND}, ["Wait"]),
     ((*P1, absent(1)), (), {"now": 180 * SECOND + 1}, ["escalation_raised"]),
-    ((*P1, absent(1)), (), {"now": 180 * SECOND + 1, "defect": SILENT}, ["Wait"]),
+    ((*P1, absent(1)), (), {"now": 180 * SECOND + 1, "bug": SILENT}, ["Wait"]),
     ((*P1, absent(1)), (view(),), {}, ["object_listed"]),
-    ((*P1, absent(1)), (), {"defect": SupervisorDefect.ABSENT_MEANS_ENDED}, ["submission_ended", "outcome_decided"]),
+    ((*P1, absent(1)), (), {"bug": SupervisorBug.ABSENT_MEANS_ENDED}, ["submission_ended", "outcome_decided"]),
     ((*P1, absent(0), ev.ObjectGone(obj=OBJ, at=0)), (), {}, ["submission_ended", "outcome_decided"]),
     ((*PK, fenced(OBJ), absent(0), ev.ObjectGone(obj=OBJ, at=0)), (), {}, ["submission_ended"]),
     (PK, (view(lost=True),), {}, ["fence_authorised"]),
-    (PK, (view(lost=True),), {"defect": SupervisorDefect.STOP_BEFORE_FENCE}, ["Stop"]),
+    (PK, (view(lost=True),), {"bug": SupervisorBug.STOP_BEFORE_FENCE}, ["Stop"]),
     ((*PK, fenced(OBJ)), (view(lost=True),), {}, ["Stop"]),
     ((*PK, fenced(OBJ), STOPPED), (view(lost=True),), {"now": SECOND, "last": {("stop", OBJ): 0}}, ["Wait"]),
     ((*PK, fenced(OBJ), STOPPED), (view(lost=True),), {"now": SECOND}, ["Stop"]),
     (
         (*PK, fenced(OBJ)),
         (view(lost=True),),
-        {"last": {("stop", OBJ): 0}, "defect": SupervisorDefect.FENCE_WITHOUT_VERIFY},
+        {"last": {("stop", OBJ): 0}, "bug": SupervisorBug.FENCE_WITHOUT_VERIFY},
         ["stop_verified"],
     ),
     ((*PK, fenced(OBJ), STOPPED), (view(lost=True),), {}, ["escalation_raised"]),
@@ -313,7 +313,7 @@ KEEP: list[tuple[History, tuple[effects.View, ...], dict[str, Any], list[str]]] 
     (
         OVER_2,
         (view("2/1/2", **GATED), view()),
-        {"defect": SupervisorDefect.VERIFIED_STOPPED_AS_EVIDENCE},
+        {"bug": SupervisorBug.VERIFIED_STOPPED_AS_EVIDENCE},
         ["open_authorised"],
     ),
 ]
@@ -339,12 +339,12 @@ AFTER: list[tuple[History, tuple[effects.View, ...], dict[str, Any], list[str]]]
     (E1, (view(),), {}, ["Stop"]),
     (E1, (view(**ENDED),), {}, ["stop_verified"]),
     (E1, (view(**ENDED, bit=True),), {}, ["ClearBit"]),
-    (E1, (view(**ENDED, bit=True),), {"defect": SupervisorDefect.IGNORE_REQUEUE_BIT}, ["stop_verified"]),
+    (E1, (view(**ENDED, bit=True),), {"bug": SupervisorBug.IGNORE_REQUEUE_BIT}, ["stop_verified"]),
     ((*P1, call("requeue", by="x"), ended(1)), (view(**ENDED),), {"now": SECOND}, ["Resolve"]),
     (
         (*P1, call("requeue", by="x"), ended(1)),
         (view(**ENDED),),
-        {"now": SECOND, "defect": SupervisorDefect.OPEN_DURING_REQUEUE},
+        {"now": SECOND, "bug": SupervisorBug.OPEN_DURING_REQUEUE},
         ["stop_verified"],
     ),
     (V1, (), {}, ["Resolve"]),
@@ -384,7 +384,7 @@ def test_policy_holds() -> None:
     """R11, R21: put once, with its question unless a cessation answer can end it, and not while a release is open."""
     hold_rule = _with_spec(NODE_LOST, policy=Policy(node_lost="hold"))
     assert kinds(decide(hold_rule)) == ["hold", "escalation_raised"]
-    assert kinds(decide(hold_rule, defect=SILENT)) == ["hold"]
+    assert kinds(decide(hold_rule, bug=SILENT)) == ["hold"]
     assert kinds(decide(_with_spec(V1, policy=Policy(node_lost="hold")))) == ["Resolve"]
     shared = _with_spec(V1, shared=True)
     assert kinds(decide(shared)) == ["hold"]
@@ -395,7 +395,7 @@ def test_policy_holds() -> None:
         (*P1, call("release", by="x"), ended(1, "node_lost"), verified(OBJ)), policy=Policy(node_lost="hold")
     )
     assert kinds(decide(releasing, now=SECOND)) == ["Wait"]
-    early = decide(releasing, now=SECOND, defect=SupervisorDefect.HOLD_DURING_RELEASE)
+    early = decide(releasing, now=SECOND, bug=SupervisorBug.HOLD_DURING_RELEASE)
     assert kinds(early) == ["hold", "escalation_raised"]
 
 
@@ -403,16 +403,16 @@ def test_cessation() -> None:
     """R20: asked about a verified object only, every POLL; an answer counts at the version at which it was asked."""
     held = _with_spec((*E1, ev.Hold(by="policy", why="shared", at=NOW)), shared=True)
     closed = (*held, verified(OBJ))
-    early = SupervisorDefect.CESSATION_BEFORE_FENCE
+    early = SupervisorBug.CESSATION_BEFORE_FENCE
     assert kinds(decide(held, view(**ENDED, bit=True), last={("clearbit", OBJ): 0})) == ["Wait"]
-    assert kinds(decide(held, view(**ENDED, bit=True), last={("clearbit", OBJ): 0}, defect=early)) == ["Cessation"]
+    assert kinds(decide(held, view(**ENDED, bit=True), last={("clearbit", OBJ): 0}, bug=early)) == ["Cessation"]
     assert kinds(decide(closed)) == ["Cessation"]
     assert kinds(decide(closed, last={("cessation", OBJ): 4 * SECOND})) == ["Wait"]
     fresh, old = CessationAnswer(len(closed), OBJ, ceased=True), CessationAnswer(len(closed) - 1, OBJ, ceased=True)
     assert kinds(decide(closed, cess=fresh)) == ["release"]
     assert kinds(decide(closed, cess=CessationAnswer(len(closed), OBJ, ceased=False))) == ["Cessation"]
     assert kinds(decide(closed, cess=old)) == ["Cessation"]
-    assert kinds(decide(closed, cess=old, defect=early)) == ["release"]
+    assert kinds(decide(closed, cess=old, bug=early)) == ["release"]
 
 
 FAILED = (*E1, outcome("failed"))
@@ -424,34 +424,34 @@ CLEANUP: list[tuple[History, tuple[effects.View, ...], dict[str, Any], list[str]
     (FAILED, (), {"age": None}, ["Find"]),
     (FAILED, (view(),), {}, ["Stop"]),
     (FAILED, (view(**GATED),), {}, ["Stop"]),
-    (FAILED, (view(**GATED),), {"defect": SupervisorDefect.OPEN_IGNORES_CANCEL}, ["Open"]),
+    (FAILED, (view(**GATED),), {"bug": SupervisorBug.OPEN_IGNORES_CANCEL}, ["Open"]),
     (FAILED, (view(**ENDED),), {}, ["stop_verified"]),
     (FAILED, (), {}, ["object_absent"]),
     ((*FAILED, absent(0)), (), {"now": SECOND}, ["Wait"]),
     ((*FAILED, absent(0)), (), {"now": 180 * SECOND}, ["escalation_raised"]),
-    ((*FAILED, absent(0)), (), {"defect": SupervisorDefect.ABSENT_MEANS_ENDED}, ["stop_verified"]),
+    ((*FAILED, absent(0)), (), {"bug": SupervisorBug.ABSENT_MEANS_ENDED}, ["stop_verified"]),
     (LATE_REQUEUE, (view(**ENDED),), {"now": SECOND}, ["Wait"]),
     (
         LATE_REQUEUE,
         (view(**ENDED),),
-        {"now": SECOND, "defect": SupervisorDefect.SETTLE_BEFORE_FENCE},
+        {"now": SECOND, "bug": SupervisorBug.SETTLE_BEFORE_FENCE},
         ["stop_verified"],
     ),
     (LATE_REQUEUE, (view(**ENDED),), {}, ["call_closed"]),
     ((*A1, outcome("failed")), (), {}, ["attempt_abandoned"]),
     ((*A1, outcome("failed")), (), {"now": 45}, ["Wait"]),
-    ((*A1, outcome("failed")), (), {"now": 45, "defect": SupervisorDefect.SETTLE_UNRESOLVED}, ["settled"]),
+    ((*A1, outcome("failed")), (), {"now": 45, "bug": SupervisorBug.SETTLE_UNRESOLVED}, ["settled"]),
     ((*V1, outcome("failed")), (view(**ENDED),), {}, ["settled"]),
     ((*V1, outcome("failed")), (view(**ENDED, bit=True),), {}, ["Wait"]),
     ((*V1, outcome("failed")), (view(),), {}, ["Wait"]),
     (
         (*V1, outcome("failed")),
         (view(),),
-        {"defect": SupervisorDefect.VERIFIED_STOPPED_AS_EVIDENCE},
+        {"bug": SupervisorBug.VERIFIED_STOPPED_AS_EVIDENCE},
         ["settled"],
     ),
     (CANCELLED, (), {}, ["cleanup_seen"]),
-    (CANCELLED, (), {"defect": SupervisorDefect.SINGLE_CANCEL_SWEEP}, ["cleanup_completed"]),
+    (CANCELLED, (), {"bug": SupervisorBug.SINGLE_CANCEL_SWEEP}, ["cleanup_completed"]),
     ((*CANCELLED, CLEANED), (), {}, ["settled"]),
 ]
 

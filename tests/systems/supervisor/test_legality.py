@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import NO_DEFECTS, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, SupervisorBug
 from simharness.systems.supervisor.events import Event
 from simharness.systems.supervisor.record_transitions import ROWS, Illegal, apply
 from simharness.systems.supervisor.state import State, condemned_at, is_clean
@@ -353,32 +353,32 @@ def test_clean() -> None:
     assert not is_clean(state(*P1, call("release"), ended(1), verified(OBJ)))
 
 
-RELAXED: list[tuple[SupervisorDefect, History, Event]] = [
-    (SupervisorDefect.UNBOUNDED_ATTEMPTS, EXHAUSTED_1[:-1], attempt(1, 4)),
-    (SupervisorDefect.OPEN_DURING_REQUEUE, (*P1, call("requeue"), ended(1)), verified(OBJ)),
-    (SupervisorDefect.SETTLE_BEFORE_FENCE, (*P1, call("requeue"), ended(1), outcome("failed")), verified(OBJ)),
-    (SupervisorDefect.SETTLE_UNRESOLVED, (*A1, outcome("failed")), SETTLED),
-    (SupervisorDefect.HOLD_DURING_RELEASE, (*P1, call("release")), HOLD),
-    (SupervisorDefect.HOLD_DURING_RELEASE, (*P1, call("release")), call("requeue", cid="c2")),
-    (SupervisorDefect.RETIRE_CANONICAL, C1, retired(OBJ)),
-    (SupervisorDefect.RECHOOSE_CANONICAL, (*TWO_SEEN, chosen(OBJ)), chosen("1/2/2")),
+RELAXED: list[tuple[SupervisorBug, History, Event]] = [
+    (SupervisorBug.UNBOUNDED_ATTEMPTS, EXHAUSTED_1[:-1], attempt(1, 4)),
+    (SupervisorBug.OPEN_DURING_REQUEUE, (*P1, call("requeue"), ended(1)), verified(OBJ)),
+    (SupervisorBug.SETTLE_BEFORE_FENCE, (*P1, call("requeue"), ended(1), outcome("failed")), verified(OBJ)),
+    (SupervisorBug.SETTLE_UNRESOLVED, (*A1, outcome("failed")), SETTLED),
+    (SupervisorBug.HOLD_DURING_RELEASE, (*P1, call("release")), HOLD),
+    (SupervisorBug.HOLD_DURING_RELEASE, (*P1, call("release")), call("requeue", cid="c2")),
+    (SupervisorBug.RETIRE_CANONICAL, C1, retired(OBJ)),
+    (SupervisorBug.RECHOOSE_CANONICAL, (*TWO_SEEN, chosen(OBJ)), chosen("1/2/2")),
 ]
 
 
-@pytest.mark.parametrize(("defect", "history", "event"), RELAXED, ids=str)
-def test_a_defect_relaxes_its_row(defect: SupervisorDefect, history: History, event: Event) -> None:
-    """With the defect on the fold lets pass what its rule forbids, so that the world shows the damage (K1)."""
+@pytest.mark.parametrize(("bug", "history", "event"), RELAXED, ids=str)
+def test_a_bug_relaxes_its_row(bug: SupervisorBug, history: History, event: Event) -> None:
+    """With the bug on the fold lets pass what its rule forbids, so that the world shows the damage (K1)."""
     before = state(*history)
     with pytest.raises(Illegal):
-        apply(before, event, NO_DEFECTS)
-    assert apply(before, event, frozenset({defect})) != before
+        apply(before, event, NO_BUGS)
+    assert apply(before, event, frozenset({bug})) != before
 
 
-def test_settled_with_calls_open_needs_its_defect() -> None:
+def test_settled_with_calls_open_needs_its_bug() -> None:
     """SETTLE_BEFORE_FENCE calls a record clean whose calls are open."""
     history = (*P1, call("requeue"), ended(1), outcome("failed"))
-    defects = frozenset({SupervisorDefect.SETTLE_BEFORE_FENCE})
-    assert state(*history, verified(OBJ), SETTLED, defects=defects).settled
+    bugs = frozenset({SupervisorBug.SETTLE_BEFORE_FENCE})
+    assert state(*history, verified(OBJ), SETTLED, bugs=bugs).settled
 
 
 def test_wrong_labels_are_never_this_jobs() -> None:

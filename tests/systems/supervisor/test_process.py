@@ -8,7 +8,7 @@ from simharness.systems.supervisor import effects, operator_commands
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.backend_object import BackendObject
 from simharness.systems.supervisor.checkpoint import publish
-from simharness.systems.supervisor.config import SECOND, Defects, JobSpec, Policy, SupervisorDefect
+from simharness.systems.supervisor.config import SECOND, Bugs, JobSpec, Policy, SupervisorBug
 from simharness.systems.supervisor.events import kind_of
 from simharness.systems.supervisor.process import Ending
 from simharness.systems.supervisor.store.codec import record_name
@@ -18,9 +18,9 @@ SLURM, KUBEFLOW = JobSpec(job="job", shape="slurm"), JobSpec(job="job", shape="k
 OBJ = "1/1/1"
 
 
-def rig(spec: JobSpec = SLURM, *, files: bool = False, defects: Defects = frozenset()) -> Rig:
+def rig(spec: JobSpec = SLURM, *, files: bool = False, bugs: Bugs = frozenset()) -> Rig:
     """A job and one supervisor."""
-    made = Rig(spec, files=files, defects=defects)
+    made = Rig(spec, files=files, bugs=bugs)
     made.spawn()
     return made
 
@@ -33,7 +33,7 @@ def until_opened(made: Rig, obj: str = OBJ) -> None:
 
 def person(made: Rig, command: operator_commands.Command) -> None:
     """Commit a command, which must be legal."""
-    batch = operator_commands.command(made.state(), command, made.now, made.defects)
+    batch = operator_commands.command(made.state(), command, made.now, made.bugs)
     assert not isinstance(batch, operator_commands.Refusal)
     made.commit(batch)
 
@@ -303,7 +303,7 @@ def test_what_a_cancel_waits_for() -> None:
 
 def test_single_sweep_is_quicker() -> None:
     """SINGLE_CANCEL_SWEEP does not wait for the second Find."""
-    made = rig(defects=frozenset({SupervisorDefect.SINGLE_CANCEL_SWEEP}))
+    made = rig(bugs=frozenset({SupervisorBug.SINGLE_CANCEL_SWEEP}))
     until_opened(made)
     person(made, "cancel")
     made.run(lambda: made.state().objs[OBJ].verified)
@@ -329,7 +329,7 @@ def test_holds_and_releases_reach_the_object() -> None:
 
 def test_deadline_after_send() -> None:
     """DEADLINE_AFTER_SEND: the call is out before the record knows of it (R1)."""
-    made = rig(defects=frozenset({SupervisorDefect.DEADLINE_AFTER_SEND}))
+    made = rig(bugs=frozenset({SupervisorBug.DEADLINE_AFTER_SEND}))
     until_opened(made)
     person(made, "requeue")
     made.run(lambda: "BoundedCall" in made.kinds())

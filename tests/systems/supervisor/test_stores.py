@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from simharness.disk.crash import CrashDisk
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, JobSpec, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, SupervisorBug
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.operator_commands import declare
 from simharness.systems.supervisor.store import codec
@@ -42,8 +42,8 @@ class Files:
         assert isinstance(call, effects.FsCall)
         return perform(self.disk, call)
 
-    def store(self, job: str = "job", defects: Defects = NO_DEFECTS) -> FileStore:
-        return FileStore(job, defects)
+    def store(self, job: str = "job", bugs: Bugs = NO_BUGS) -> FileStore:
+        return FileStore(job, bugs)
 
     def commit(self, expected: int, events: Batch, mutation_id: str) -> effects.CommitReply:
         return drive(self.store().commit(expected, events, mutation_id), self.answer)
@@ -101,9 +101,9 @@ def test_a_store_is_a_list(files: bool, tries: list[tuple[int, int]]) -> None:
 class Client:
     """One process that commits on the files, begun, cut off and begun again at any call."""
 
-    def __init__(self, files: Files, name: str, defects: Defects) -> None:
-        self.files, self.name, self.defects = files, name, defects
-        self.store = files.store(defects=defects)
+    def __init__(self, files: Files, name: str, bugs: Bugs) -> None:
+        self.files, self.name, self.bugs = files, name, bugs
+        self.store = files.store(bugs=bugs)
         self.serial = 0
         self.version = 0
         self.acknowledged: dict[int, Batch] = {}
@@ -143,14 +143,14 @@ class Client:
         """Forget everything but what was acknowledged, which the test remembers."""
         if self.process is not None:
             self.process.close()
-        self.process, self.store, self.version = None, self.files.store(defects=self.defects), 0
+        self.process, self.store, self.version = None, self.files.store(bugs=self.bugs), 0
 
 
-def disturbed(seed: int, defects: Defects = NO_DEFECTS) -> tuple[int, dict[int, Batch]]:
+def disturbed(seed: int, bugs: Bugs = NO_BUGS) -> tuple[int, dict[int, Batch]]:
     """Run three clients with crashes and power cuts; return how many cuts, and what was acknowledged and lost or changed."""
     draw = random.Random(seed)  # noqa: S311 - a test, replayed from its seed
     files = Files()
-    clients = [Client(files, str(number), defects) for number in range(3)]
+    clients = [Client(files, str(number), bugs) for number in range(3)]
     cuts = 0
     for _ in range(150):
         client = draw.choice(clients)
@@ -183,15 +183,15 @@ def test_what_was_acknowledged_stays(seed: int) -> None:
     assert disturbed(seed)[1] == {}
 
 
-@pytest.mark.parametrize("defect", ["READ_WITHOUT_BARRIER", "COMMIT_WITHOUT_DIR_SYNC"])
-def test_without_a_barrier_something_is_lost(defect: str) -> None:
+@pytest.mark.parametrize("bug", ["READ_WITHOUT_BARRIER", "COMMIT_WITHOUT_DIR_SYNC"])
+def test_without_a_barrier_something_is_lost(bug: str) -> None:
     """R16 with its knobs: without the directory sync an acknowledged batch is lost within a few runs."""
-    assert any(_lost(seed, SupervisorDefect[defect]) for seed in range(200))
+    assert any(_lost(seed, SupervisorBug[bug]) for seed in range(200))
 
 
-def _lost(seed: int, defect: SupervisorDefect) -> bool:
+def _lost(seed: int, bug: SupervisorBug) -> bool:
     try:
-        return bool(disturbed(seed, frozenset({defect}))[1])
+        return bool(disturbed(seed, frozenset({bug}))[1])
     except RecordCorrupt:  # a client noticed first
         return True
 
@@ -282,7 +282,7 @@ def test_without_the_chain_check_tampering_passes() -> None:
     """SKIP_CHAIN_CHECK: a changed event is believed."""
     files = Files(filled=5)
     _flip(files)
-    read = files.read(store=files.store(defects=frozenset({SupervisorDefect.SKIP_CHAIN_CHECK})))
+    read = files.read(store=files.store(bugs=frozenset({SupervisorBug.SKIP_CHAIN_CHECK})))
     assert isinstance(read, effects.Batches)
     assert read.batches[2] != batch(2)
 
@@ -367,10 +367,10 @@ def test_pruning_can_be_cut_off_anywhere(cut_at: int, keep: int, power: bool) ->
     assert files.batches() == []
 
 
-def _race(defects: Defects) -> tuple[effects.CommitReply, Files]:
+def _race(bugs: Bugs) -> tuple[effects.CommitReply, Files]:
     """Freeze a commit of version 4 before its link, let others settle and prune the record, and find the name free again."""
     files = Files(filled=3)
-    process = files.store(defects=defects).commit(3, batch(9), "q#1")
+    process = files.store(bugs=bugs).commit(3, batch(9), "q#1")
     call = next(process)
     while not isinstance(call, effects.FsLink):
         call = process.send(files.answer(call))
@@ -386,10 +386,10 @@ def _race(defects: Defects) -> tuple[effects.CommitReply, Files]:
 
 def test_a_committer_looks_for_the_tombstone_after_its_link() -> None:
     """R18: a stale committer whose link succeeds in a pruned directory is told so, and takes its file away."""
-    reply, files = _race(NO_DEFECTS)
+    reply, files = _race(NO_BUGS)
     assert reply == effects.Tombstoned()
     assert files.batches() == []
-    mutant, files = _race(frozenset({SupervisorDefect.TOMBSTONE_IGNORED}))
+    mutant, files = _race(frozenset({SupervisorBug.TOMBSTONE_IGNORED}))
     assert mutant == effects.Committed(version=4)  # acknowledged, and no reader will ever see it
     assert files.read() == effects.Tombstoned()
 
@@ -428,5 +428,5 @@ def test_blind_append() -> None:
     """BLIND_APPEND: the memory store appends at any version (R5)."""
     call = effects.MemCommit(expected=7, batch=DECLARED, mutation_id="p#1")
     assert MemoryRecord().commit(call) == effects.Conflict()
-    mutant = MemoryRecord(frozenset({SupervisorDefect.BLIND_APPEND}))
+    mutant = MemoryRecord(frozenset({SupervisorBug.BLIND_APPEND}))
     assert mutant.commit(call) == effects.Committed(version=1)

@@ -17,7 +17,7 @@ from hypothesis.stateful import (
 from simharness.systems.supervisor import effects, operator_commands
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
-from simharness.systems.supervisor.config import NO_DEFECTS, SECOND, Defects, JobSpec, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, JobSpec, SupervisorBug
 from simharness.systems.supervisor.decide import next_step
 from simharness.systems.supervisor.decisions import Commit, Decision, Send, Wait
 from simharness.systems.supervisor.events import Batch
@@ -33,14 +33,14 @@ SPEC: Final = JobSpec(job="job", shape="slurm")
 class Verified(RuleBasedStateMachine):
     """The record and a small backend, joined by two supervisors' decisions. Calls land when the rules say so, or never."""
 
-    defects: Defects = NO_DEFECTS
+    bugs: Bugs = NO_BUGS
 
     def __init__(self) -> None:
         super().__init__()
         self.now = 100 * SECOND
         self.record = state(*P1)
         self.backend = MemoryBackend(shape="slurm", nature=Calm())
-        self.adapter = Adapter(self.backend, job="job", timing=SPEC.timing, defects=self.defects)
+        self.adapter = Adapter(self.backend, job="job", timing=SPEC.timing, bugs=self.bugs)
         self.env = Env(self.backend)
         self.local_view = [LocalView(), LocalView()]
         self.out: list[effects.BackendCall] = []
@@ -53,7 +53,7 @@ class Verified(RuleBasedStateMachine):
 
     def _commit(self, version: int, batch: Batch) -> None:
         if version == self.record.version:
-            self.record = extend(self.record, (batch,), self.defects)
+            self.record = extend(self.record, (batch,), self.bugs)
 
     @initialize(requeue=st.booleans())
     def begin(self, requeue: bool) -> None:
@@ -82,7 +82,7 @@ class Verified(RuleBasedStateMachine):
             self.ready.append((self.record.version, step.batch))
 
     def _decide(self, who: int) -> Decision:
-        step = next_step(self.record, self.local_view[who], self.now, f"sup{who}.0", self.defects)
+        step = next_step(self.record, self.local_view[who], self.now, f"sup{who}.0", self.bugs)
         match step:
             case Send(call=effects.Find() as call):
                 self.local_view[who].learn(call, self.adapter.execute(call, self.now), self.record, self.now, self.now)
@@ -109,7 +109,7 @@ class Verified(RuleBasedStateMachine):
     @rule(command=st.sampled_from(("requeue", "requeue", "requeue", "hold", "release", "resubmit", "cancel")))
     def person(self, command: operator_commands.Command) -> None:
         """The person asks for something, and is refused or obeyed."""
-        batch = operator_commands.command(self.record, command, self.now, self.defects)
+        batch = operator_commands.command(self.record, command, self.now, self.bugs)
         if not isinstance(batch, operator_commands.Refusal):
             self._commit(self.record.version, batch)
 
@@ -145,9 +145,9 @@ class Verified(RuleBasedStateMachine):
                 assert not scheduler.alive, f"{o.obj} lives again"
 
 
-def machine(*defects: SupervisorDefect) -> type[Verified]:
-    """Return the machine with these defects on."""
-    return type("VerifiedWithDefects", (Verified,), {"defects": frozenset(defects)})
+def machine(*bugs: SupervisorBug) -> type[Verified]:
+    """Return the machine with these bugs on."""
+    return type("VerifiedWithBugs", (Verified,), {"bugs": frozenset(bugs)})
 
 
 def run(under_test: type[Verified], examples: int, steps: int = 40) -> None:
@@ -176,11 +176,11 @@ def test_a_verified_object_never_lives_again_in_ten_thousand_examples() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("defect", ["IGNORE_REQUEUE_BIT", "OPEN_DURING_REQUEUE"])
-def test_the_machine_has_teeth(defect: str) -> None:
+@pytest.mark.parametrize("bug", ["IGNORE_REQUEUE_BIT", "OPEN_DURING_REQUEUE"])
+def test_the_machine_has_teeth(bug: str) -> None:
     """With the rule switched off that the property rests on, a verified object lives again."""
     with pytest.raises(AssertionError, match="lives again"):
-        run(machine(SupervisorDefect[defect]), 2_000, 30)
+        run(machine(SupervisorBug[bug]), 2_000, 30)
 
 
 def test_ended_with_the_bit_set_is_not_verified() -> None:

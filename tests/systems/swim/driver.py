@@ -5,9 +5,9 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Any
 
+from simharness.systems.swim.bugs import node_class
 from simharness.systems.swim.config import PROFILES, SwimConfig
 from simharness.systems.swim.diagnostics import Event, Transition
-from simharness.systems.swim.faulty import node_class
 from simharness.systems.swim.ids import Directory, NodeId, node_id
 from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.messages import Ack, Ping
@@ -22,7 +22,7 @@ Delay = Callable[[str, str, int], int | None]
 
 
 def config(**changes: Any) -> SwimConfig:
-    """A small fast configuration; `profile` names the defects."""
+    """A small fast configuration; `profile` names the bugs."""
     profile = PROFILES[changes.pop("profile", "current")]
     fields: dict[str, Any] = {
         "tick_period_ns": TICK,
@@ -30,7 +30,7 @@ def config(**changes: Any) -> SwimConfig:
         "probe_timeout": 3,
         "suspicion_timeout": 30,
         "dead_reprobe_interval": 50,
-        "defects": profile.defects,
+        "bugs": profile.bugs,
     }
     return SwimConfig(**{**fields, **changes})
 
@@ -38,7 +38,7 @@ def config(**changes: Any) -> SwimConfig:
 def alone(host: str = "a", others: str = "bc", incarnation: int = 0, **changes: Any) -> SwimNode:
     """One node that holds `others` Alive@0."""
     settings = config(**changes)
-    return node_class(settings.defects)(
+    return node_class(settings.bugs)(
         directory=Directory([host, *others]),
         self_id=node_id(host),
         config=settings,
@@ -127,7 +127,7 @@ class Cluster:
         """A fresh instance."""
         seeds = self.joining.get(host, ())
         known = () if seeds else [(node_id(other), self.incarnations.get(other, 0)) for other in self.hosts]
-        return node_class(self.configs[host].defects)(
+        return node_class(self.configs[host].bugs)(
             directory=self.directory,
             self_id=node_id(host),
             config=self.configs[host],

@@ -43,7 +43,7 @@ def shape(
     }
 
 
-def r1(count: int, seed: int, defects: list[str]) -> Document:
+def r1(count: int, seed: int, bugs: list[str]) -> Document:
     """R1 (3 peers) and R1b (16): one suspicion of p01 put into the head of p00 at about its tick 40."""
     tick = 50 * MS
     peers = [f"p{place:02}" for place in range(count)]
@@ -52,7 +52,7 @@ def r1(count: int, seed: int, defects: list[str]) -> Document:
         tick_ns=tick,
         duration_ns=20 * SECOND,
         link={"latency_ns": 60 * MS, "jitter_stddev_ns": 12 * MS},
-        swim=knobs(tick, 10, 30, 600, indirect_probes=2, max_piggyback=8, max_message_bytes=0, defects=defects),
+        swim=knobs(tick, 10, 30, 600, indirect_probes=2, max_piggyback=8, max_message_bytes=0, bugs=bugs),
         seed=seed,
     )
     told = with_claims(document, [Claim(40 * tick, "p00", "p01", "Suspect", 0)])
@@ -67,7 +67,7 @@ def r2(profile: str, seed: int) -> Document:
     """
     tick = 50 * MS
     more = {"indirect_probes": 3, "dead_reprobe_interval_ns": 0, "max_piggyback": 8, "profile": profile}
-    more["defects"] = ["CHANGE_RESTARTS_ROUND"]
+    more["bugs"] = ["CHANGE_RESTARTS_ROUND"]
     return shape(
         ["orchestrator", "worker_a", "worker_b"],
         tick_ns=tick,

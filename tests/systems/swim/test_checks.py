@@ -1,4 +1,4 @@
-"""Each defect of the deployed source, and the assertion or law of a whole run that catches it."""
+"""Each bug of the deployed source, and the assertion or law of a whole run that catches it."""
 
 from collections.abc import Iterator
 
@@ -9,16 +9,16 @@ from tests.systems.swim.cases.claimant import Claim, kinds, with_claims
 from tests.systems.swim.shapes import measured, r4
 
 
-def outcomes(document: Document, defect: str | None) -> list[str]:
-    """Run the document with that one defect at every SWIM peer, and return the verdicts."""
-    return run(switched(document, defect), kinds=kinds()).outcomes
+def outcomes(document: Document, bug: str | None) -> list[str]:
+    """Run the document with that one bug at every SWIM peer, and return the verdicts."""
+    return run(switched(document, bug), kinds=kinds()).outcomes
 
 
-def switched(document: Document, defect: str | None) -> Document:
-    """Switch one defect on at every SWIM peer."""
+def switched(document: Document, bug: str | None) -> Document:
+    """Switch one bug on at every SWIM peer."""
     for peer in document["peers"]:
         if peer["kind"] == "swim":
-            peer["kind_config"]["defects"] = [] if defect is None else [defect]
+            peer["kind_config"]["bugs"] = [] if bug is None else [bug]
     return document
 
 
@@ -82,12 +82,12 @@ CAUGHT = [
 ]
 
 
-@pytest.mark.parametrize(("defect", "scenario"), CAUGHT, ids=[defect for defect, _ in CAUGHT])
-def test_its_assertion_catches_the_defect(defect: str, scenario: object) -> None:
-    """The same scenario passes whole on the fixed source and fails, never inconclusively, with the one defect."""
+@pytest.mark.parametrize(("bug", "scenario"), CAUGHT, ids=[bug for bug, _ in CAUGHT])
+def test_its_assertion_catches_the_bug(bug: str, scenario: object) -> None:
+    """The same scenario passes whole on the fixed source and fails, never inconclusively, with the one bug."""
     assert callable(scenario)
     assert set(outcomes(scenario(), None)) == {"Pass"}
-    judged = outcomes(scenario(), defect)
+    judged = outcomes(scenario(), bug)
     assert "Fail" in judged
     assert "Inconclusive" not in judged
 
@@ -103,9 +103,9 @@ def test_an_unverified_claim_is_caught_by_no_flap() -> None:
 SUSPICION = 2 * SECOND
 
 
-def noisy(seed: int, defect: str | None) -> Run:
+def noisy(seed: int, bug: str | None) -> Run:
     """Four peers over links so bad that live peers are suspected, refute, and are suspected again. One dies near the end."""
-    document = switched(base(4, seed=seed, suspicion_timeout_ns=SUSPICION), defect)
+    document = switched(base(4, seed=seed, suspicion_timeout_ns=SUSPICION), bug)
     document["default_link"] |= {"loss_prob_ppm": 300_000, "latency_ns": 100 * MS, "jitter_stddev_ns": 40 * MS}
     document["mutations"] = [at(document["duration_ns"] * 3 // 4, "peer_kill", peer="d")]
     return run(document)
@@ -129,12 +129,12 @@ def test_no_conviction_comes_before_a_whole_suspicion_timeout() -> None:
     assert min(early) < SUSPICION
 
 
-def late_demands(defect: str | None) -> tuple[int, int]:
+def late_demands(bug: str | None) -> tuple[int, int]:
     """Count failed sends of a busy node, and those whose target was not probed within a tick of the open probe's end.
 
     Only the link a to c loses messages, and a round trip takes 400 ms, so that a is often busy when an Ack to c is lost.
     """
-    document = switched(base(4, probe_timeout_ns=SECOND, duration_ns=400 * SECOND), defect)
+    document = switched(base(4, probe_timeout_ns=SECOND, duration_ns=400 * SECOND), bug)
     document["default_link"]["latency_ns"] = 200 * MS
     document["links"] = [{"from": "a", "to": "c", "loss_prob_ppm": 700_000}]
     done = run(document)
@@ -161,12 +161,12 @@ def test_a_failed_send_is_followed_up_when_the_open_probe_ends() -> None:
     assert late >= busy // 2 > 0
 
 
-def round_trips(defect: str | None) -> list[int]:
+def round_trips(bug: str | None) -> list[int]:
     """Return the time from each probe to its ack, joined on prober, target and sequence.
 
     a and b need c's help to reach each other, in step with c's own probes of b, some of which are lost.
     """
-    document = switched(lossy(base(3, duration_ns=300 * SECOND), "a", "b"), defect)
+    document = switched(lossy(base(3, duration_ns=300 * SECOND), "a", "b"), bug)
     document["links"].append({"from": "c", "to": "b", "loss_prob_ppm": 300_000})
     done = run(document)
     sent = {

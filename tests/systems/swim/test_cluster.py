@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.systems.swim.config import Defect
+from simharness.systems.swim.config import Bug
 from simharness.systems.swim.diagnostics import IncarnationBumped, ProbeAcked, ProbeSent, ProbeTimedOut, Transition
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.members import MemberState
@@ -61,20 +61,20 @@ def test_a_healthy_cluster_is_quiet(count: int, latency_ms: int) -> None:
 
 
 def test_a_larger_healthy_cluster_is_quiet() -> None:
-    """The same with sixty nodes, and with the deployed profile: its defects need a cause."""
+    """The same with sixty nodes, and with the deployed profile: its bugs need a cause."""
     healthy(Cluster(hosts(60), constant(20 * MS), **BASE), 15)
     healthy(Cluster(hosts(5), constant(20 * MS), profile="deployed", **BASE), 30)
 
 
 def test_shape_guessing_starves_every_probe() -> None:
     """S1: in the same healthy cluster no probe is ever acked."""
-    cluster = Cluster("abc", constant(5 * MS), defects=frozenset({Defect.ACK_DISPATCHED_AS_PING}), **BASE)
+    cluster = Cluster("abc", constant(5 * MS), bugs=frozenset({Bug.ACK_DISPATCHED_AS_PING}), **BASE)
     cluster.run(5 * S)
     assert cluster.of(ProbeSent)
     assert cluster.of(ProbeAcked) == []
 
 
-def forced_suspicion(count: int, seed: int, defects: frozenset[Defect]) -> int:
+def forced_suspicion(count: int, seed: int, bugs: frozenset[Bug]) -> int:
     """Shapes R1 and R1b: one suspicion forced on one observer at its tick 40; the incarnation of its victim after 20 s."""
     names = hosts(count)
     knobs = {
@@ -84,7 +84,7 @@ def forced_suspicion(count: int, seed: int, defects: frozenset[Defect]) -> int:
         "max_piggyback": 8,
         "max_message_bytes": 0,
     }
-    cluster = Cluster(names, gauss(seed, 60 * MS, 12 * MS), probe_interval=10, defects=defects, **knobs)
+    cluster = Cluster(names, gauss(seed, 60 * MS, 12 * MS), probe_interval=10, bugs=bugs, **knobs)
     cluster.run(40 * 50 * MS + 1)
     out: list[Any] = []
     cluster.nodes[names[0]]._perform([SuspectPeer(node_id(names[1]))], out)
@@ -96,10 +96,10 @@ def forced_suspicion(count: int, seed: int, defects: frozenset[Defect]) -> int:
 
 
 @pytest.mark.parametrize("count", [3, 16])
-@pytest.mark.parametrize("defects", [frozenset(), frozenset({Defect.HEARSAY_OVER_EVIDENCE})])
-def test_r1_one_suspicion_costs_one_incarnation(count: int, defects: frozenset[Defect]) -> None:
+@pytest.mark.parametrize("bugs", [frozenset(), frozenset({Bug.HEARSAY_OVER_EVIDENCE})])
+def test_r1_one_suspicion_costs_one_incarnation(count: int, bugs: frozenset[Bug]) -> None:
     """R1, R1b, gate on: exactly 1, with and without the rule for unverified claims."""
-    assert {forced_suspicion(count, seed, defects) for seed in range(8)} == {1}
+    assert {forced_suspicion(count, seed, bugs) for seed in range(8)} == {1}
 
 
 @pytest.mark.slow
@@ -108,9 +108,9 @@ def test_r1_with_stale_refutes() -> None:
 
     With three peers always twice more; with sixteen it depends on who pings the victim while copies live.
     """
-    defects = frozenset({Defect.REFUTE_STALE_CLAIM, Defect.HEARSAY_OVER_EVIDENCE, Defect.CHANGE_RESTARTS_ROUND})
-    small = [forced_suspicion(3, seed, defects) for seed in range(8)]
-    large = [forced_suspicion(16, seed, defects) for seed in range(8)]
+    bugs = frozenset({Bug.REFUTE_STALE_CLAIM, Bug.HEARSAY_OVER_EVIDENCE, Bug.CHANGE_RESTARTS_ROUND})
+    small = [forced_suspicion(3, seed, bugs) for seed in range(8)]
+    large = [forced_suspicion(16, seed, bugs) for seed in range(8)]
     assert set(small) == {3}
     assert median(large) >= 2
     assert max(large) >= 4
@@ -317,9 +317,9 @@ def test_kill_and_restart_at_any_incarnation(incarnation: int, down_s: int, pres
 
 
 def test_one_step_refutes_keep_a_restarted_node_away() -> None:
-    """B5: with the defect, incarnation 1,000 is out of reach in the same time."""
+    """B5: with the bug, incarnation 1,000 is out of reach in the same time."""
     cluster = Cluster(
-        "abcd", constant(20 * MS), incarnations={"b": 1_000}, defects=frozenset({Defect.ONE_STEP_REFUTE}), **BASE
+        "abcd", constant(20 * MS), incarnations={"b": 1_000}, bugs=frozenset({Bug.ONE_STEP_REFUTE}), **BASE
     )
     cluster.run(5 * S)
     cluster.kill("b")

@@ -13,7 +13,7 @@ from simharness.systems.swim.config import (
     FIELDS,
     MAX_INCARNATION,
     PROFILES,
-    Defect,
+    Bug,
     Lifeguard,
     config_from,
     resolve,
@@ -55,7 +55,7 @@ def test_defaults() -> None:
         "names": [],
         "probe_mode": "periodic",
         "profile": "current",
-        "defects": [],
+        "bugs": [],
     }
     assert list(resolved) == [field for field in FIELDS if field in resolved]
 
@@ -68,19 +68,17 @@ def test_probe_timeout_default_is_a_third_in_whole_ticks(interval: int, timeout:
     assert resolved["probe_timeout_ns"] == timeout * TICK
 
 
-def test_the_deployed_profile_brings_defects_and_defaults() -> None:
-    """10/15/60 ticks, k 2, re-probe 100, cap 8, no byte cap; explicit fields override, defects add."""
-    resolved, complaints = check(
-        {"profile": "deployed", "probe_timeout_ns": 2 * TICK, "defects": ["UNORDERED_MEMBERS"]}
-    )
+def test_the_deployed_profile_brings_bugs_and_defaults() -> None:
+    """10/15/60 ticks, k 2, re-probe 100, cap 8, no byte cap; explicit fields override, bugs add."""
+    resolved, complaints = check({"profile": "deployed", "probe_timeout_ns": 2 * TICK, "bugs": ["UNORDERED_MEMBERS"]})
     assert complaints == []
     assert resolved is not None
     config = config_from(resolved, TICK)
     assert (config.probe_interval, config.probe_timeout, config.suspicion_timeout) == (10, 2, 60)
     assert (config.indirect_probes, config.dead_reprobe_interval) == (2, 100)
     assert (config.max_piggyback, config.max_message_bytes) == (8, 0)
-    assert config.defects == PROFILES["deployed"].defects | {Defect.UNORDERED_MEMBERS}
-    assert resolved["defects"] == [defect.value for defect in Defect if defect in config.defects]
+    assert config.bugs == PROFILES["deployed"].bugs | {Bug.UNORDERED_MEMBERS}
+    assert resolved["bugs"] == [bug.value for bug in Bug if bug in config.bugs]
 
 
 def test_every_field_reaches_the_node() -> None:
@@ -97,7 +95,7 @@ def test_every_field_reaches_the_node() -> None:
         "max_message_bytes": 1_400,
         "names": ["x", "y"],
         "metadata": {"node_name": "n", "relay_url": "u"},
-        "defects": ["ONE_STEP_REFUTE"],
+        "bugs": ["ONE_STEP_REFUTE"],
     }
     resolved, complaints = check(raw)
     assert complaints == []
@@ -107,7 +105,7 @@ def test_every_field_reaches_the_node() -> None:
     assert (config.gossip_lambda, config.max_piggyback, config.max_message_bytes) == (4, 2, 1_400)
     assert (config.join_at_ns, config.leave_at_ns) == (5 * TICK, 50 * TICK)
     assert (config.names, config.relay_url, config.node_name) == (("x", "y"), "u", "n")
-    assert config.defects == {Defect.ONE_STEP_REFUTE}
+    assert config.bugs == {Bug.ONE_STEP_REFUTE}
 
 
 WRONG: list[tuple[dict[str, Any], str]] = [
@@ -149,8 +147,8 @@ WRONG: list[tuple[dict[str, Any], str]] = [
     ({"probe_mode": "reactive"}, "probe_mode"),
     ({"profile": "best"}, "profile"),
     ({"profile": 1}, "profile"),
-    ({"defects": ["B1"]}, "defects[0]"),
-    ({"defects": "REFUTE_STALE_CLAIM"}, "defects"),
+    ({"bugs": ["B1"]}, "bugs[0]"),
+    ({"bugs": "REFUTE_STALE_CLAIM"}, "bugs"),
     ({"lifeguard": 1}, "lifeguard"),
     ({"lifeguard": "on"}, "lifeguard"),
     ({"lifeguard": {"max_score": 8}}, "lifeguard.max_score"),
@@ -186,12 +184,12 @@ def test_one_mistake_one_complaint(change: dict[str, Any], field: str) -> None:
 
 def test_independent_mistakes_come_together() -> None:
     """All of them, and the choices are named where there are any."""
-    raw = {"x": 1, "profile": "best", "defects": ["B1"], "max_piggyback": 0}
+    raw = {"x": 1, "profile": "best", "bugs": ["B1"], "max_piggyback": 0}
     found = fields(raw)
-    assert found == ["x", "profile", "max_piggyback", "probe_interval_ns", "suspicion_timeout_ns", "defects[0]"]
+    assert found == ["x", "profile", "max_piggyback", "probe_interval_ns", "suspicion_timeout_ns", "bugs[0]"]
     rules = dict(check(raw)[1])
     assert "current, deployed" in rules["profile"]
-    assert "REFUTE_STALE_CLAIM" in rules["defects[0]"]
+    assert "REFUTE_STALE_CLAIM" in rules["bugs[0]"]
 
 
 def test_joining_needs_seeds() -> None:
@@ -218,7 +216,7 @@ TABLES = st.fixed_dictionaries(
         "names": st.lists(st.text(st.characters(codec="utf-8"), min_size=1, max_size=5), unique=True, max_size=3),
         "metadata": st.sampled_from([{}, {"relay_url": "u"}, {"node_name": "n", "relay_url": "u"}]),
         "profile": st.sampled_from(["current", "deployed"]),
-        "defects": st.lists(st.sampled_from([defect.value for defect in Defect]), unique=True, max_size=3),
+        "bugs": st.lists(st.sampled_from([bug.value for bug in Bug]), unique=True, max_size=3),
         "leave_at_ns": TICKS.map(lambda ticks: ticks * TICK),
         "lifeguard": st.sampled_from([True, False, {}, {"max_health_score": 0}, {"confirmations": 16}]),
     },
@@ -238,7 +236,7 @@ def test_resolving_again_changes_nothing(raw: dict[str, Any]) -> None:
     assert again == resolved
     assert list(again) == list(resolved)
     tomli_w.dumps(resolved)
-    assert config_from(resolved, TICK).defects == frozenset(map(Defect, resolved["defects"]))
+    assert config_from(resolved, TICK).bugs == frozenset(map(Bug, resolved["bugs"]))
 
 
 def test_checking_imports_no_node_code() -> None:

@@ -171,4 +171,4 @@ def test_no_wall_clock_leaks() -> None:
         assert out
         snapshots.append(node.snapshot())
     assert snapshots[0] == snapshots[1]
-    assert config(profile="deployed").defects
+    assert config(profile="deployed").bugs

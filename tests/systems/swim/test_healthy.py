@@ -31,7 +31,7 @@ def check_healthy(done: Run, seconds: int) -> None:
 )
 @pytest.mark.parametrize("profile", ["current", "deployed"])
 def test_a_healthy_cluster_is_quiet(peers: int, seconds: int, profile: str) -> None:
-    """Design "What the fixed source must do": acked == sent, for either profile; its defects need a cause."""
+    """Design "What the fixed source must do": acked == sent, for either profile; its bugs need a cause."""
     cap = 1_400 if profile == "current" else 0
     document = base(peers, duration_ns=seconds * SECOND, snapshot_every_ns=10 * SECOND, max_message_bytes=cap)
     for peer in document["peers"]:
@@ -65,7 +65,7 @@ def test_rough_paths_within_the_budget_change_nothing(seed: int) -> None:
 @pytest.mark.slow
 def test_guessing_the_kind_from_the_shape_starves_every_probe() -> None:
     """S1: with `ACK_DISPATCHED_AS_PING` no probe of the same cluster is ever acked, and the law says so."""
-    done = run(base(3, defects=["ACK_DISPATCHED_AS_PING"]))
+    done = run(base(3, bugs=["ACK_DISPATCHED_AS_PING"]))
     assert done.events("SwimProbeSent")
     assert done.events("SwimProbeAcked") == []
     with pytest.raises(AssertionError):

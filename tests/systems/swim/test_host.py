@@ -27,7 +27,7 @@ from simharness.model.host import (
 from simharness.model.rng import Root
 from simharness.model.scenario import PeerDecl
 from simharness.properties.conformance import HostKindConformance
-from simharness.systems.swim.config import Defect
+from simharness.systems.swim.config import Bug
 from simharness.systems.swim.host import SwimHost
 from simharness.systems.swim.host_codec import Malformed, SwimCodec
 from simharness.systems.swim.ids import node_id
@@ -253,12 +253,10 @@ CLAIMS = st.tuples(st.sampled_from("abc"), st.sampled_from(MemberState), st.samp
 
 
 @pytest.mark.spec("§6.4", "SWIM emits no novel kinds")
-@given(claims=st.lists(CLAIMS, max_size=6), ticks=st.integers(0, 60), defects=st.sets(st.sampled_from(list(Defect))))
-def test_no_novel_kinds(claims: list[tuple[str, MemberState, int]], ticks: int, defects: set[Defect]) -> None:
-    """Whatever happens, with any defects, every record is of a kind in the closed list."""
-    host = build(
-        defects=[defect.value for defect in Defect if defect in defects], names=["n"], metadata={"node_name": "x"}
-    )
+@given(claims=st.lists(CLAIMS, max_size=6), ticks=st.integers(0, 60), bugs=st.sets(st.sampled_from(list(Bug))))
+def test_no_novel_kinds(claims: list[tuple[str, MemberState, int]], ticks: int, bugs: set[Bug]) -> None:
+    """Whatever happens, with any bugs, every record is of a kind in the closed list."""
+    host = build(bugs=[bug.value for bug in Bug if bug in bugs], names=["n"], metadata={"node_name": "x"})
     actions = list(host.recv(Received(Ping(sender=node_id("b"), sequence=1, piggyback=claim(*claims))), 0))
     for tick in range(1, ticks + 1):
         actions += host.tick(tick * TICK)

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.systems.swim.config import MAX_INCARNATION, Defect
-from simharness.systems.swim.faulty import with_defects
+from simharness.systems.swim.bugs import with_bugs
+from simharness.systems.swim.config import MAX_INCARNATION, Bug
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.members import MemberList, MemberState
 
@@ -120,29 +120,27 @@ def test_a01_refutation_law(own: int, claim: int) -> None:
 
 @given(own=st.integers(0, 2**63 - 2), claim=st.integers(0, 2**63 - 2))
 def test_one_step_and_stale_refutes(own: int, claim: int) -> None:
-    """Defects B1 and B5: any claim bumps, and by one."""
-    members = with_defects(MemberList, frozenset({Defect.REFUTE_STALE_CLAIM, Defect.ONE_STEP_REFUTE}))(
-        SELF, incarnation=own
-    )
+    """Bugs B1 and B5: any claim bumps, and by one."""
+    members = with_bugs(MemberList, frozenset({Bug.REFUTE_STALE_CLAIM, Bug.ONE_STEP_REFUTE}))(SELF, incarnation=own)
     assert members.refute(claim)
     assert members.self_incarnation == own + 1
 
 
-@pytest.mark.parametrize("defects", [frozenset(), frozenset({Defect.REFUTE_STALE_CLAIM, Defect.ONE_STEP_REFUTE})])
-def test_the_highest_incarnation_is_the_end(defects: frozenset[Defect]) -> None:
+@pytest.mark.parametrize("bugs", [frozenset(), frozenset({Bug.REFUTE_STALE_CLAIM, Bug.ONE_STEP_REFUTE})])
+def test_the_highest_incarnation_is_the_end(bugs: frozenset[Bug]) -> None:
     """Ruling S3: a node at 2**63-1 neither refutes further nor is suspected."""
-    members = with_defects(MemberList, defects)(SELF, incarnation=MAX_INCARNATION)
+    members = with_bugs(MemberList, bugs)(SELF, incarnation=MAX_INCARNATION)
     assert not members.refute(5)
     members.apply(node_id("b"), ALIVE, MAX_INCARNATION)
     assert not members.suspect(node_id("b"))
 
 
 def test_unordered_members_differ_from_node_to_node() -> None:
-    """Defect B9: two lists built in one process iterate in different orders; without it, in the order of ids."""
+    """Bug B9: two lists built in one process iterate in different orders; without it, in the order of ids."""
     nodes = [(node_id(str(number)), 0) for number in range(40)]
     orders = []
     for _ in range(2):
-        members = with_defects(MemberList, frozenset({Defect.UNORDERED_MEMBERS}))(SELF)
+        members = with_bugs(MemberList, frozenset({Bug.UNORDERED_MEMBERS}))(SELF)
         members.preload(nodes[:30])
         for node, incarnation in nodes[30:]:
             members.apply(node, ALIVE, incarnation)

@@ -1,4 +1,4 @@
-"""Names and metadata (defects B2, B6)."""
+"""Names and metadata (bugs B2, B6)."""
 
 from typing import Any
 
@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.systems.swim.config import Defect
-from simharness.systems.swim.faulty import with_defects
+from simharness.systems.swim.bugs import with_bugs
+from simharness.systems.swim.config import Bug
 from simharness.systems.swim.ids import NodeId, node_id
 from simharness.systems.swim.members import MemberList, MemberState
 from simharness.systems.swim.messages import (
@@ -36,10 +36,10 @@ ENTRIES = st.builds(
 )
 
 
-def registry(*others: str, defects: frozenset[Defect] = frozenset()) -> Registry:
+def registry(*others: str, bugs: frozenset[Bug] = frozenset()) -> Registry:
     members = MemberList(A)
     members.preload([(node_id(other), 0) for other in others])
-    return with_defects(Registry, defects)(members)
+    return with_bugs(Registry, bugs)(members)
 
 
 def entry(name: str, owner: NodeId, timestamp: int, *, tombstone: bool = False) -> NameEntry:
@@ -95,7 +95,7 @@ def test_own_tombstone_is_answered_unless_the_name_was_given_up() -> None:
     names.unregister("x")
     names.merge(entry("x", A, 90, tombstone=True))
     assert names.live() == {}
-    stuck = registry("b", defects=frozenset({Defect.FALSE_DEATH_ERASES_NAMES}))
+    stuck = registry("b", bugs=frozenset({Bug.FALSE_DEATH_ERASES_NAMES}))
     stuck.register("x", A)
     stuck.merge(entry("x", A, 50, tombstone=True))
     assert stuck.live() == {}
@@ -112,7 +112,7 @@ def test_a_name_of_two_goes_to_the_owner_that_is_left() -> None:
     names.merge(entry("x", B, 70))
     names.bury(B)
     assert names.live()["x"].node == A
-    lost = registry("b", defects=frozenset({Defect.NAME_DIES_WITH_ONE_OWNER}))
+    lost = registry("b", bugs=frozenset({Bug.NAME_DIES_WITH_ONE_OWNER}))
     lost.register("x", A)
     lost.merge(entry("x", B, 60))
     lost.bury(B)
@@ -168,8 +168,8 @@ def test_frames_follow_pings_and_acks() -> None:
 
 
 def test_combined_piggyback() -> None:
-    """Defect B2: every message carries the wrapper, names and metadata nested in it, and no frames follow."""
-    node = alone(names=("x",), relay_url="url", defects=frozenset({Defect.COMBINED_PIGGYBACK}))
+    """Bug B2: every message carries the wrapper, names and metadata nested in it, and no frames follow."""
+    node = alone(names=("x",), relay_url="url", bugs=frozenset({Bug.COMBINED_PIGGYBACK}))
     out = sent(node.handle(rumour(("c", DEAD, 0), sender="c"), 0))
     assert len(out) == 1
     gossip = unpack(out[0].message.piggyback)
@@ -179,14 +179,14 @@ def test_combined_piggyback() -> None:
     other = alone("b", "ac")
     other.handle(out[0].message, 0)
     assert other.resolve("x") == A
-    idle = alone(defects=frozenset({Defect.COMBINED_PIGGYBACK}))
+    idle = alone(bugs=frozenset({Bug.COMBINED_PIGGYBACK}))
     assert len(next_ping(idle)[1].message.piggyback) == 45  # the wrapper is written even when all parts are empty
 
 
-@pytest.mark.parametrize(("defects", "again"), [((), False), ((Defect.COMBINED_PIGGYBACK,), True)])
-def test_a_refutation_repeats_everything_only_when_combined(defects: tuple[Defect, ...], again: bool) -> None:
+@pytest.mark.parametrize(("bugs", "again"), [((), False), ((Bug.COMBINED_PIGGYBACK,), True)])
+def test_a_refutation_repeats_everything_only_when_combined(bugs: tuple[Bug, ...], again: bool) -> None:
     """B2's coupling: Alive to Alive re-queues all names; ours repeats them only to the new and the returned."""
-    node = alone(names=("x",), defects=frozenset(defects))
+    node = alone(names=("x",), bugs=frozenset(bugs))
     run_ticks(node, 200)
     while node._names.registry.pending:
         node.handle(Ping(sender=B, sequence=1), 0)
@@ -233,9 +233,9 @@ def test_a_false_death_does_not_erase_names() -> None:
         assert resolved(cluster, f"name-{host}") == [node_id(host)] * 3
 
 
-def test_a_false_death_erases_names_with_the_defect() -> None:
+def test_a_false_death_erases_names_with_the_bug() -> None:
     """FALSE_DEATH_ERASES_NAMES: the tombstones win for good."""
-    cluster = false_death(defects=frozenset({Defect.FALSE_DEATH_ERASES_NAMES}))
+    cluster = false_death(bugs=frozenset({Bug.FALSE_DEATH_ERASES_NAMES}))
     assert resolved(cluster, "name-c") == [None] * 3
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.systems.swim.config import Defect
+from simharness.systems.swim.config import Bug
 from simharness.systems.swim.diagnostics import ProbeAcked, ProbeSent, ProbeTimedOut, Transition
 from simharness.systems.swim.ids import NodeId, node_id
 from simharness.systems.swim.members import MemberState
@@ -32,7 +32,7 @@ ALIVE, SUSPECT, DEAD = MemberState
 def test_shuffle(size: int, tick: int, order: list[int]) -> None:
     """The deployed order depends only on the tick, and visits each member once."""
     hosts = [f"h{number}" for number in range(size)]
-    node = alone("a", hosts, probe_interval=tick, defects=frozenset({Defect.CHANGE_RESTARTS_ROUND}))
+    node = alone("a", hosts, probe_interval=tick, bugs=frozenset({Bug.CHANGE_RESTARTS_ROUND}))
     targets, now = [], 0
     for _ in range(size):
         now, ping = next_ping(node, now)

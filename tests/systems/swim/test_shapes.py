@@ -14,26 +14,26 @@ from tests.systems.swim.shapes import KEPT, STALE_REFUTES, Figures, measured, mi
 SEEDS = range(1, 21)
 
 
-@pytest.mark.parametrize(("defects", "incarnation"), [([], 1), (["REFUTE_STALE_CLAIM"], 50)])
-def test_r0_one_stale_claim_fifty_times(defects: list[str], incarnation: int) -> None:
+@pytest.mark.parametrize(("bugs", "incarnation"), [([], 1), (["REFUTE_STALE_CLAIM"], 50)])
+def test_r0_one_stale_claim_fifty_times(bugs: list[str], incarnation: int) -> None:
     """R0: fifty Pings that carry (self, Suspect, 0) raise the incarnation once, or fifty times; a current claim counts."""
     claims = [Claim(SECOND + place * MS, "a", "a", "Suspect", 0) for place in range(50)]
-    document = with_claims(base(["a"], defects=defects, duration_ns=5 * SECOND), claims, message="Ping")
+    document = with_claims(base(["a"], bugs=bugs, duration_ns=5 * SECOND), claims, message="Ping")
     done = run(document, kinds=kinds())
     assert len(done.events("MessageReceived", "a", message_kind="swactor_dist::Ping")) == 50
     assert peak(done, "a") == incarnation
     current = Claim(2 * SECOND, "a", "a", "Suspect", incarnation)
-    document = with_claims(base(["a"], defects=defects, duration_ns=5 * SECOND), [*claims, current], message="Ping")
+    document = with_claims(base(["a"], bugs=bugs, duration_ns=5 * SECOND), [*claims, current], message="Ping")
     assert peak(run(document, kinds=kinds()), "a") == incarnation + 1
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("defects", [[], ["HEARSAY_OVER_EVIDENCE"]], ids=["current", "believing"])
+@pytest.mark.parametrize("bugs", [[], ["HEARSAY_OVER_EVIDENCE"]], ids=["current", "believing"])
 @pytest.mark.parametrize("count", [3, 16])
-def test_r1_one_suspicion_costs_one_incarnation(count: int, defects: list[str]) -> None:
+def test_r1_one_suspicion_costs_one_incarnation(count: int, bugs: list[str]) -> None:
     """R1 and R1b over 8 seeds: exactly one refutation, whether the claim is verified first or believed at once."""
     for seed in range(1, 9):
-        done = run(r1(count, seed, defects), kinds=kinds())
+        done = run(r1(count, seed, bugs), kinds=kinds())
         assert [(event.host, event["to"]) for event in done.events("SwimIncarnationBumped")] == [("p01", 1)], seed
         assert done.transitions("Dead") == [], seed
 

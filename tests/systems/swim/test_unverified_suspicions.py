@@ -1,4 +1,4 @@
-"""Verify before believing: the rules for unverified claims (design, "Hearsay"; defect HEARSAY_OVER_EVIDENCE)."""
+"""Verify before believing: the rules for unverified claims (design, "Hearsay"; bug HEARSAY_OVER_EVIDENCE)."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.systems.swim.config import Defect
+from simharness.systems.swim.config import Bug
 from simharness.systems.swim.diagnostics import Transition
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.members import MemberState
@@ -46,9 +46,9 @@ def test_a_rumour_against_fresh_evidence_is_held_back() -> None:
     assert carried(ping.message) == ((node_id(peer), SUSPECT, 2),)
 
 
-def test_with_the_defect_it_is_believed_at_once() -> None:
+def test_with_the_bug_it_is_believed_at_once() -> None:
     """HEARSAY_OVER_EVIDENCE: the same feed makes the peer Suspect, and is passed on."""
-    node, now, peer, teller = acquainted(defects=frozenset({Defect.HEARSAY_OVER_EVIDENCE}))
+    node, now, peer, teller = acquainted(bugs=frozenset({Bug.HEARSAY_OVER_EVIDENCE}))
     out = node.handle(rumour((peer, SUSPECT, 2), sender=teller), now * TICK)
     assert events(out, Transition) == [Transition(node_id(peer), "Alive", "Suspect", "gossip", 2)]
     assert carried(sent(out)[0].message) == ((node_id(peer), SUSPECT, 2),)
@@ -116,15 +116,15 @@ def test_without_an_ack_a_rumour_is_believed() -> None:
     assert events(run_ticks(node, 500), Transition) == []
 
 
-@pytest.mark.parametrize("defect", [None, Defect.DEATH_RUMOUR_BELIEVED])
-def test_a_death_rumour_against_fresh_evidence_is_verified(defect: Defect | None) -> None:
-    """It takes the place of a weaker claim, and is believed once the probe fails. With the defect it is believed at once."""
-    node, now, peer, teller = acquainted(defects=frozenset({defect} if defect else ()))
+@pytest.mark.parametrize("bug", [None, Bug.DEATH_RUMOUR_BELIEVED])
+def test_a_death_rumour_against_fresh_evidence_is_verified(bug: Bug | None) -> None:
+    """It takes the place of a weaker claim, and is believed once the probe fails. With the bug it is believed at once."""
+    node, now, peer, teller = acquainted(bugs=frozenset({bug} if bug else ()))
     node.handle(rumour((peer, SUSPECT, 1), sender=teller), now * TICK)
     out = node.handle(rumour((peer, DEAD, 1), sender=teller), now * TICK)
-    assert [event.after for event in events(out, Transition)] == (["Dead"] if defect else [])
-    assert node.unverified_claims == ({} if defect else {node_id(peer): 1})
-    if not defect:
+    assert [event.after for event in events(out, Transition)] == (["Dead"] if bug else [])
+    assert node.unverified_claims == ({} if bug else {node_id(peer): 1})
+    if not bug:
         assert [event.after for event in events(run_ticks(node, 7, now), Transition)] == ["Dead"]
 
 

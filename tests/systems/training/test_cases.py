@@ -43,10 +43,10 @@ def weight(record: dict[str, Any]) -> float:
     [([4, 4, 1], [1] * 4 + [3] * 4 + [20], 4.0, 8.0), ([8, 3], [1] * 8 + [4] * 3, 20 / 11, 2.5)],
 )
 def test_c01_weighting(strategy: str, sizes: list[int], gradients: list[int], right: float, wrong: float) -> None:
-    """C01: the mean over the union, not the mean of the workers' means; with the defect it is the wrong value."""
-    for defects, expected in (([], right), (["UNWEIGHTED_MEAN"], wrong)):
+    """C01: the mean over the union, not the mean of the workers' means; with the bug it is the wrong value."""
+    for bugs, expected in (([], right), (["UNWEIGHTED_MEAN"], wrong)):
         targets = [-gradient for gradient in gradients]
-        world = World(scalar_job(sizes, targets, strategy=strategy, batch_size=8, steps=1, defects=defects))
+        world = World(scalar_job(sizes, targets, strategy=strategy, batch_size=8, steps=1, bugs=bugs))
         world.run(200 * MS)
         applied = world.of("TrainApply")
         assert applied

@@ -128,7 +128,7 @@ def test_payload_trains_nothing() -> None:
 
 
 def test_statistics_have_their_own_divisor() -> None:
-    """Only with a defect does the divisor of the statistics differ; then it reaches their entries alone."""
+    """Only with a bug does the divisor of the statistics differ; then it reaches their entries alone."""
     config = job(2, features=1, track_stats=True)
     code = Kernel(config, draw_data(streams(1)("data"), config))
     mean = code.mean(packed([8.0, 8.0, 8.0, 8.0]), scale=1, divisor=4, stats_divisor=2)

@@ -27,7 +27,7 @@ from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
-from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingDefect
+from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingBug
 from simharness.systems.training.host import TrainHost
 from simharness.systems.training.kind import KIND_HUB, KIND_WORKER
 from simharness.systems.training.messages import (
@@ -198,14 +198,14 @@ BAD = [
     ("backup_grace_ns = 7", "training.backup_grace_ns", 'needs strategy = "ps"'),
     ("hidden = 5", "training.hidden", 'needs model = "mlp"; linear has no hidden units'),
     (
-        'defects = ["STALE_PUSH"]',
-        "training.defects[0]",
-        'is a defect of strategy = "ps"; a ring job has no code for it',
+        'bugs = ["STALE_PUSH"]',
+        "training.bugs[0]",
+        'is a bug of strategy = "ps"; a ring job has no code for it',
     ),
-    ('strategy = "ps"\ndefects = ["RECIPROCAL"]', "training.defects[0]", 'is a defect of strategy = "ring"'),
-    ('defects = ["RECIPROCAL", "RECIPROCAL"]', "training.defects[1]", "RECIPROCAL is there twice"),
-    ('defects = ["STATS_MEAN_OF_MEANS"]', "training.defects[0]", "needs track_stats = true"),
-    ('defects = ["MICRO_BATCH_MEANS"]', "training.defects[0]", "needs micro_batch_size"),
+    ('strategy = "ps"\nbugs = ["RECIPROCAL"]', "training.bugs[0]", 'is a bug of strategy = "ring"'),
+    ('bugs = ["RECIPROCAL", "RECIPROCAL"]', "training.bugs[1]", "RECIPROCAL is there twice"),
+    ('bugs = ["STATS_MEAN_OF_MEANS"]', "training.bugs[0]", "needs track_stats = true"),
+    ('bugs = ["MICRO_BATCH_MEANS"]', "training.bugs[0]", "needs micro_batch_size"),
     ('data_policy = "reshard"\nsamples = 16', "training.samples", "another number of samples than 16"),
     ('data_policy = "reshard"\nbatch_size = 1\nshard_sizes = [1, 3]', "training.samples", "number of samples than 4"),
     ("shard_sizes = [8, 8]", "training.shard_sizes", "allow_even = true only switches this check off"),
@@ -215,7 +215,7 @@ BAD = [
     ("batch_size = [1, 2, 3]", "training.batch_size", "3 sizes for 2 workers"),
     ("batch_size = 0", "training.batch_size", "from 1 to 4096"),
     ("loss_scale = 3", "training.loss_scale", "power of two"),
-    ('defects = ["NONE"]', "training.defects[0]", "UNWEIGHTED_MEAN"),
+    ('bugs = ["NONE"]', "training.bugs[0]", "UNWEIGHTED_MEAN"),
     ('init = "ones"', "training.init", "zeros, grid"),
     ("initial_weights = [1]", "training.initial_weights", "1 numbers for 5 parameters"),
     (
@@ -267,12 +267,12 @@ def test_even_jobs_that_show_a_wrong_divisor(table: str) -> None:
     loads(file_with(table), Kinds())
 
 
-def test_every_defect_has_its_strategies() -> None:
-    """A defect that only one strategy has is refused in a job of the other; the kill table has each where it is taken."""
-    for defect in TrainingDefect:
-        searched = {bug.strategy for bug in BUGS if bug.name == defect}
-        only = STRATEGY_OF.get(defect)
-        assert searched == {only} if only else defect == "NO_SYNC" or searched == {"ring", "ps"}
+def test_every_bug_has_its_strategies() -> None:
+    """A bug that only one strategy has is refused in a job of the other; the kill table has each where it is taken."""
+    for bug in TrainingBug:
+        searched = {planted.strategy for planted in BUGS if planted.name == bug}
+        only = STRATEGY_OF.get(bug)
+        assert searched == {only} if only else bug == "NO_SYNC" or searched == {"ring", "ps"}
 
 
 @pytest.mark.parametrize(

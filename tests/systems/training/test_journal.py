@@ -5,9 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from simharness.disk.crash import CrashDisk
-from simharness.systems.training.config import TrainingDefect
+from simharness.systems.training.bugs.selection import with_bugs
+from simharness.systems.training.config import TrainingBug
 from simharness.systems.training.events import TrainingAbort
-from simharness.systems.training.faulty.selection import with_defects
 from simharness.systems.training.plan import Member
 from simharness.systems.training.storage import Journal, get, next_incarnation, put
 
@@ -15,9 +15,9 @@ START = b"0" * 16
 BOTH = (Member(0, 1), Member(1, 4))
 
 
-def opened(disk: CrashDisk, *defects: TrainingDefect, guards: bool = True) -> Journal:
+def opened(disk: CrashDisk, *bugs: TrainingBug, guards: bool = True) -> Journal:
     """Open the journal of a disk."""
-    return with_defects(Journal, frozenset(defects))(disk, guards=guards, start=START)
+    return with_bugs(Journal, frozenset(bugs))(disk, guards=guards, start=START)
 
 
 def facts(journal: Journal) -> tuple[object, ...]:
@@ -88,9 +88,9 @@ def test_segments_stay_short() -> None:
 
 
 def test_no_sync_forgets_commits() -> None:
-    """Defect NO_SYNC: a commit that was said is gone after a loss of power."""
+    """Bug NO_SYNC: a commit that was said is gone after a loss of power."""
     disk = CrashDisk()
-    journal = opened(disk, TrainingDefect.NO_SYNC)
+    journal = opened(disk, TrainingBug.NO_SYNC)
     journal.issue(BOTH)
     journal.commit(b"r" * 16, START, BOTH)
     disk.power_cut()

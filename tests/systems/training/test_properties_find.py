@@ -16,16 +16,16 @@ from tests.properties.running import explore
 
 
 @pytest.mark.parametrize(
-    ("base", "strategy", "defect", "caught_by"),
+    ("base", "strategy", "bug", "caught_by"),
     [
         (property_named("ring_under_faults"), "ring", "RECIPROCAL", "train_replicas_identical"),
         (property_named("server_under_faults"), "ps", "PAD_SHORT_BATCH", "train_weights"),
     ],
 )
 @pytest.mark.slow
-def test_a_defect_is_found_and_its_file_replays(base: Any, strategy: str, defect: str, caught_by: str) -> None:
-    """A machine whose jobs have the defect fails; its file gives the same digest and failure; shrunk, it needs no fault."""
-    config = {"defects": [defect], "guards": False, "model": "linear"}
+def test_a_bug_is_found_and_its_file_replays(base: Any, strategy: str, bug: str, caught_by: str) -> None:
+    """A machine whose jobs have the bug fails; its file gives the same digest and failure; shrunk, it needs no fault."""
+    config = {"bugs": [bug], "guards": False, "model": "linear"}
     broken = type(
         "Broken",
         (base,),

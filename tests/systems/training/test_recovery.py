@@ -2,9 +2,9 @@
 
 import pytest
 
-from simharness.systems.training.config import TrainingDefect
+from simharness.systems.training.bugs.selection import BUG_CLASSES
+from simharness.systems.training.config import TrainingBug
 from simharness.systems.training.events import TrainView
-from simharness.systems.training.faulty.selection import FAULTY
 from simharness.systems.training.hub import Hub
 from simharness.systems.training.job import over
 from simharness.systems.training.messages import Chunk, Commit, Message, Ready, State, StateRequest, View
@@ -153,8 +153,8 @@ def test_total_loss(at_ms: int) -> None:
 
 
 def test_state_0_must_be_known() -> None:
-    """Defect STATE0_LOST: without rule 10.3 a loss before the first checkpoint is for ever."""
-    world = World(job(3, defects=["STATE0_LOST"]))
+    """Bug STATE0_LOST: without rule 10.3 a loss before the first checkpoint is for ever."""
+    world = World(job(3, bugs=["STATE0_LOST"]))
     world.run(35 * MS)
     assert 0 < len(world.of("TrainCommit")) < 5
     for name in world.config.workers:
@@ -338,6 +338,6 @@ def test_waits() -> None:
     assert [over(now, 100, 10) for now in (99, 100, 109, 110)] == [True, False, False, True]
 
 
-def test_every_defect_is_in_the_code() -> None:
+def test_every_bug_is_in_the_code() -> None:
     """Each planted bug has a class."""
-    assert set(FAULTY) == set(TrainingDefect)
+    assert set(BUG_CLASSES) == set(TrainingBug)

@@ -262,7 +262,7 @@ def test_a_gross_bug_is_a_row(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A wrong weighting is off by more millionths than 64 bits hold: the row says at least so many; the sweep goes on from it."""
-    wrong = Mix(workers=(2,), horizon_ms=1_000, table={"defects": ["UNWEIGHTED_MEAN"], "guards": False})
+    wrong = Mix(workers=(2,), horizon_ms=1_000, table={"bugs": ["UNWEIGHTED_MEAN"], "guards": False})
     monkeypatch.setattr(Space, "mix", wrong)
     ratios = [step.worst.ratio_ppm for step in update_steps(scenario_of(Case(3, "ps", "own"), wrong))]
     assert max(ratios) > 2**64

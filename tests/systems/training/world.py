@@ -7,9 +7,9 @@ from heapq import heappop, heappush
 from typing import Any
 
 from simharness.disk.crash import CrashDisk
+from simharness.systems.training.bugs.selection import JobWithBugs, with_bugs
 from simharness.systems.training.config import TrainConfig
 from simharness.systems.training.events import Effect, Send, Timer
-from simharness.systems.training.faulty.selection import FaultyJob, with_defects
 from simharness.systems.training.hub import Hub
 from simharness.systems.training.messages import Message
 from simharness.systems.training.parameter_server import ServedWorker, ServerHub
@@ -27,7 +27,7 @@ class World:
     """One job on simulated time. `loss`, `double` and `late` are chances of each message, in a thousand."""
 
     def __init__(self, config: TrainConfig, seed: int = 0, *, loss: int = 0, double: int = 0, late: int = 0) -> None:
-        self.config, self.seed, self.job = config, seed, with_defects(FaultyJob, config.defects)(config, streams(seed))
+        self.config, self.seed, self.job = config, seed, with_bugs(JobWithBugs, config.bugs)(config, streams(seed))
         self.loss, self.double, self.late = loss, double, late
         self.names = [config.hub, *config.workers]
         self.disks = {name: CrashDisk() for name in self.names}

@@ -11,12 +11,12 @@ from simharness.bundle.output_paths import check_own, put_file, structured_io
 from simharness.cli import formatting
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.parser import refuse_with
-from simharness.model.errors import InputError, choose_defects
+from simharness.model.errors import InputError, choose_bugs
 from simharness.model.units import NS_PER_S
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
-from simharness.systems.supervisor.world.batch import DEFECT_NAMES, Task
+from simharness.systems.supervisor.world.batch import BUG_NAMES, Task
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.minimise import minimise, regression
 from simharness.systems.supervisor.world.params import FIELDS, table
@@ -35,9 +35,9 @@ def _one(args: argparse.Namespace, causes: CauseLog | None = None) -> tuple[Task
     if args.shape in (None, "both"):
         rule = "is required: --shape slurm or --shape kubeflow"
         raise InputError(file="(command line)", field="--shape", rule=rule)
-    defects = choose_defects(args.bug, DEFECT_NAMES)
-    task = Task(first=args.seed, last=args.seed + 1, shapes=(args.shape,), defects=defects)
-    return task, run_seed(args.seed, args.shape, defects=task.switched_off, keep=True, causes=causes)
+    bugs = choose_bugs(args.bug, BUG_NAMES)
+    task = Task(first=args.seed, last=args.seed + 1, shapes=(args.shape,), bugs=bugs)
+    return task, run_seed(args.seed, args.shape, bugs=task.switched_off, keep=True, causes=causes)
 
 
 def trace(args: argparse.Namespace) -> int:
@@ -47,7 +47,7 @@ def trace(args: argparse.Namespace) -> int:
     if args.json:
         formatting.print_json({"trace_hash": found.trace_hash, "violated": found.violated, "lines": found.lines})
     else:
-        formatting.print_defects(task.defects)
+        formatting.print_bugs(task.bugs)
         print(*causes.lines, sep="\n")
         print(f"{'clean' if found.violated is None else 'violation':<12} {found.trace_hash}")
     return PASSED if found.violated is None else FAILED
@@ -63,7 +63,7 @@ def minimised(args: argparse.Namespace) -> int:
         raise InputError(file="(command line)", field="--seed", rule=rule)
     place = Path(args.out) if args.out is not None else _REGRESSIONS.joinpath(f"{found.violated}-{found.seed}.toml")
     check_own(place, _is_minimised, by="minimise")
-    formatting.print_defects(() if args.json else task.defects)
+    formatting.print_bugs(() if args.json else task.bugs)
     report = write_minimised(found, task, place, quiet=args.json)
     if args.json:
         formatting.print_json(report)
@@ -72,8 +72,8 @@ def minimised(args: argparse.Namespace) -> int:
 
 def write_minimised(found: Run, task: Task, place: Path, *, quiet: bool) -> dict[str, Any]:
     """Minimise a failing run and write its file. Return the facts about it; print them too, unless `quiet`."""
-    small = minimise(found, defects=task.switched_off)
-    _, text = regression(small, found_with=task.defects)
+    small = minimise(found, bugs=task.switched_off)
+    _, text = regression(small, found_with=task.bugs)
     with structured_io(place):
         place.parent.mkdir(parents=True, exist_ok=True)
         put_file(place, text.encode())
@@ -83,7 +83,7 @@ def write_minimised(found: Run, task: Task, place: Path, *, quiet: bool) -> dict
         "size": small.size,
         "runs": small.runs,
         "file": str(place),
-        "replay": _replay_line(place, task.defects),
+        "replay": _replay_line(place, task.bugs),
     }
     if not quiet:
         print(f"minimised    invariant {found.violated}: {small.before} -> {small.size} entries, {place}")
@@ -95,9 +95,9 @@ def _is_minimised(data: bytes) -> bool:
     return _OURS.match(data) is not None
 
 
-def _replay_line(place: Path, defects: Sequence[str]) -> str:
-    """Return the command that shows how a minimised file fails: its scenario has no defect, and passes under `run`."""
-    words = [word for name in defects for word in ("--bug", name)]
+def _replay_line(place: Path, bugs: Sequence[str]) -> str:
+    """Return the command that shows how a minimised file fails: its scenario has no bug, and passes under `run`."""
+    words = [word for name in bugs for word in ("--bug", name)]
     return shlex.join(["simharness", "supervisor", "replay", "--from", str(place), *words])
 
 
@@ -108,28 +108,28 @@ def replay(args: argparse.Namespace) -> int:
         return _replay_file(args)
     refuse_with(args, "--seed", "trace")
     task, found = _one(args)
-    again = run_seed(args.seed, args.shape, defects=task.switched_off)
+    again = run_seed(args.seed, args.shape, bugs=task.switched_off)
     replayed = run_seed(
-        args.seed, args.shape, given=table(found.profile), schedule=found.schedule, defects=task.switched_off
+        args.seed, args.shape, given=table(found.profile), schedule=found.schedule, bugs=task.switched_off
     )
     equal = found.trace_hash == again.trace_hash == replayed.trace_hash
     if args.json:
         hashes = [found.trace_hash, again.trace_hash, replayed.trace_hash]
         formatting.print_json({"equal": equal, "hashes": hashes, "violated": found.violated})
     else:
-        formatting.print_defects(task.defects)
+        formatting.print_bugs(task.bugs)
         print(f"{'equal' if equal else 'differs':<12} {found.trace_hash}")
     return PASSED if equal else FAILED
 
 
 def _replay_file(args: argparse.Namespace) -> int:
-    """Run the schedule of a file twice, with the defects of the command line on besides its own; fail if it fails."""
+    """Run the schedule of a file twice, with the bugs of the command line on besides its own; fail if it fails."""
     config, seed = _config(args.source)
-    defects = tuple(dict.fromkeys([*config.get("defects", ()), *choose_defects(args.bug, DEFECT_NAMES)]))
+    bugs = tuple(dict.fromkeys([*config.get("bugs", ()), *choose_bugs(args.bug, BUG_NAMES)]))
     given: dict[str, Any] = {
         "given": {name: value for name, value in config.items() if name in FIELDS},
         "schedule": None if config.get("schedule") is None else read(config["schedule"]),
-        "defects": Task(first=seed, last=seed + 1, defects=defects).switched_off,
+        "bugs": Task(first=seed, last=seed + 1, bugs=bugs).switched_off,
     }
     causes = CauseLog()
     found = run_seed(seed, config["shape"], causes=causes, **given)
@@ -140,7 +140,7 @@ def _replay_file(args: argparse.Namespace) -> int:
             {"equal": equal, "hashes": [found.trace_hash, again.trace_hash], "violated": found.violated}
         )
     else:
-        formatting.print_defects(defects)
+        formatting.print_bugs(bugs)
         print(f"{'differs' if not equal else 'violation' if found.violated else 'clean':<12} {found.trace_hash}")
         if found.violated is not None:
             print(f"invariant {found.violated}: {found.message}")

@@ -13,12 +13,12 @@ from simharness.cli import argument_types, formatting, progress
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.parser import add_actions, refuse_with
 from simharness.cli.seed_options import add_seed_options, seeds
-from simharness.model.errors import InputError, choose_defects
+from simharness.model.errors import InputError, choose_bugs
 from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor.commands import seed, sweep
 from simharness.systems.supervisor.commands.batch_file import merged
 from simharness.systems.supervisor.commands.pool import tallies
-from simharness.systems.supervisor.world.batch import DEFECT_NAMES, Breach, Tally, Task, plain
+from simharness.systems.supervisor.world.batch import BUG_NAMES, Breach, Tally, Task, plain
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.params import SHAPES
 from simharness.systems.supervisor.world.runner import run as run_seed
@@ -42,7 +42,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     which.add_argument("--seed", type=argument_types.unsigned, help="this one seed")
     which.add_argument("--merge", metavar="FILE", nargs="+", help="put the files of all shards together")
     batch.add_argument("--shape", choices=[*SHAPES, "both"], help="(both)")
-    _add_defects(batch)
+    _add_bugs(batch)
     batch.add_argument("--trace", action="store_true", help="with one seed and one shape: print what happens")
     batch.add_argument("--jobs", type=argument_types.count, metavar="N", help="processes (one a core)")
     batch.add_argument("--out", metavar="FILE", help="tallies, NDJSON; a batch that was stopped goes on from it")
@@ -54,22 +54,22 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
     add_seed_options(search)
     search.add_argument("--shape", choices=[*SHAPES, "both"], help="(both: each seed draws one)")
-    _add_defects(search)
+    _add_bugs(search)
 
     which = replay.add_mutually_exclusive_group(required=True)
     which.add_argument("--seed", type=argument_types.unsigned, help="this seed")
     which.add_argument("--from", metavar="FILE", dest="source", help="a file that minimise wrote")
     replay.add_argument("--shape", choices=SHAPES, help="required with --seed")
-    _add_defects(replay)
+    _add_bugs(replay)
     replay.add_argument("--trace", action="store_true", help="with --from: print what happens")
 
     minimise.add_argument("--seed", type=argument_types.unsigned, required=True, help="this seed")
     minimise.add_argument("--shape", choices=SHAPES, required=True)
-    _add_defects(minimise)
+    _add_bugs(minimise)
     minimise.add_argument("--out", metavar="FILE", help="the scenario (below scenarios/supervisor/regressions)")
 
 
-def _add_defects(parser: argparse.ArgumentParser) -> None:
+def _add_bugs(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--bug", metavar="NAME", action="append", default=[], help="switch a rule off, repeatable")
 
 
@@ -99,7 +99,7 @@ def _batch(args: argparse.Namespace) -> int:
         refuse_with(args, "--trace", "seeds", "coverage", "common", *of_a_run)
         return seed.trace(args)
     task = _task(args)
-    formatting.print_defects(() if args.json else task.defects)
+    formatting.print_bugs(() if args.json else task.bugs)
     resumed = args.out is not None and Path(args.out).exists()
     started, whole, blocks = time.monotonic_ns(), Tally(), task.block_count
     with progress.bar("running", blocks, hidden=args.json) as show:
@@ -115,7 +115,7 @@ def _task(args: argparse.Namespace) -> Task:
     """Return what the command line asks for.
 
     Raises:
-        InputError: If a range, a shard or a defect is wrong.
+        InputError: If a range, a shard or a bug is wrong.
     """
     first, last = seeds(args.seeds) if args.seeds is not None else (args.seed, args.seed + 1)
     index, shards = _shard(args.shard)
@@ -124,7 +124,7 @@ def _task(args: argparse.Namespace) -> Task:
         last=last,
         shapes=SHAPES if args.shape in (None, "both") else (args.shape,),
         twice=args.twice,
-        defects=choose_defects(args.bug, DEFECT_NAMES),
+        bugs=choose_bugs(args.bug, BUG_NAMES),
         index=index,
         shards=shards,
     )
@@ -172,10 +172,10 @@ def _show_breach(task: Task, breach: Breach) -> None:
     print(f"invariant {breach.invariant}: {breach.message}")
     print(f"    seed {breach.seed}, {breach.shape}, step {breach.step}, {breach.now_ns // NS_PER_S} s")
     causes = CauseLog()
-    run_seed(breach.seed, breach.shape, defects=task.switched_off, causes=causes)
+    run_seed(breach.seed, breach.shape, bugs=task.switched_off, causes=causes)
     for line in last_lines(causes.lines):
         print(f"    {line}")
-    options = f"--seed {breach.seed} --shape {breach.shape}" + "".join([f" --bug {name}" for name in task.defects])
+    options = f"--seed {breach.seed} --shape {breach.shape}" + "".join([f" --bug {name}" for name in task.bugs])
     print(f"    simharness supervisor batch {options} --trace")
     print(f"    simharness supervisor minimise {options}")
 

@@ -10,21 +10,21 @@ from simharness.cli import formatting, progress
 from simharness.cli.default_paths import SWEEPS
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.seed_options import chosen_seeds
-from simharness.model.errors import choose_defects
+from simharness.model.errors import choose_bugs
 from simharness.sweep.resumable import rows_of_seeds
 from simharness.sweep.row_file import Row, RowFile
 from simharness.systems.supervisor.commands.seed import write_minimised
 from simharness.systems.supervisor.sweep import RowForm, Worlds
-from simharness.systems.supervisor.world.batch import DEFECT_NAMES, Task
+from simharness.systems.supervisor.world.batch import BUG_NAMES, Task
 
 
 def run(args: argparse.Namespace) -> int:
     """Run the seeds that the row file does not hold yet."""
     first, last = chosen_seeds(args)
-    task = Task(first=first, last=last, defects=choose_defects(args.bug, DEFECT_NAMES))
+    task = Task(first=first, last=last, bugs=choose_bugs(args.bug, BUG_NAMES))
     worlds = Worlds(None if args.shape == "both" else args.shape, task.switched_off)
     check_writable(SWEEPS.joinpath("x.toml"))
-    formatting.print_defects(() if args.json else task.defects)
+    formatting.print_bugs(() if args.json else task.bugs)
     row = _last_row(args, worlds, first, last)
     report = {"runs": row["seed"] - first + 1, "invariant": row["violated"]}
     if not args.json:

@@ -8,7 +8,7 @@ after pruning too, since a commit that was frozen may still be going on: no read
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.effects import (
     Batches,
     CommitReply,
@@ -63,11 +63,11 @@ class FileStore:
 
     Args:
         job: The job whose record it is; a directory that holds another job's is refused.
-        defects: Rules switched off.
+        bugs: Rules switched off.
     """
 
-    def __init__(self, job: str, defects: Defects = NO_DEFECTS) -> None:
-        self._job, self._defects = job, defects
+    def __init__(self, job: str, bugs: Bugs = NO_BUGS) -> None:
+        self._job, self._bugs = job, bugs
         self._known: list[tuple[str, bytes, Entry]] = []
         """Name, content and entry of the first files, verified. The same bytes are not verified twice."""
         self._durable = 0
@@ -93,7 +93,7 @@ class FileStore:
             return Tombstoned()
         if len(entries) < have:
             raise RecordCorrupt(file=record_name(have), rule="a batch that was read once stays")
-        if SupervisorDefect.READ_WITHOUT_BARRIER not in self._defects:
+        if SupervisorBug.READ_WITHOUT_BARRIER not in self._bugs:
             barrier = yield FsSyncDir(fs=FS, epoch=_epoch(listing))
             if not isinstance(barrier, FsDone):
                 return Down()
@@ -138,14 +138,14 @@ class FileStore:
             return Conflict()
         if not isinstance(linked, FsDone):
             return Unknown()
-        if SupervisorDefect.TOMBSTONE_IGNORED not in self._defects:
+        if SupervisorBug.TOMBSTONE_IGNORED not in self._bugs:
             tomb = yield FsRead(fs=FS, name=TOMBSTONE, epoch=epoch)
             if isinstance(tomb, FsData):
                 yield FsUnlink(fs=FS, name=name, epoch=epoch)
                 return Tombstoned()
             if not isinstance(tomb, FsMissing):
                 return Unknown()
-        if SupervisorDefect.COMMIT_WITHOUT_DIR_SYNC in self._defects:
+        if SupervisorBug.COMMIT_WITHOUT_DIR_SYNC in self._bugs:
             return Committed(version=version)
         return (yield from self._barrier(version, epoch))
 
@@ -161,7 +161,7 @@ class FileStore:
         if tomb is not None:
             check_tombstone(tomb, self._job)
             return None
-        if SupervisorDefect.SKIP_CHAIN_CHECK in self._defects:
+        if SupervisorBug.SKIP_CHAIN_CHECK in self._bugs:
             return [decode_entry(name, files[name]) for name in _names(files)]
         self._verify(files)
         return self._entries_known
@@ -210,7 +210,7 @@ def _epoch(listing: object) -> int:
     return listing.epoch
 
 
-def prune(job: str, defects: Defects = NO_DEFECTS) -> Process[bool]:
+def prune(job: str, bugs: Bugs = NO_BUGS) -> Process[bool]:
     """Replace a settled record by its tombstone; may be begun again after it was cut off anywhere (§8.3 of the design).
 
     Returns:
@@ -219,10 +219,10 @@ def prune(job: str, defects: Defects = NO_DEFECTS) -> Process[bool]:
     Raises:
         RecordCorrupt: If the record cannot be trusted.
     """
-    store = FileStore(job, defects)
+    store = FileStore(job, bugs)
     reply = yield from store.read(0)
     if isinstance(reply, Batches):
-        buried = yield from _bury(store, job, reply, defects)
+        buried = yield from _bury(store, job, reply, bugs)
         if not buried:
             return False
     elif not isinstance(reply, Tombstoned):
@@ -244,9 +244,9 @@ def prune(job: str, defects: Defects = NO_DEFECTS) -> Process[bool]:
     return isinstance(done, FsDone)
 
 
-def _bury(store: FileStore, job: str, record: Batches, defects: Defects) -> Process[bool]:
+def _bury(store: FileStore, job: str, record: Batches, bugs: Bugs) -> Process[bool]:
     """Write the tombstone of a settled record."""
-    state = fold(record.batches, defects)
+    state = fold(record.batches, bugs)
     if not state.settled:
         return False
     assert state.outcome is not None

@@ -1,6 +1,6 @@
 """A record in memory: the record itself, and the store that reaches it through the seam (§8.1 of the design)."""
 
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.effects import (
     Batches,
     CommitReply,
@@ -20,10 +20,10 @@ from simharness.systems.supervisor.events import Batch
 class MemoryRecord:
     """A list of batches. Compare and append is one step."""
 
-    def __init__(self, defects: Defects = NO_DEFECTS) -> None:
+    def __init__(self, bugs: Bugs = NO_BUGS) -> None:
         self.batches: list[Batch] = []
         self._at: dict[str, int] = {}
-        self._defects = defects
+        self._bugs = bugs
 
     def read(self, call: MemRead) -> Batches:
         """Answer a read."""
@@ -34,7 +34,7 @@ class MemoryRecord:
         done = self._at.get(call.mutation_id)
         if done is not None:
             return Committed(version=done)
-        if call.expected != len(self.batches) and SupervisorDefect.BLIND_APPEND not in self._defects:
+        if call.expected != len(self.batches) and SupervisorBug.BLIND_APPEND not in self._bugs:
             return Conflict()
         self.batches.append(call.batch)
         self._at[call.mutation_id] = len(self.batches)

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.world.coverage import count, missing
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import Run, run
@@ -18,7 +18,7 @@ from simharness.systems.supervisor.world.runner import Run, run
 BLOCK: Final = 100
 """Seeds that a process takes at a time."""
 
-DEFECT_NAMES: Final = tuple(SupervisorDefect.__members__)
+BUG_NAMES: Final = tuple(SupervisorBug.__members__)
 
 _MODULUS: Final = 1 << 128
 
@@ -30,14 +30,14 @@ class Task(msgspec.Struct, frozen=True, kw_only=True):
     last: int
     shapes: tuple[Shape, ...] = SHAPES
     twice: bool = False
-    defects: tuple[str, ...] = ()
+    bugs: tuple[str, ...] = ()
     index: Annotated[int, msgspec.Meta(ge=0)] = 0
     shards: Annotated[int, msgspec.Meta(ge=1)] = 1
 
     @property
-    def switched_off(self) -> Defects:
+    def switched_off(self) -> Bugs:
         """The rules that are switched off."""
-        return frozenset(map(SupervisorDefect, self.defects)) if self.defects else NO_DEFECTS
+        return frozenset(map(SupervisorBug, self.bugs)) if self.bugs else NO_BUGS
 
     @property
     def block_count(self) -> int:
@@ -131,12 +131,12 @@ def total(tallies: Iterable[Tally]) -> Tally:
 
 def run_block(task: Task, block: Block, *, stop_at_first: bool = False) -> Tally:
     """Run the seeds of a block, or only those up to the first violation."""
-    defects, shape = task.switched_off, block.shape
+    bugs, shape = task.switched_off, block.shape
     counters: dict[str, int] = {}
     breaches: list[Breach] = []
     digest = steps = quiet_steps = most = seeds = 0
     for seed in task.seeds(block):
-        done = run(seed, shape, defects=defects)
+        done = run(seed, shape, bugs=bugs)
         seeds += 1
         count(counters, done.seen)
         digest += _seed_digest(done)
@@ -164,7 +164,7 @@ def _breach(task: Task, done: Run) -> Breach | None:
     shape = done.profile.shape
     invariant, message = done.violated, done.message
     if invariant is None and task.twice:
-        again = run(done.seed, shape, defects=task.switched_off)
+        again = run(done.seed, shape, bugs=task.switched_off)
         if again.trace_hash != done.trace_hash:
             invariant, message = "determinism", f"two runs: {done.trace_hash} and {again.trace_hash}"
     if invariant is None:

@@ -11,7 +11,7 @@ import msgspec
 import tomli_w
 
 from simharness.model.units import NS_PER_S
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects
+from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.params import table
 from simharness.systems.supervisor.world.runner import Run, run
@@ -59,8 +59,8 @@ class Minimised(msgspec.Struct, frozen=True, kw_only=True):
 class _Search:
     """Simplifies a failing run step by step. A candidate is kept if it breaks the same invariant."""
 
-    def __init__(self, first: Run, defects: Defects, skip: tuple[str, ...]) -> None:
-        self._defects, self._skip, self._steps_left = defects, skip, MAX_STEPS
+    def __init__(self, first: Run, bugs: Bugs, skip: tuple[str, ...]) -> None:
+        self._bugs, self._skip, self._steps_left = bugs, skip, MAX_STEPS
         self._quiet = first.quiet_steps > 0
         self.best = first
         self.entries = list(first.schedule)
@@ -156,7 +156,7 @@ class _Search:
             self.best.profile.shape,
             given=self._fields | fields,
             schedule=entries,
-            defects=self._defects,
+            bugs=self._bugs,
             skip=self._skip,
             keep=True,
             causes=causes,
@@ -176,10 +176,10 @@ class _Search:
         return True
 
 
-def minimise(found: Run, *, defects: Defects = NO_DEFECTS, skip: tuple[str, ...] = ()) -> Minimised:
-    """Simplify a run that broke an invariant and was kept (`keep`), with the same defects and skipped invariants."""
+def minimise(found: Run, *, bugs: Bugs = NO_BUGS, skip: tuple[str, ...] = ()) -> Minimised:
+    """Simplify a run that broke an invariant and was kept (`keep`), with the same bugs and skipped invariants."""
     assert found.violated is not None, "there is something to minimise"
-    search = _Search(found, defects, skip)
+    search = _Search(found, bugs, skip)
     search.simplify_world()
     search.write_out()
     search.shorten()
@@ -219,9 +219,9 @@ def engine_document(name: str, found: Run, config: Mapping[str, Any]) -> dict[st
 
 
 def regression(small: Minimised, *, found_with: Iterable[str] = ()) -> tuple[str, str]:
-    """Return name and text of the scenario that replays it: every profile field written out, no defect.
+    """Return name and text of the scenario that replays it: every profile field written out, no bug.
 
-    `found_with`: the defects that were on. The header names them, for they are what the scenario must notice.
+    `found_with`: the bugs that were on. The header names them, for they are what the scenario must notice.
     """
     found = small.found
     name = f"{found.violated}-{found.seed}"

@@ -81,7 +81,7 @@ class ProcessTable:
 
     def _supervisor(self, process: SimProcess) -> Body:
         context = Surroundings(process, self._state.clock, self._state.lock)
-        return supervisor(context, self._state.store_of(process), self._state.defects)
+        return supervisor(context, self._state.store_of(process), self._state.bugs)
 
     def _env(self, process: SimProcess) -> Body:
         return env(self._state, process.stream, quiet=self._state.quiet)

@@ -5,7 +5,7 @@ from typing import Final
 
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import Defects
+from simharness.systems.supervisor.config import Bugs
 from simharness.systems.supervisor.record_transitions import Illegal, extend
 from simharness.systems.supervisor.state import State
 from simharness.systems.supervisor.store.codec import RecordCorrupt
@@ -26,7 +26,7 @@ class Ledger:
     Args:
         checks: Is told every proposal and every acknowledged batch.
         seen: Counters of this run.
-        defects: Rules that are switched off.
+        bugs: Rules that are switched off.
         judge: Judges each acknowledged event by the record that holds it.
         purged: Tells whether anything was ever purged.
     """
@@ -35,11 +35,11 @@ class Ledger:
         self,
         checks: Checks,
         seen: set[str],
-        defects: Defects,
+        bugs: Bugs,
         judge: Callable[[State, ev.Event], None],
         purged: Callable[[], bool],
     ) -> None:
-        self._checks, self._seen, self._defects, self._judge, self._purged = checks, seen, defects, judge, purged
+        self._checks, self._seen, self._bugs, self._judge, self._purged = checks, seen, bugs, judge, purged
         self._states = [State()]
         self._proposal: tuple[int, ev.Batch, State] | None = None
         self.tampered = False
@@ -82,7 +82,7 @@ class Ledger:
 
     def _after(self, version: int, batch: ev.Batch) -> State:
         try:
-            return extend(self._states[version], (batch,), self._defects)
+            return extend(self._states[version], (batch,), self._bugs)
         except Illegal as illegal:
             message = f"version {version + 1}: {illegal.kind} is illegal: {illegal.rule}"
             raise self._checks.broken("9", message) from None

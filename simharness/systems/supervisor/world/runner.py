@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects
+from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.invariants import Batch, Violation
 from simharness.systems.supervisor.world.params import Profile, Shape, draw
@@ -43,7 +43,7 @@ def run(
     given: Mapping[str, Any] | None = None,
     is_large: bool = False,
     schedule: Sequence[Entry] | None = None,
-    defects: Defects = NO_DEFECTS,
+    bugs: Bugs = NO_BUGS,
     skip: Iterable[str] = (),
     keep: bool = False,
     causes: CauseLog | None = None,
@@ -57,7 +57,7 @@ def run(
         given: Profile fields, under their scenario names, that are not drawn.
         is_large: Give the world its maximum size; see `params.draw`.
         schedule: Replayed in place of the drawn schedule.
-        defects: Rules that are switched off.
+        bugs: Rules that are switched off.
         skip: Invariants that are not looked at.
         keep: Keep the schedule and a line for each step.
         causes: Takes what happens, in words.
@@ -70,7 +70,7 @@ def run(
     profile = draw(draws, shape, given, is_large=is_large)
     replay = None if schedule is None else ReplayedSchedule(schedule)
     violated, message = None, ""
-    world = World(draws, profile, schedule=replay, defects=defects, skip=skip, keep=keep, causes=causes)
+    world = World(draws, profile, schedule=replay, bugs=bugs, skip=skip, keep=keep, causes=causes)
     try:
         while not world.done and (quiet or not world.quiet):
             world.step()

@@ -9,7 +9,7 @@ from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.backend import Act, Adapter, Env, MemoryBackend
 from simharness.systems.supervisor.backend_object import BackendObject
-from simharness.systems.supervisor.config import Defects, Timing
+from simharness.systems.supervisor.config import Bugs, Timing
 from simharness.systems.supervisor.world.fault_modes import STYLES_BOUNDED, STYLES_UNBOUNDED
 from simharness.systems.supervisor.world.invariants import Checks
 from simharness.systems.supervisor.world.params import Profile
@@ -47,7 +47,7 @@ class SchedulerModel:
         timing: The job's declared timing.
         checks: Is told every transition.
         seen: Counters that this run has raised.
-        defects: Rules that are switched off.
+        bugs: Rules that are switched off.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class SchedulerModel:
         timing: Timing,
         checks: Checks,
         seen: set[str],
-        defects: Defects,
+        bugs: Bugs,
     ) -> None:
         self._profile, self._draws, self._timing, self._checks = profile, draws, timing, checks
         self._seen = seen
@@ -66,7 +66,7 @@ class SchedulerModel:
         self.now = 0
         self.quiet = False
         self.backend = MemoryBackend(shape=profile.shape, nature=self, watch=self._told)
-        self.adapter = Adapter(self.backend, job=JOB, timing=timing, defects=defects)
+        self.adapter = Adapter(self.backend, job=JOB, timing=timing, bugs=bugs)
         self.env = Env(self.backend)
         self.late: list[LateCall] = []
         self.living_trainers: set[str] = set()

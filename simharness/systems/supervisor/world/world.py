@@ -7,7 +7,7 @@ import msgspec
 
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects
+from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.world import settling_phase
 from simharness.systems.supervisor.world.call_faults import TargetedFaults
 from simharness.systems.supervisor.world.calls import Calls
@@ -49,7 +49,7 @@ class World:
         draws: Process draws, keyed draws and the schedule of the seed.
         profile: The seed's parameters.
         schedule: Replayed in place of the drawn schedule.
-        defects: Rules that are switched off, fixed for the run.
+        bugs: Rules that are switched off, fixed for the run.
         record: Keep trace records; `act` returns them.
         keep: Keep the schedule and a line for each step.
         causes: Takes what happens, in words.
@@ -62,14 +62,14 @@ class World:
         profile: Profile,
         *,
         schedule: ReplayedSchedule | None = None,
-        defects: Defects = NO_DEFECTS,
+        bugs: Bugs = NO_BUGS,
         record: bool = False,
         keep: bool = False,
         causes: CauseLog | None = None,
         skip: Iterable[str] = (),
     ) -> None:
         own_forms = () if schedule is None else schedule.stands_in_for()
-        state = self.state = WorldState(draws, profile, defects=defects, record=record, causes=causes, skip=skip)
+        state = self.state = WorldState(draws, profile, bugs=bugs, record=record, causes=causes, skip=skip)
         self.checks, self.scheduler, self.ledger, self.seen = state.checks, state.scheduler, state.ledger, state.seen
         self.by_pid, self.ready = state.by_pid, state.ready
         self.calls = Calls(

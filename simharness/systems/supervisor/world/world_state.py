@@ -5,7 +5,7 @@ from typing import Final
 
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import NO_DEFECTS, Defects, JobSpec, Policy, Timing
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, Policy, Timing
 from simharness.systems.supervisor.store.codec import TOMBSTONE
 from simharness.systems.supervisor.store.files import FileStore
 from simharness.systems.supervisor.store.memory import MemoryRecord, MemoryStore
@@ -39,7 +39,7 @@ class WorldState:
     Args:
         draws: Process draws, keyed draws and the schedule of the seed.
         profile: The seed's parameters.
-        defects: Rules that are switched off, fixed for the run.
+        bugs: Rules that are switched off, fixed for the run.
         record: Keep trace records.
         skip: Invariants that are not looked at.
     """
@@ -49,12 +49,12 @@ class WorldState:
         draws: Draws,
         profile: Profile,
         *,
-        defects: Defects = NO_DEFECTS,
+        bugs: Bugs = NO_BUGS,
         record: bool = False,
         causes: CauseLog | None = None,
         skip: Iterable[str] = (),
     ) -> None:
-        self.draws, self.profile, self.defects = draws, profile, defects
+        self.draws, self.profile, self.bugs = draws, profile, bugs
         self.now = 0
         self.quiet = False
         self.seen: set[str] = set()
@@ -71,12 +71,10 @@ class WorldState:
         )
         self.lock = LockTable(everyone=profile.lock == "everyone")
         self.record, self.checkpoints = Files(), Files()
-        self.memory = MemoryRecord(defects)
-        self.scheduler = SchedulerModel(profile, draws, timing, self.checks, self.seen, defects)
+        self.memory = MemoryRecord(bugs)
+        self.scheduler = SchedulerModel(profile, draws, timing, self.checks, self.seen, bugs)
         self.waits = Waits(self.checks, self.scheduler.objects)
-        self.ledger = Ledger(
-            self.checks, self.seen, defects, self.waits.recorded, lambda: bool(self.scheduler.purged_at)
-        )
+        self.ledger = Ledger(self.checks, self.seen, bugs, self.waits.recorded, lambda: bool(self.scheduler.purged_at))
         self.exits: dict[str, int] = {}
         self.by_pid: dict[str, SimProcess] = {}
         self.ready: dict[str, int] = {}
@@ -100,7 +98,7 @@ class WorldState:
         if self.profile.store == "memory":
             inner: effects.Store = MemoryStore()
         else:
-            inner = FileStore(JOB, self.defects)
+            inner = FileStore(JOB, self.bugs)
         owns = self._owns(process.name) if process.supervises else _always
         return WatchedStore(inner, process.name, self.ledger, self.checks, self.seen, process.watch, owns)
 

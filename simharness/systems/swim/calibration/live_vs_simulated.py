@@ -38,7 +38,7 @@ class BothWays(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     seeds: tuple[int, ...]
     """Each seed was run live and simulated."""
-    defects: tuple[str, ...]
+    bugs: tuple[str, ...]
     comparison: Comparison
     simulated: tuple[Metrics, ...]
     live: tuple[Metrics, ...]
@@ -125,7 +125,7 @@ def run_both_ways(
     return BothWays(
         name=planned.name,
         seeds=tuple(planned.places),
-        defects=bugs_switched_on(planned.scenario),
+        bugs=bugs_switched_on(planned.scenario),
         comparison=against_live(planned.name, simulated, live, planned.scenario, tolerance),
         simulated=tuple(simulated),
         live=tuple(live),

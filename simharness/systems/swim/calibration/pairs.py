@@ -36,7 +36,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     seed: int
     seeds: int = 1
     """Each number of `metrics` is the median of so many seeds, from `seed` on. All else is from the first one."""
-    defects: tuple[str, ...]
+    bugs: tuple[str, ...]
     comparison: Comparison
     metrics: Metrics
 
@@ -65,10 +65,10 @@ def calibrate(
     """Run a scenario, write its bundle at `out`, and compare it with published figures.
 
     Raises:
-        InputError: If a figure has no tolerance, or the scenario's defects are not those of the reference's profile (ruling K1).
+        InputError: If a figure has no tolerance, or the scenario's bugs are not those of the reference's profile (ruling K1).
         EngineAbort: If the run cannot continue.
     """
-    defects = _checked_defects(loaded, reference)
+    bugs = _checked_bugs(loaded, reference)
     rows, causes = tolerances_for(reference, tolerances), tolerances.known.get(reference.run_id)
     fitted = tolerances.fitted.get(reference.run_id)
 
@@ -84,7 +84,7 @@ def calibrate(
         name=name,
         seed=loaded.scenario.seed,
         seeds=seeds,
-        defects=defects,
+        bugs=bugs,
         comparison=against_figures(name, metrics, reference, rows, causes, fitted),
         metrics=metrics,
     )
@@ -99,16 +99,16 @@ def median_numbers(runs: Sequence[Metrics]) -> dict[str, float]:
     return {metric: sorted(some)[(len(some) - 1) // 2] for metric, some in values.items() if 2 * len(some) > len(runs)}
 
 
-def _checked_defects(loaded: Loaded, reference: Reference) -> tuple[str, ...]:
+def _checked_bugs(loaded: Loaded, reference: Reference) -> tuple[str, ...]:
     profile = PROFILES.get(reference.engine_variant)
     if profile is None:
         rule = f"{reference.engine_variant!r} is no profile; choose from {', '.join(PROFILES)}"
         raise InputError(file=reference.run_id, field="engine_variant", rule=rule)
-    defects = bugs_switched_on(loaded.scenario)
-    if defects != tuple(sorted(profile.defects)):
+    bugs = bugs_switched_on(loaded.scenario)
+    if bugs != tuple(sorted(profile.bugs)):
         rule = (
             f"{reference.run_id} ran the profile {reference.engine_variant}; this scenario switches on "
-            f"{', '.join(defects) or 'no defect'}, which is another"
+            f"{', '.join(bugs) or 'no bug'}, which is another"
         )
         raise InputError(file=loaded.scenario_path, field="kind_config.profile", rule=rule)
-    return defects
+    return bugs

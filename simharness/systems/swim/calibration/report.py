@@ -27,7 +27,7 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
     reference: Reference | None = None
     tolerances: Mapping[str, Tolerance] = {}
     facts: tuple[str, ...] = ()
-    """Lines below the title, such as the enabled defects."""
+    """Lines below the title, such as the enabled bugs."""
 
 
 def table(comparison: Comparison) -> list[str]:

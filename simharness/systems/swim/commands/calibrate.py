@@ -79,7 +79,7 @@ def run(args: argparse.Namespace) -> int:
     for result in _live_pairs(args, out) if args.live else _captured_pairs(args, out):
         results.append(result)
         if not args.json:
-            formatting.print_defects(result.facts["defects"])
+            formatting.print_bugs(result.facts["bugs"])
             _print(result.text, result.verdict)
     more: dict[str, Any] = {}
     parts, verdicts = [result.part for result in results], [result.verdict for result in results]
@@ -168,10 +168,10 @@ def _captured_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
             ours=(done.metrics,),
             reference=reference,
             tolerances=rows,
-            facts=(f"{done.seeds_text}; defects switched on: {', '.join(done.defects) or 'none'}",),
+            facts=(f"{done.seeds_text}; bugs switched on: {', '.join(done.bugs) or 'none'}",),
         )
         head = f"pair         {name} against {reference.run_id}  {done.seeds_text}"
-        facts = {"seed": done.seed, "median_of": done.seeds, "defects": done.defects}
+        facts = {"seed": done.seed, "median_of": done.seeds, "bugs": done.bugs}
         text = [head, *report.table(done.comparison)]
         yield _Result(part, done.comparison.verdict, text, facts, done.metrics, (str(place),))
 
@@ -249,7 +249,7 @@ def _live_result(pair: BothWays) -> _Result:
         theirs=pair.live,
         facts=(
             f"ours: simulated; theirs: live; {seeds}",
-            f"defects switched on: {', '.join(pair.defects) or 'none'}",
+            f"bugs switched on: {', '.join(pair.bugs) or 'none'}",
             machine,
         ),
     )
@@ -259,7 +259,7 @@ def _live_result(pair: BothWays) -> _Result:
         f"coverage     {pair.comparison.coverage}",
         f"live runs    {machine}",
     ]
-    facts = {name: getattr(pair, name) for name in ("seeds", "defects", "hop_ns", "late_ns", "left_out")}
+    facts = {name: getattr(pair, name) for name in ("seeds", "bugs", "hop_ns", "late_ns", "left_out")}
     return _Result(part, pair.verdict, text, facts, {"simulated": pair.simulated, "live": pair.live}, pair.bundles)
 
 

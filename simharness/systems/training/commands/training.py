@@ -14,7 +14,7 @@ from simharness.cli.argument_types import small_count
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.parser import add_actions, refuse_with
 from simharness.cli.seed_options import add_seed_options
-from simharness.model.errors import InputError, choose_defects
+from simharness.model.errors import InputError, choose_bugs
 from simharness.registry import Kinds
 from simharness.runner import simulator_version
 from simharness.scenario.error_text import printable
@@ -33,9 +33,9 @@ from simharness.systems.training.report.bench import bench
 from simharness.systems.training.report.first_failure import way_on
 from simharness.systems.training.report.report_schema import Finding, Report, Run, SweepRow
 from simharness.systems.training.report.runner import (
-    DEFECTS,
+    BUG_NAMES,
     File,
-    defective,
+    bug_settings,
     foreign_to,
     invisible,
     run_file,
@@ -118,15 +118,15 @@ def run(args: argparse.Namespace) -> int:
 def _scenarios(args: argparse.Namespace) -> int:
     """Run files, each under its own strategy; say of one that fails when it broke, of one that is stopped when, where and why."""
     require_numpy()
-    kinds, defects = Kinds(), choose_defects(args.bug, DEFECTS)
-    files = _with_defects(files_of(args.names, kinds), defects, named=bool(args.names))
+    kinds, bugs = Kinds(), choose_bugs(args.bug, BUG_NAMES)
+    files = _with_bugs(files_of(args.names, kinds), bugs, named=bool(args.names))
     if not args.json:
-        formatting.print_defects(defects)
+        formatting.print_bugs(bugs)
         print(report.MARKS, flush=True)
     runs: list[Run] = []
     for file in files:
         progress.step(file.shown)
-        runs.append(run_file(file, kinds, defective(*defects) if defects else None))
+        runs.append(run_file(file, kinds, bug_settings(*bugs) if bugs else None))
         progress.step("")
         if not args.json:
             print("\n".join(_run_lines(runs[-1])), flush=True)
@@ -137,16 +137,16 @@ def _scenarios(args: argparse.Namespace) -> int:
     return _worst([each.outcome for each in runs])
 
 
-def _with_defects(files: Sequence[File], defects: Sequence[str], *, named: bool) -> list[File]:
-    """Return the files whose strategy has code for every defect.
+def _with_bugs(files: Sequence[File], bugs: Sequence[str], *, named: bool) -> list[File]:
+    """Return the files whose strategy has code for every bug.
 
     Raises:
         InputError: If a file that was named is of the other strategy, or none is left.
     """
     kept = []
     for file in files:
-        strategy = str(file.load(None).scenario.peers[0].kind_config.get("strategy", "")) if defects else ""
-        foreign = foreign_to(strategy, defects)
+        strategy = str(file.load(None).scenario.peers[0].kind_config.get("strategy", "")) if bugs else ""
+        foreign = foreign_to(strategy, bugs)
         if not foreign:
             kept.append(file)
         elif named:
@@ -168,7 +168,7 @@ def _plain_run(run: Run) -> dict[str, Any]:
     return {
         "name": run.name,
         "strategy": run.strategy,
-        "defects": run.defects,
+        "bugs": run.bugs,
         "outcome": run.outcome,
         "marks": report.marks(run),
         "steps": len(run.steps),

@@ -4,7 +4,7 @@ That is PyTorch's DistributedDataParallel over gloo, in two processes on the CPU
 little-endian float64 bytes, so that nothing is rounded on the way.
 
 The reference computes the exact result of a case; what PyTorch gave and what our kernel gives must both lie within
-the derived tolerance of it (12.5), so within twice the tolerance of each other. A defect is right where PyTorch has it too.
+the derived tolerance of it (12.5), so within twice the tolerance of each other. A bug is right where PyTorch has it too.
 """
 
 import struct
@@ -16,9 +16,9 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from simharness.model.errors import InputError
+from simharness.systems.training.bugs.selection import with_bugs
 from simharness.systems.training.config import TrainConfig, config_from
 from simharness.systems.training.data import Data
-from simharness.systems.training.faulty.selection import with_defects
 from simharness.systems.training.float_arithmetic import Kernel, add, zeros
 from simharness.systems.training.job import Weighting
 from simharness.systems.training.kind_config import resolve
@@ -47,13 +47,13 @@ _U: Final = Fraction(1, 1 << 53)
 _ROUNDINGS: Final = 4
 """By which a route may round more often than 12.5 counts: times world, over n, over world, plus world means."""
 
-_DEFECTS: Final[dict[str, tuple[str, ...]]] = {
+_BUGS: Final[dict[str, tuple[str, ...]]] = {
     "mean": ("UNWEIGHTED_MEAN",),
     "sum": (),
     "join_initial": ("UNWEIGHTED_MEAN", "OLD_DIVISOR"),
     "join_active": ("UNWEIGHTED_MEAN",),
 }
-"""Which of our defects computes what PyTorch computes. With one rank left, the mean of the means is the mean again."""
+"""Which of our bugs computes what PyTorch computes. With one rank left, the mean of the means is the mean again."""
 
 
 class Inputs(msgspec.Struct, frozen=True, kw_only=True):
@@ -105,7 +105,7 @@ class Check(NamedTuple):
     case: str
     step: int
     ours: str
-    """The defects that our kernel had switched on."""
+    """The bugs that our kernel had switched on."""
     same_bits: bool
     """Whether all ranks that took part held the same bits."""
     difference: float
@@ -151,8 +151,8 @@ def checks(recorded: Recorded) -> tuple[Check, ...]:
         outputs.setdefault((each.case, each.step), []).append(each)
     found = []
     for case, steps in recorded.inputs.batches.items():
-        config = _config(_DEFECTS[case])
-        weights, weighting = recorded.inputs.weights, with_defects(Weighting, config.defects)(config)
+        config = _config(_BUGS[case])
+        weights, weighting = recorded.inputs.weights, with_bugs(Weighting, config.bugs)(config)
         for step, batches in enumerate(steps):
             ranks = outputs[case, step]
             found.append(_check(case, step, weights, batches, ranks, weighting))
@@ -194,7 +194,7 @@ def _check(
     return Check(
         case=case,
         step=step,
-        ours=" ".join(_DEFECTS[case]) or "clean",
+        ours=" ".join(_BUGS[case]) or "clean",
         same_bits=len({(each.gradient, each.weights) for each in ranks}) == 1 and len(ranks) == sum(map(bool, batches)),
         difference=max(abs(a - b) for a, b in zip(theirs, ours, strict=True)),
         tolerance=float(min(tolerance)),
@@ -230,7 +230,7 @@ def _mean_of(weights: str, batches: Sequence[Sequence[int]], fine: int) -> tuple
 
 
 def _ours(weights: str, batches: Sequence[Sequence[int]], weighting: Weighting) -> bytes:
-    """Return what our kernel makes of the step, weighted as the case's defects have it."""
+    """Return what our kernel makes of the step, weighted as the case's bugs have it."""
     config, problem = _config(()), _problem()
     kernel = Kernel(config, Data(problem.rows, problem.targets))
     total = zeros(config.entries)
@@ -242,7 +242,7 @@ def _ours(weights: str, batches: Sequence[Sequence[int]], weighting: Weighting) 
     return weighting.mean(kernel, total, contributions, members, scale=1)
 
 
-def _table(defects: Sequence[str]) -> dict[str, object]:
+def _table(bugs: Sequence[str]) -> dict[str, object]:
     return {
         "strategy": "ring",
         "model": "linear",
@@ -253,7 +253,7 @@ def _table(defects: Sequence[str]) -> dict[str, object]:
         "learning_rate": list(_RATE),
         "momentum": [0, 1],
         "init": "grid",
-        "defects": list(defects),
+        "bugs": list(bugs),
     }
 
 
@@ -261,8 +261,8 @@ def _problem() -> Problem:
     return problem_of(_table(()), _SEED)
 
 
-def _config(defects: Sequence[str]) -> TrainConfig:
-    table, wrong = resolve(_table(defects), tick_period_ns=10_000_000, workers=WORLD)
+def _config(bugs: Sequence[str]) -> TrainConfig:
+    table, wrong = resolve(_table(bugs), tick_period_ns=10_000_000, workers=WORLD)
     assert not wrong, wrong
     return config_from(table, workers=("w0", "w1"), hub="hub", tick_period_ns=10_000_000)
 

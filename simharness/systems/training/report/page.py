@@ -105,7 +105,7 @@ def _values(report: Report) -> dict[str, Any]:
         "parts": {name: title for name, title in _PARTS.items() if not absent.get(name)},
         "runs": runs,
         "steps": sum(len(run.steps) for _, run in runs),
-        "clean": {run.strategy: run for _, run in reversed(runs) if not run.windows and not run.defects},
+        "clean": {run.strategy: run for _, run in reversed(runs) if not run.windows and not run.bugs},
         "judged": [step for run in report.runs for step in run.steps],
         "strategies": STRATEGY_NAMES,
         "rules": dict(zip(INVARIANTS, _RULES, strict=True)),

@@ -120,7 +120,7 @@ class Run(Seeded, frozen=True, kw_only=True):
     model: str
     workers: Count
     seed: Seed
-    defects: tuple[str, ...]
+    bugs: tuple[str, ...]
     digest: str
     verdicts: tuple[Judged, ...]
     steps: tuple[Step, ...]
@@ -274,7 +274,7 @@ class Bench(Form, frozen=True, kw_only=True):
 
 
 class Finding(Form, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A defect of the code, of the tests or of the analysis, that this project met."""
+    """A bug of the code, of the tests or of the analysis, that this project met."""
 
     title: str
     about: Literal["protocol", "checker", "suite", "analysis", "cost_model", "code"]
@@ -282,7 +282,7 @@ class Finding(Form, frozen=True, kw_only=True, forbid_unknown_fields=True):
     effect: str
     fix: str
     test: str
-    """The test that shows the effect with the defect, and not without it."""
+    """The test that shows the effect with the bug, and not without it."""
     confidently_wrong: bool = False
     wrong_conclusion: str = ""
 

@@ -18,14 +18,14 @@ from simharness.scenario.build import Reconfigure
 from simharness.scenario.loader import Loaded
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.samples import orphans_in
-from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingDefect
+from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingBug
 from simharness.systems.training.report.allowed_events import counters
 from simharness.systems.training.report.first_failure import first_break, stopped
 from simharness.systems.training.report.report_schema import Curve, Invisible, Judged, Pair, Run
 from simharness.systems.training.report.step_table import marks_of, steps_of, windows_of
 
 SERVER: Final = "_ps"
-DEFECTS: Final = tuple(TrainingDefect.__members__)
+BUG_NAMES: Final = tuple(TrainingBug.__members__)
 _SEEDS: Final = 1 << 64
 _WEIGHTING: Final = "UNWEIGHTED_MEAN"
 
@@ -40,25 +40,25 @@ class File(NamedTuple):
 
 
 def with_settings(settings: Mapping[str, Any]) -> Reconfigure:
-    """Return what puts settings into the tables of all training peers; defects are added to those that are there."""
+    """Return what puts settings into the tables of all training peers; bugs are added to those that are there."""
 
     def changed(kind: str, raw: Mapping[str, Any]) -> Mapping[str, Any]:
         if kind not in (WORKER_KIND, HUB_KIND):
             return raw
-        named = list(dict.fromkeys([*raw.get("defects", []), *settings.get("defects", [])]))
-        return {**raw, **settings, **({"defects": named} if named else {})}
+        named = list(dict.fromkeys([*raw.get("bugs", []), *settings.get("bugs", [])]))
+        return {**raw, **settings, **({"bugs": named} if named else {})}
 
     return changed
 
 
-def defective(*defects: str) -> dict[str, Any]:
-    """Return the settings that switch defects on and guards off: what is wrong is then for an invariant to see."""
-    return {"defects": list(defects), "guards": False}
+def bug_settings(*bugs: str) -> dict[str, Any]:
+    """Return the settings that switch bugs on and guards off: what is wrong is then for an invariant to see."""
+    return {"bugs": list(bugs), "guards": False}
 
 
-def foreign_to(strategy: str, defects: Sequence[str]) -> list[str]:
-    """Return the defects that a strategy has no code for."""
-    return [name for name in defects if STRATEGY_OF.get(name, strategy) != strategy]
+def foreign_to(strategy: str, bugs: Sequence[str]) -> list[str]:
+    """Return the bugs that a strategy has no code for."""
+    return [name for name in bugs if STRATEGY_OF.get(name, strategy) != strategy]
 
 
 def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None = None, *, later_seed: int = 0) -> Run:
@@ -89,7 +89,7 @@ def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None
         model=facts.config["model"],
         workers=len(facts.workers),
         seed=scenario.seed,
-        defects=bugs_switched_on(scenario),
+        bugs=bugs_switched_on(scenario),
         digest=digest,
         verdicts=tuple(map(_judged, verdicts)),
         steps=steps,
@@ -183,7 +183,7 @@ def invisible(file: File, model: str, kinds: KindRegistry, *, others: int) -> In
     """Run a schedule with a model, again with the mean of the workers' means, unweighted, and clean under so many other seeds."""
     settings = {"model": model, "hidden": 4}
     clean = run_file(file, kinds, settings)
-    wrong = run_file(file, kinds, {**settings, **defective(_WEIGHTING)})
+    wrong = run_file(file, kinds, {**settings, **bug_settings(_WEIGHTING)})
     found = [run_file(file, kinds, settings, later_seed=number) for number in range(1, others + 1)]
     difference, at_step = _apart(clean, wrong)
     return Invisible(

@@ -22,11 +22,11 @@ def test_a_clean_batch_exits_with_0_and_an_uncovered_one_with_3(simharness: Term
 
 
 def test_a_violation_says_so_first_and_names_its_replay(simharness: Terminal) -> None:
-    """The defects come first, then the verdict, then invariant, place, last steps and both commands."""
+    """The bugs come first, then the verdict, then invariant, place, last steps and both commands."""
     said = simharness("supervisor", "batch", "--seed", "0", "--shape", "slurm", "--bug", "ungated_start", *ONE_JOB)
     assert said.code == 1
     lines = said.out.splitlines()
-    assert lines[0] == "defects switched on: UNGATED_START"
+    assert lines[0] == "bugs switched on: UNGATED_START"
     assert lines[1].startswith("violation")
     assert lines[2].startswith("invariant 4: ")
     assert "    simharness supervisor minimise --seed 0 --shape slurm --bug UNGATED_START" in lines
@@ -52,7 +52,7 @@ def test_a_trace_names_causes(simharness: Terminal) -> None:
 
 
 def test_a_failing_seed_shrinks_to_a_file(simharness: Terminal, tmp_path: Path) -> None:
-    """The minimised schedule is short, and the file has no defect in it; its header names the one that found it."""
+    """The minimised schedule is short, and the file has no bug in it; its header names the one that found it."""
     out = str(tmp_path / "small.toml")
     argv = ("--seed", "0", "--shape", "slurm", "--bug", "UNGATED_START", "--out", out, "--json")
     said = simharness("supervisor", "minimise", *argv)
@@ -61,11 +61,11 @@ def test_a_failing_seed_shrinks_to_a_file(simharness: Terminal, tmp_path: Path) 
     text = Path(out).read_text("utf-8")
     assert "# expected: pass-now" in text
     assert "invariant 4 at seed 0 in the shape slurm, found with UNGATED_START, minimised" in text
-    assert "defects" not in text
+    assert "bugs" not in text
 
 
 def test_the_line_that_minimise_prints_shows_the_failure(simharness: Terminal) -> None:
-    """Parents are made; the printed command fails with the same invariant, without the defect it passes; once more is no harm."""
+    """Parents are made; the printed command fails with the same invariant, without the bug it passes; once more is no harm."""
     argv = (
         "supervisor",
         "minimise",
@@ -83,7 +83,7 @@ def test_the_line_that_minimise_prints_shows_the_failure(simharness: Terminal) -
     (line,) = [line.split()[2:] for line in said.out.splitlines() if line.startswith("replay ")]
     assert line == ["supervisor", "replay", "--from", "a/b.toml", "--bug", "UNGATED_START"]
     said = simharness(*line)
-    assert (said.code, said.out.splitlines()[0]) == (1, "defects switched on: UNGATED_START")
+    assert (said.code, said.out.splitlines()[0]) == (1, "bugs switched on: UNGATED_START")
     assert said.out.splitlines()[2].startswith("invariant 4: ")
     assert simharness(*line, "--json").json["violated"] == "4"
     said = simharness(*line[:4])

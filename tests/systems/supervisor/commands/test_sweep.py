@@ -2,21 +2,21 @@
 
 import pytest
 
-from simharness.systems.supervisor.config import NO_DEFECTS
+from simharness.systems.supervisor.config import NO_BUGS
 from simharness.systems.supervisor.sweep import Worlds
 from tests.cli.support import Terminal
 
 SWEEP = ("supervisor", "sweep")
 
 
-def test_a_file_of_other_defects_is_refused(simharness: Terminal) -> None:
+def test_a_file_of_other_bugs_is_refused(simharness: Terminal) -> None:
     words = (*SWEEP, "--seeds", "0..2", "--out", "rows", "--json")
     assert simharness(*words).json == {"runs": 2, "invariant": None}
     assert simharness(*words, "--bug", "LOCAL_CHOICE").code == 2
 
 
 def test_each_second_world_is_large() -> None:
-    profiles = [Worlds("slurm", NO_DEFECTS).run(seed).profile for seed in (0, 1, 3)]
+    profiles = [Worlds("slurm", NO_BUGS).run(seed).profile for seed in (0, 1, 3)]
     sizes = [(profile.steps, profile.supervisors, profile.lock) for profile in profiles]
     assert sizes[0] != sizes[1] == sizes[2] == (1_200, 3, "everyone")
 

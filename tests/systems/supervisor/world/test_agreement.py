@@ -11,7 +11,7 @@ from simharness.model.execution import Termination
 from simharness.model.records import EventRecord, Record
 from simharness.model.scenario import PeerDecl
 from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
-from simharness.systems.supervisor.config import SupervisorDefect
+from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import Run as DirectRun
 from simharness.systems.supervisor.world.runner import run
@@ -44,11 +44,11 @@ class Judged(NamedTuple):
     """The place of the record at which the fold, fed step by step, failed."""
 
 
-def judged(seed: int, shape: Shape, *defects: str) -> Judged:
+def judged(seed: int, shape: Shape, *bugs: str) -> Judged:
     """Run one seed by both drivers; judge it after every step and as a whole, which must come to the same."""
     finished = played(
         seed,
-        {"shape": shape, "defects": list(defects)},
+        {"shape": shape, "bugs": list(bugs)},
         assertions=[{"kind": "supervisor_invariants_hold"}, {"kind": "supervisor_settles_within", "steps": 8_000}],
     )
     evaluator = StreamingEvaluator(finished.scenario)
@@ -61,7 +61,7 @@ def judged(seed: int, shape: Shape, *defects: str) -> Judged:
     evaluator.close(finished.termination.at_ns)
     post = finished.verdicts
     assert [(v.outcome, v.note) for v in evaluator.verdicts() if v is not None] == [(v.outcome, v.note) for v in post]
-    direct = run(seed, shape, defects=frozenset(map(SupervisorDefect, defects)))
+    direct = run(seed, shape, bugs=frozenset(map(SupervisorBug, bugs)))
     return Judged(direct, post[0], post[1], finished.records, failed_at)
 
 
@@ -108,10 +108,10 @@ KNOBS: tuple[tuple[str, Shape, int], ...] = (
 )
 
 
-@pytest.mark.parametrize(("defect", "shape", "seed"), KNOBS)
-def test_the_three_agree_on_a_violation(defect: str, shape: Shape, seed: int) -> None:
+@pytest.mark.parametrize(("bug", "shape", "seed"), KNOBS)
+def test_the_three_agree_on_a_violation(bug: str, shape: Shape, seed: int) -> None:
     """With a rule of the protocol switched off both see the same invariant break, in the same step."""
-    one = judged(seed, shape, defect)
+    one = judged(seed, shape, bug)
     assert one.direct.violated is not None
     unique_per_key(one)
 

@@ -7,7 +7,7 @@ import pytest
 
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
-from simharness.systems.supervisor.config import NO_DEFECTS
+from simharness.systems.supervisor.config import NO_BUGS
 from simharness.systems.supervisor.state import State
 from simharness.systems.supervisor.world import coverage, settling_phase
 from simharness.systems.supervisor.world.calls import Calls
@@ -180,7 +180,7 @@ def counted(event: ev.Event, *, manual: bool = False, purged: bool = False) -> s
     seen: set[str] = set()
     checks = Checks(ev.raw)
     checks.manual = manual
-    Ledger(checks, seen, NO_DEFECTS, lambda state, event: None, lambda: purged)._count(event)
+    Ledger(checks, seen, NO_BUGS, lambda state, event: None, lambda: purged)._count(event)
     return seen
 
 

@@ -26,8 +26,8 @@ from tests.systems.supervisor.world.scenarios import events_of, played, scenario
         ({"schedule": "0 idle"}, "kind_config.schedule"),
         ({"schedule": ["0 idle", "0 run sup9"]}, "kind_config.schedule[1]"),
         ({"schedule": [3]}, "kind_config.schedule[0]"),
-        ({"defects": ["NONE"]}, "kind_config.defects[0]"),
-        ({"defects": "NONE"}, "kind_config.defects"),
+        ({"bugs": ["NONE"]}, "kind_config.bugs[0]"),
+        ({"bugs": "NONE"}, "kind_config.bugs"),
     ],
 )
 def test_the_loader_names_the_field(config: dict[str, object], field: str) -> None:
@@ -64,8 +64,8 @@ def test_no_mutation_may_be_aimed_at_it() -> None:
 
 
 def test_a_violation_is_recorded_and_ends_the_run() -> None:
-    """With a defect on, the engine driver writes what was broken and halts: a verdict, never an abort."""
-    run = played(0, {"shape": "slurm", "defects": ["UNGATED_START"]})
+    """With a bug on, the engine driver writes what was broken and halts: a verdict, never an abort."""
+    run = played(0, {"shape": "slurm", "bugs": ["UNGATED_START"]})
     (violation,) = events_of(run, "SupervisorViolation")
     assert violation["invariant"] == "4"
     assert run.termination.reason == "duration"

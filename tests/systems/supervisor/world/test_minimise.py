@@ -1,21 +1,21 @@
 """Minimised failures are short, and say what happens."""
 
-from simharness.systems.supervisor.config import SupervisorDefect
+from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.minimise import Minimised, minimise
 from simharness.systems.supervisor.world.params import Shape
 from simharness.systems.supervisor.world.runner import run
 from simharness.systems.supervisor.world.schedule import written
 
 
-def small(seed: int, shape: Shape, defect: SupervisorDefect) -> Minimised:
+def small(seed: int, shape: Shape, bug: SupervisorBug) -> Minimised:
     """Minimise a seed that finds a planted bug."""
-    defects = frozenset({defect})
-    return minimise(run(seed, shape, defects=defects, keep=True), defects=defects)
+    bugs = frozenset({bug})
+    return minimise(run(seed, shape, bugs=bugs, keep=True), bugs=bugs)
 
 
 def test_the_schedule_names_what_the_environment_does() -> None:
     """The node of the object is lost, and nothing else is needed; no process of the environment runs."""
-    found = small(0, "kubeflow", SupervisorDefect.STOP_BEFORE_FENCE)
+    found = small(0, "kubeflow", SupervisorBug.STOP_BEFORE_FENCE)
     lines = written(found.found.schedule)
     assert found.before > 100
     assert len(lines) <= 10
@@ -25,6 +25,6 @@ def test_the_schedule_names_what_the_environment_does() -> None:
 
 def test_the_world_becomes_simple() -> None:
     """A reply is lost in a world with many fault kinds; the schedule then says which, and needs none of them."""
-    found = small(40, "slurm", SupervisorDefect.UNKNOWN_MEANS_REFUSED).found
+    found = small(40, "slurm", SupervisorBug.UNKNOWN_MEANS_REFUSED).found
     assert (found.profile.kinds, found.profile.store) == ((), "memory")
     assert any(entry.arg in ("late", "reply_lost") for entry in found.schedule)

@@ -159,49 +159,49 @@ def test_nobody_resumes_beside_an_old_process() -> None:
 # --- with a rule switched off ------------------------------------------------------------------------------------------
 
 
-def verdicts_with(name: str, *defects: str) -> dict[str, tuple[str, str]]:
+def verdicts_with(name: str, *bugs: str) -> dict[str, tuple[str, str]]:
     """Run a scenario by the engine; return outcome and note of each assertion."""
     document = tomllib.loads(PLACE.joinpath(f"{name}.toml").read_text("utf-8"))
-    document["peers"][0]["kind_config"]["defects"] = list(defects)
+    document["peers"][0]["kind_config"]["bugs"] = list(bugs)
     kinds = Kinds()
     finished = simulate(loads(tomli_w.dumps(document), kinds, name=name), kinds)
     return {verdict.kind: (verdict.outcome, str(verdict.note)) for verdict in finished.verdicts}
 
 
-def fails_by(name: str, defect: str, invariant: str) -> None:
+def fails_by(name: str, bug: str, invariant: str) -> None:
     """Assert that both assertions fail and name this invariant."""
-    for outcome, note in verdicts_with(name, defect).values():
+    for outcome, note in verdicts_with(name, bug).values():
         assert (outcome, note.partition(":")[0]) == ("Fail", f"invariant {invariant}")
 
 
-@pytest.mark.parametrize(("name", "defect", "invariant"), NOTICED)
-def test_a_story_notices_the_rule_that_it_is_about(name: str, defect: str, invariant: str) -> None:
+@pytest.mark.parametrize(("name", "bug", "invariant"), NOTICED)
+def test_a_story_notices_the_rule_that_it_is_about(name: str, bug: str, invariant: str) -> None:
     """Without the rule that its comment names, a story ends badly, by the invariant that the rule is there for."""
-    fails_by(name, defect, invariant)
+    fails_by(name, bug, invariant)
 
 
 @pytest.mark.parametrize("name", REGRESSIONS)
-def test_a_regression_fails_with_its_defect_alone(name: str) -> None:
-    """Plain it passes; with the defect that its header names it fails by the invariant that its name names (§15.1)."""
+def test_a_regression_fails_with_its_bug_alone(name: str) -> None:
+    """Plain it passes; with the bug that its header names it fails by the invariant that its name names (§15.1)."""
     text = PLACE.joinpath("regressions", f"{name}.toml").read_text("utf-8")
     (said,) = [found for line in text.splitlines() if (found := FOUND_WITH.match(line)) is not None]
-    invariant, seed, shape, defect = said.groups()
+    invariant, seed, shape, bug = said.groups()
     assert name == f"{invariant}-{seed}"
     seed_of, config = config_of(f"regressions/{name}")
-    assert (str(seed_of), config["shape"], config.get("defects")) == (seed, shape, None)
-    assert invariant in {bug.name: bug.found_by for bug in BUGS}[defect]
+    assert (str(seed_of), config["shape"], config.get("bugs")) == (seed, shape, None)
+    assert invariant in {planted.name: planted.found_by for planted in BUGS}[bug]
     assert [outcome for outcome, _ in verdicts_with(f"regressions/{name}").values()] == ["Pass", "Pass"]
-    fails_by(f"regressions/{name}", defect, invariant)
+    fails_by(f"regressions/{name}", bug, invariant)
 
 
 def test_the_command_line_names_the_invariant(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """A shipped scenario with a rule switched off exits with 1 and says so; a bundle of it is judged alike (§21, step 8)."""
     text = PLACE.joinpath("lost_start.toml").read_text("utf-8")
     file, bundle = tmp_path / "lost_start.toml", tmp_path / "bundle"
-    file.write_text(text.replace("schedule = [", 'defects = ["RESEND_START"]\nschedule = ['), "utf-8")
+    file.write_text(text.replace("schedule = [", 'bugs = ["RESEND_START"]\nschedule = ['), "utf-8")
     assert main(["run", str(file), "--out", str(bundle)]) == 1
     said = capsys.readouterr().out
-    assert said.startswith("defects switched on: RESEND_START\n")
+    assert said.startswith("bugs switched on: RESEND_START\n")
     assert "invariant 14: a second Start of attempt 1/1" in said
     assert main(["eval", str(bundle)]) == 1
     assert "invariant 14: a second Start of attempt 1/1" in capsys.readouterr().out

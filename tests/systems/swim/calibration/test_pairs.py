@@ -64,7 +64,7 @@ def test_an_n3_pair_passes() -> None:
     found = outcome("n3_own_relay_stub")
     assert found.comparison.verdict == "pass"
     assert found.comparison.judged == found.comparison.passed == 10
-    assert "REFUTE_STALE_CLAIM" in found.defects
+    assert "REFUTE_STALE_CLAIM" in found.bugs
 
 
 @pytest.mark.slow

@@ -132,9 +132,9 @@ def test_a19_a_peer_that_died_behind_a_partition_never_comes_back(seed: int) -> 
         assert all(done.view(observer, other, 90 * SECOND)[0] == "Alive" for other in "acd" if other != observer)
 
 
-def frozen(kill_ns: int, *, apart: bool = False, defects: tuple[str, ...] = ()) -> Document:
+def frozen(kill_ns: int, *, apart: bool = False, bugs: tuple[str, ...] = ()) -> Document:
     """BASE(3) where a is frozen for 12 s, twelve probe intervals; with `apart`, a and b cannot talk directly."""
-    document = base(3, defects=list(defects), duration_ns=38 * SECOND)
+    document = base(3, bugs=list(bugs), duration_ns=38 * SECOND)
     document = lossy(document, "a", "b") if apart else document
     document["mutations"] = [
         at(kill_ns, "peer_kill", peer="a"),
@@ -177,7 +177,7 @@ def test_a21_the_deployed_rule_counts_the_pause() -> None:
     stale = suspected = 0
     for phase in PHASES:
         kill_ns = 10 * SECOND + phase * MS
-        done = run(frozen(kill_ns, apart=True, defects=("OWN_PAUSE_COUNTED",)))
+        done = run(frozen(kill_ns, apart=True, bugs=("OWN_PAUSE_COUNTED",)))
         stale += len(stale_verdicts(done, kill_ns))
         suspected += len(done.transitions("Suspect", host="a"))
     assert stale > 0

@@ -163,7 +163,7 @@ def test_a05_a_restart_below_its_own_fame_is_one_refutation_away() -> None:
 def test_a05_one_step_refutes_climb_back_one_by_one() -> None:
     """A05: with the deployed rule (`ONE_STEP_REFUTE`) the same run takes more than two bumps or stays below its fame."""
     document = a05()
-    document["peers"][1]["kind_config"]["defects"] = ["ONE_STEP_REFUTE"]
+    document["peers"][1]["kind_config"]["bugs"] = ["ONE_STEP_REFUTE"]
     done = run(document)
     assert len(done.events("SwimIncarnationBumped", "b")) > 2
 

@@ -13,7 +13,7 @@ from tests.documents import ROOT
 from tests.live.support import MESH, head, swim
 
 PLACE = "scenarios/calibration"
-DEFECT = 'defects = ["ONE_STEP_REFUTE"]'
+BUG = 'bugs = ["ONE_STEP_REFUTE"]'
 
 
 @pytest.fixture
@@ -47,11 +47,11 @@ def test_a_pair_by_its_name(simharness: Terminal, corpus: Path) -> None:
 
 
 def test_text_says_what_runs_first(simharness: Terminal, corpus: Path) -> None:
-    """Ruling K1: the first line names the defects; a table and the coverage follow; no page was asked for."""
+    """Ruling K1: the first line names the bugs; a table and the coverage follow; no page was asked for."""
     shortened(corpus, "n3_own_relay_stub", 5)
     said = simharness("swim", "calibrate", f"{PLACE}/n3_own_relay_stub.toml", "--no-html", "--out", "c", "--seed", "9")
     lines = said.out.splitlines()
-    assert lines[0].startswith("defects switched on: CHANGE_RESTARTS_ROUND, COMBINED_PIGGYBACK, ")
+    assert lines[0].startswith("bugs switched on: CHANGE_RESTARTS_ROUND, COMBINED_PIGGYBACK, ")
     assert lines[1] == "pair         n3_own_relay_stub against vastai-N3-stub  seed 9"
     assert any(line.startswith("coverage     ") for line in lines)
     assert not simharness.directory.joinpath("c/report.html").exists()
@@ -147,7 +147,7 @@ def test_without_plotly_the_extra_is_named(simharness: Terminal, corpus: Path, m
 @pytest.mark.slow
 def test_live_pairs(simharness: Terminal) -> None:
     """The shape of the JSON; each seed has a bundle of either kind; how far it is goes to standard error."""
-    text = "".join([head(500).replace("25_000_000", "100_000_000"), swim("a", more=DEFECT), swim("b"), MESH])
+    text = "".join([head(500).replace("25_000_000", "100_000_000"), swim("a", more=BUG), swim("b"), MESH])
     simharness.directory.joinpath("x.toml").write_text(
         text.replace("150_000_000", "200_000_000").replace("suspicion_timeout_ns = 500", "suspicion_timeout_ns = 800"),
         "utf-8",

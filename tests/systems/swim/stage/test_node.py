@@ -192,7 +192,7 @@ def test_lost_farewell_is_made_good_by_detection() -> None:
 
 @pytest.mark.parametrize(("profile", "verdict"), [("current", "Pass"), ("deployed", "Fail")])
 def test_false_death_does_not_erase_the_name(profile: str, verdict: str) -> None:
-    """A cut makes everybody think the stage dead; after it the name is back, except under the defect B6 of the deployed."""
+    """A cut makes everybody think the stage dead; after it the name is back, except under the bug B6 of the deployed."""
     cut_ns = 30 * S
     run = trio(
         90 * S,

@@ -1,4 +1,4 @@
-"""The invariants over runs of production: honest ones pass whatever happens to them, defects fail what they should."""
+"""The invariants over runs of production: honest ones pass whatever happens to them, bugs fail what they should."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -177,18 +177,18 @@ def test_a_job_that_diverges_is_not_blamed(strategy: str) -> None:
     assert watched.failed() == {}
 
 
-# --- defects ---------------------------------------------------------------------------------------------------------
+# --- bugs ---------------------------------------------------------------------------------------------------------
 
 
-def caught(defect: str, strategy: str, seeds: range = range(12), **fields: Any) -> list[str]:
+def caught(bug: str, strategy: str, seeds: range = range(12), **fields: Any) -> list[str]:
     """The invariants that fail at the first seed where any does; guards are off."""
     slow = {"REPORT_PLANNED", "MARK_ALL_CONSUMED"}
     for seed in seeds:
-        more: dict[str, Any] = {"allow_even": True, "guards": False, "defects": [defect], "strategy": strategy}
+        more: dict[str, Any] = {"allow_even": True, "guards": False, "bugs": [bug], "strategy": strategy}
         watched = Watched(4, seed, **(more | fields))
         draw = random.Random(seed)  # noqa: S311  # repeatable, no secret
         watched.plan(*storm(draw, watched.config.workers, watched.config.hub, 500))
-        if defect in slow:
+        if bug in slow:
             watched.processes["w01"].slow(2000)  # type: ignore[union-attr]
         watched.run(900 * MS)
         found = watched.failed()
@@ -199,7 +199,7 @@ def caught(defect: str, strategy: str, seeds: range = range(12), **fields: Any) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("defect", "strategy", "fields", "alone"),
+    ("bug", "strategy", "fields", "alone"),
     [
         ("UNWEIGHTED_MEAN", "ring", {}, I1),
         ("UNWEIGHTED_MEAN", "ps", {}, I1),
@@ -217,11 +217,11 @@ def caught(defect: str, strategy: str, seeds: range = range(12), **fields: Any) 
         ("NO_INCARNATION_CHECK", "ps", {}, I6),
     ],
 )
-def test_each_invariant_has_defects_that_it_alone_sees(
-    defect: str, strategy: str, fields: dict[str, Any], alone: str
+def test_each_invariant_has_bugs_that_it_alone_sees(
+    bug: str, strategy: str, fields: dict[str, Any], alone: str
 ) -> None:
     """Section 18: without I1 to I6, one by one, these would go unseen; none of them sets off another alarm."""
-    assert caught(defect, strategy, **fields) == [alone]
+    assert caught(bug, strategy, **fields) == [alone]
 
 
 # --- checkers can fail -----------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""`simharness training`: scenarios with and without defects, the report from a file, cross-check, findings."""
+"""`simharness training`: scenarios with and without bugs, the report from a file, cross-check, findings."""
 
 import subprocess
 import sys
@@ -21,7 +21,7 @@ DDP = str(ROOT / "tests/systems/training/report/data/ddp.json")
 
 
 def test_scenarios(simharness: Terminal) -> None:
-    """A clean run passes; with a defect the first line names it, the exit code is 1, and the run says when it broke."""
+    """A clean run passes; with a bug the first line names it, the exit code is 1, and the run says when it broke."""
     said = simharness("training", "scenarios", OWN)
     assert said.code == 0
     heading, line = said.out.splitlines()
@@ -30,7 +30,7 @@ def test_scenarios(simharness: Terminal) -> None:
     assert said.err.splitlines() == [OWN], "who waits in a pipe sees what runs"
     said = simharness("training", "scenarios", "--bug", "unweighted_mean", SERVER, "--bug", "UNWEIGHTED_MEAN")
     assert said.code == 1
-    assert said.out.splitlines()[0] == "defects switched on: UNWEIGHTED_MEAN"
+    assert said.out.splitlines()[0] == "bugs switched on: UNWEIGHTED_MEAN"
     assert "broke at step 2, 0.0" in said.out
     assert "at hub: train_update_matches_reference" in said.out
 

@@ -35,7 +35,7 @@ Demonstration = Callable[[KindRegistry, bool], Shown]
 def even_shards(kinds: KindRegistry, on: bool) -> Shown:  # the one switch of every demonstration
     """Judge the unweighted mean on shards of one size, or on uneven ones."""
     sizes = "[12, 12, 12, 12]" if on else "[9, 15, 21, 12]"
-    lines = [f"shard_sizes = {sizes}", "allow_even = true", 'defects = ["UNWEIGHTED_MEAN"]', "guards = false"]
+    lines = [f"shard_sizes = {sizes}", "allow_even = true", 'bugs = ["UNWEIGHTED_MEAN"]', "guards = false"]
     found = {
         strategy: [verdict.outcome for verdict in _played(kinds, strategy, lines).verdicts] for strategy in STRATEGIES
     }
@@ -56,7 +56,7 @@ def coarse_tolerance(kinds: KindRegistry, on: bool) -> Shown:
 
 def needless_rollback(kinds: KindRegistry, on: bool) -> Shown:
     """Let a hub go back to the oldest state that it is offered, and ask the invariants with and without the justification."""
-    lines = ['defects = ["EAGER_ROLLBACK"]', "guards = false", "checkpoint_every = 30"]
+    lines = ['bugs = ["EAGER_ROLLBACK"]', "guards = false", "checkpoint_every = 30"]
     faults = [(350, "peer_kill", "w0"), (380, "peer_resurrect", "w0")]
     played = _played(kinds, "ring", lines, faults)
     others = [verdict for verdict in played.verdicts if verdict.kind != "train_step_order"]
@@ -118,7 +118,7 @@ def recent_commits(kinds: KindRegistry, on: bool) -> Shown:
 
 def state_zero(kinds: KindRegistry, on: bool) -> Shown:
     """Kill everybody before the first checkpoint, with and without state 0 as a thing to go back to."""
-    lines = ["checkpoint_every = 50", "guards = false", *(['defects = ["STATE0_LOST"]'] if on else [])]
+    lines = ["checkpoint_every = 50", "guards = false", *(['bugs = ["STATE0_LOST"]'] if on else [])]
     played = _played(kinds, "ring", lines, [*_kills(105), *_returns(155)])
     back_ns = max(mutation.at_ns for mutation in played.scenario.mutations)
     after = sum(record.event["kind"] == "TrainCommit" for record in _events(played) if record.virtual_time_ns > back_ns)

@@ -19,7 +19,7 @@ from simharness.systems.training.report.report_schema import (
     Run,
     SweepRow,
 )
-from simharness.systems.training.report.runner import File, defective, invisible, run_file
+from simharness.systems.training.report.runner import File, bug_settings, invisible, run_file
 from tests.documents import ROOT
 
 KINDS = Kinds()
@@ -34,12 +34,12 @@ def file(name: str) -> File:
 
 
 @cache
-def run(name: str, *defects: str) -> Run:
-    return run_file(file(name), KINDS, defective(*defects) if defects else None)
+def run(name: str, *bugs: str) -> Run:
+    return run_file(file(name), KINDS, bug_settings(*bugs) if bugs else None)
 
 
-def pair(name: str, *defects: str, ring: str = "") -> Pair:
-    return Pair(name=name, ring=run(ring or name, *defects), ps=run(f"{name}_ps", *defects))
+def pair(name: str, *bugs: str, ring: str = "") -> Pair:
+    return Pair(name=name, ring=run(ring or name, *bugs), ps=run(f"{name}_ps", *bugs))
 
 
 @cache

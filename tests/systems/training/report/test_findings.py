@@ -5,7 +5,7 @@ import pytest
 
 from simharness.registry import Kinds
 from simharness.systems.training.commands.training import FINDINGS, all_findings
-from simharness.systems.training.config import TrainingDefect
+from simharness.systems.training.config import TrainingBug
 from simharness.systems.training.report.page import RELATED_ISSUES
 from simharness.systems.training.report.report_schema import Finding
 from tests.systems.training.report.demonstrations import DEMONSTRATIONS
@@ -40,7 +40,7 @@ def test_those_that_would_have_misled_come_first() -> None:
     assert {"suite", "analysis", "checker", "protocol"} <= {finding.about for finding in found}
 
 
-def test_known_bugs_name_our_defects() -> None:
-    """What was met elsewhere is answered by defects that exist."""
-    for _, _, defects in RELATED_ISSUES:
-        assert all(defect in TrainingDefect.__members__ for defect in defects.split())
+def test_known_bugs_name_our_bugs() -> None:
+    """What was met elsewhere is answered by bugs that exist."""
+    for _, _, bugs in RELATED_ISSUES:
+        assert all(bug in TrainingBug.__members__ for bug in bugs.split())

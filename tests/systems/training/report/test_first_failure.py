@@ -21,7 +21,7 @@ from simharness.systems.training.commands import sweep as training_sweep
 from simharness.systems.training.commands.sweep import timeline
 from simharness.systems.training.events import TrainView
 from simharness.systems.training.parameter_server import ServerHub
-from simharness.systems.training.planted_bugs import BUGS, TrainingBug, tries_of
+from simharness.systems.training.planted_bugs import BUGS, PlantedTrainingBug, tries_of
 from simharness.systems.training.report.first_failure import WAY_ON, aborted, first_break, stopped, way_on
 from simharness.systems.training.report.report_schema import Abort
 from simharness.systems.training.report.runner import run_file
@@ -54,7 +54,7 @@ def turned(played: Run) -> dict[int, tuple[int, int | None]]:
     return found
 
 
-def failing(bug: TrainingBug) -> tuple[Run, tuple[Verdict, ...]]:
+def failing(bug: PlantedTrainingBug) -> tuple[Run, tuple[Verdict, ...]]:
     """Return the first run of a search in which anything fails, and its verdicts."""
     for scenario in tries_of(bug, bug.budget):
         played = simulate(scenario, KINDS)
@@ -64,14 +64,14 @@ def failing(bug: TrainingBug) -> tuple[Run, tuple[Verdict, ...]]:
     raise AssertionError(bug)
 
 
-def shown(bug: TrainingBug) -> Any:
+def shown(bug: PlantedTrainingBug) -> Any:
     """Return a planted bug as a parameter. The first one is fast."""
     return pytest.param(bug, id=f"{bug.name}-{bug.strategy}", marks=[] if bug is BUGS[0] else [pytest.mark.slow])
 
 
 @pytest.mark.parametrize("bug", [shown(bug) for bug in BUGS if not bug.guards])
 @pytest.mark.slow
-def test_it_broke_when_a_fold_turned(bug: TrainingBug) -> None:
+def test_it_broke_when_a_fold_turned(bug: PlantedTrainingBug) -> None:
     """For every planted bug: a verdict's record is the one with which its fold turned to Fail, the headline's the earliest."""
     played, verdicts = failing(bug)
     events = played.ordered.events
@@ -126,7 +126,7 @@ def test_a_part_of_an_earlier_step_breaks_the_later_one(monkeypatch: pytest.Monk
 
 def guarded(*, guards: bool = True) -> Scenario:
     """A job whose chunks lose their tail: the guard of production stops it when it sees so."""
-    mix = Mix(kinds=("kill",), workers=(3,), table={"defects": ["CHUNK_TAIL_LOST"], "guards": guards})
+    mix = Mix(kinds=("kill",), workers=(3,), table={"bugs": ["CHUNK_TAIL_LOST"], "guards": guards})
     return scenario_of(CASE, mix)
 
 

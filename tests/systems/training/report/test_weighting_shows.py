@@ -56,7 +56,7 @@ def test_verdicts_follow_what_shows(strategy: str, table: dict[str, Any], worker
     assert bool(group_rules(config, workers)) == (not shown_by)
     assert outcomes(table, workers)[0] == ("Pass" if shown_by else "Inconclusive")
     names = WEIGHTINGS if "micro_batch_size" in table else WEIGHTINGS[:-1]
-    failing = [name for name in names if "Fail" in outcomes(table | {"defects": [name], "guards": False}, workers)]
+    failing = [name for name in names if "Fail" in outcomes(table | {"bugs": [name], "guards": False}, workers)]
     assert failing == shown_by.split()
 
 
@@ -75,9 +75,9 @@ def test_a_job_that_may_miss_a_worker_is_accepted(table: dict[str, Any], link: L
     """All batches are full and of one size, but a step may lack one: then a wrong divisor shows, without any mutation."""
     table = {"shard_sizes": [8, 8, 8], "batch_size": 4, "compute_ns_per_sample": NS_PER_MS, "guards": False, **table}
 
-    def outcome(defects: list[str]) -> str:
-        job = training_job(table | {"defects": defects}, workers=3, duration_ns=duration_ms * NS_PER_MS, link=link)
+    def outcome(bugs: list[str]) -> str:
+        job = training_job(table | {"bugs": bugs}, workers=3, duration_ns=duration_ms * NS_PER_MS, link=link)
         assert not group_rules(job.peers[0].kind_config, 3)
         return simulate(msgspec.structs.replace(job, assertions=SIX_INVARIANTS), KINDS).verdicts[0].outcome
 
-    assert [outcome(defects) for defects in ([], ["OLD_DIVISOR"], ["PLANNED_DIVISOR"])] == ["Pass", "Fail", "Fail"]
+    assert [outcome(bugs) for bugs in ([], ["OLD_DIVISOR"], ["PLANNED_DIVISOR"])] == ["Pass", "Fail", "Fail"]

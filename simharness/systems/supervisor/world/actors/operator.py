@@ -80,7 +80,7 @@ class Operator:
                 return False
             batch = self._answer(state, question, resubmit=True)
         else:
-            wish = command(state, cast("Command", what), self._world.now, self._world.defects)
+            wish = command(state, cast("Command", what), self._world.now, self._world.bugs)
             batch = () if isinstance(wish, Refusal) else wish
         if not batch:
             return False
@@ -117,14 +117,14 @@ class Operator:
             weights["release"] = _RELEASE_WHILE_CEASING
         possible = self._commands(state)
         chosen = weighted(stream, [_NOTHING, *[(name, weights[name]) for name in possible]])
-        wish = command(state, chosen, self._world.now, self._world.defects) if chosen in possible else ()
+        wish = command(state, chosen, self._world.now, self._world.bugs) if chosen in possible else ()
         return () if isinstance(wish, Refusal) else wish
 
     def _commands(self, state: State) -> list[Command]:
         """Return the commands that are legal; the same record is not judged twice, for no rule of theirs asks the time."""
         if state is not self._judged:
-            now, defects = self._world.now, self._world.defects
-            self._possible = [name for name in COMMANDS if not isinstance(command(state, name, now, defects), Refusal)]
+            now, bugs = self._world.now, self._world.bugs
+            self._possible = [name for name in COMMANDS if not isinstance(command(state, name, now, bugs), Refusal)]
             self._judged = state
         return self._possible
 
@@ -147,7 +147,7 @@ class Operator:
                 wanted = "moot" if state.objs[subject].verified else "confirmed_gone" if gone else "checked"
         choices: tuple[ev.Answer, ...] = (wanted, "moot")
         for attempt in choices:
-            given = answer(state, question.id, attempt, world.now, world.defects)
+            given = answer(state, question.id, attempt, world.now, world.bugs)
             if not isinstance(given, Refusal):
                 return given
             if wanted == "confirmed_gone":

@@ -22,7 +22,7 @@ def pruner(state: WorldState) -> "Body":
     yield effects.Sleep(until_ns=state.now + after_ns)
     while True:
         try:
-            done = yield from prune(state.spec.job, state.defects)
+            done = yield from prune(state.spec.job, state.bugs)
         except RecordCorrupt:
             return
         if done:

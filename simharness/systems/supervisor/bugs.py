@@ -3,7 +3,7 @@
 from typing import Final
 
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import SECOND, SupervisorDefect
+from simharness.systems.supervisor.config import SECOND, SupervisorBug
 from simharness.systems.supervisor.decisions import Commit, Decision, Send
 from simharness.systems.supervisor.effects import Open, Stop
 from simharness.systems.supervisor.state import Attempt, Obj, Submission
@@ -14,7 +14,7 @@ _RESEND_AFTER_NS: Final = 20 * SECOND
 
 def open_in_cleanup(look: Look) -> Decision | None:
     """Open the canonical object although the job is over."""
-    if SupervisorDefect.OPEN_IGNORES_CANCEL not in look.defects or look.s.current is None:
+    if SupervisorBug.OPEN_IGNORES_CANCEL not in look.bugs or look.s.current is None:
         return None
     canon = look.s.current.canon
     view = None if canon is None else look.view(canon)
@@ -25,7 +25,7 @@ def open_in_cleanup(look: Look) -> Decision | None:
 
 def resends_start(look: Look, attempt: Attempt) -> bool:
     """Tell whether a Start without an answer is sent again."""
-    if SupervisorDefect.RESEND_START not in look.defects:
+    if SupervisorBug.RESEND_START not in look.bugs:
         return False
     ago = look.since("start", f"{attempt.n}/{attempt.a}")
     waited = look.now - (attempt.deadline - look.timing.start_wait_ns) if ago is None else ago
@@ -34,7 +34,7 @@ def resends_start(look: Look, attempt: Attempt) -> bool:
 
 def local_choice(look: Look, sub: Submission, seen: list[Obj]) -> Decision | None:
     """Prefer the own object, and stop the others before the choice is recorded."""
-    if SupervisorDefect.LOCAL_CHOICE not in look.defects:
+    if SupervisorBug.LOCAL_CHOICE not in look.bugs:
         return None
     chosen = next((o for o in seen if sub.attempts[o.a - 1].by == look.me), min(seen, key=lambda o: o.a))
     for o in seen:
@@ -45,20 +45,20 @@ def local_choice(look: Look, sub: Submission, seen: list[Obj]) -> Decision | Non
 
 def second_choice(look: Look, sub: Submission) -> Decision | None:
     """Give up the canonical object when a duplicate appears."""
-    if not look.defects or sub.canon is None or sub.over:
+    if not look.bugs or sub.canon is None or sub.over:
         return None
     canon = look.s.objs[sub.canon]
     seen = [o for o in look.s.objs.values() if o.n == sub.n and o.role == "seen"]
-    if SupervisorDefect.RETIRE_CANONICAL in look.defects and seen and canon.role == "canonical":
+    if SupervisorBug.RETIRE_CANONICAL in look.bugs and seen and canon.role == "canonical":
         return Commit(tuple(ev.ObjectRetired(obj=o.obj, at=look.now) for o in (canon, *seen[:-1])))
     newer = [o for o in seen if o.a > canon.a]
-    if SupervisorDefect.RECHOOSE_CANONICAL in look.defects and newer and not sub.open_authorised:
+    if SupervisorBug.RECHOOSE_CANONICAL in look.bugs and newer and not sub.open_authorised:
         return Commit((ev.ObjectChosen(n=sub.n, obj=newer[-1].obj),))
     return None
 
 
 def early_stop(look: Look, canon: Obj) -> Decision | None:
     """Stop an object on a lost node before this is recorded."""
-    if SupervisorDefect.STOP_BEFORE_FENCE in look.defects and look.due("stop", canon.obj, look.timing.stop_retry_ns):
+    if SupervisorBug.STOP_BEFORE_FENCE in look.bugs and look.due("stop", canon.obj, look.timing.stop_retry_ns):
         return Send(Stop(obj=canon.obj, version=look.s.version))
     return None

@@ -1,6 +1,7 @@
-"""Six classic bugs in Raft implementations. Each one replaces one method of `Raft`. `planted_bug` in a scenario selects one."""
+"""Six classic bugs in Raft implementations. Each one replaces one method of `Raft`. `bugs` in a scenario switches them on."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from enum import StrEnum, auto
 from typing import Final
 
 from simharness.systems.raft.log import Ballot
@@ -64,12 +65,28 @@ class SnapshotWithoutTerm(Raft):
         return 0
 
 
-FAULTY: Final = {
-    "vote_not_saved": VoteNotSaved,
-    "old_term_committed": OldTermCommitted,
-    "stale_append_truncates": StaleAppendTruncates,
-    "election_timer_not_reset": ElectionTimerNotReset,
-    "lease_outlives_pause": LeaseOutlivesPause,
-    "snapshot_without_term": SnapshotWithoutTerm,
+class Bug(StrEnum):
+    """The names of the bugs in scenario files."""
+
+    VOTE_NOT_SAVED = auto()
+    OLD_TERM_COMMITTED = auto()
+    STALE_APPEND_TRUNCATES = auto()
+    ELECTION_TIMER_NOT_RESET = auto()
+    LEASE_OUTLIVES_PAUSE = auto()
+    SNAPSHOT_WITHOUT_TERM = auto()
+
+
+BUG_CLASSES: Final = {
+    Bug.VOTE_NOT_SAVED: VoteNotSaved,
+    Bug.OLD_TERM_COMMITTED: OldTermCommitted,
+    Bug.STALE_APPEND_TRUNCATES: StaleAppendTruncates,
+    Bug.ELECTION_TIMER_NOT_RESET: ElectionTimerNotReset,
+    Bug.LEASE_OUTLIVES_PAUSE: LeaseOutlivesPause,
+    Bug.SNAPSHOT_WITHOUT_TERM: SnapshotWithoutTerm,
 }
-"""Planted bug to the algorithm that contains it."""
+
+
+def with_bugs(bugs: Collection[str]) -> type[Raft]:
+    """Return the algorithm with these bugs in it."""
+    bases = tuple([faulty for bug, faulty in BUG_CLASSES.items() if bug in bugs])
+    return type("RaftWithBugs", bases, {}) if bases else Raft

@@ -9,7 +9,7 @@ import pytest
 import simharness.systems.supervisor as package
 from simharness.systems.supervisor import checkpoint, operator_commands, process, record_transitions
 from simharness.systems.supervisor.backend import Adapter
-from simharness.systems.supervisor.config import NO_DEFECTS, SupervisorDefect
+from simharness.systems.supervisor.config import NO_BUGS, SupervisorBug
 from simharness.systems.supervisor.decide import next_step
 from simharness.systems.supervisor.planted_bugs import BUGS
 from simharness.systems.supervisor.store.files import FileStore
@@ -20,12 +20,12 @@ SOURCES = {path.name: path.read_text("utf-8") for path in sorted([*FOLDER.glob("
 CODE = "".join(text for name, text in SOURCES.items() if name != "config.py")
 
 
-@pytest.mark.parametrize("defect", list(SupervisorDefect))
-def test_each_is_read_and_named(defect: SupervisorDefect) -> None:
+@pytest.mark.parametrize("bug", list(SupervisorBug))
+def test_each_is_read_and_named(bug: SupervisorBug) -> None:
     """Each planted bug is asked for in the code, and the table says which rule it reverts."""
-    assert defect.value == defect.name
-    assert re.search(rf"SupervisorDefect\.{defect.name}\b", CODE)
-    assert re.search(r"\(R\d+", next(bug.breaks for bug in BUGS if bug.name == defect.name))
+    assert bug.value == bug.name
+    assert re.search(rf"SupervisorBug\.{bug.name}\b", CODE)
+    assert re.search(r"\(R\d+", next(planted.breaks for planted in BUGS if planted.name == bug.name))
 
 
 @pytest.mark.parametrize(
@@ -44,6 +44,6 @@ def test_each_is_read_and_named(defect: SupervisorDefect) -> None:
     ],
 )
 def test_off_by_default(reader: object) -> None:
-    """Everything that can revert a rule takes the set of defects explicitly, and it is empty unless given."""
+    """Everything that can revert a rule takes the set of bugs explicitly, and it is empty unless given."""
     assert callable(reader)
-    assert inspect.signature(reader).parameters["defects"].default == NO_DEFECTS == frozenset()
+    assert inspect.signature(reader).parameters["bugs"].default == NO_BUGS == frozenset()

@@ -6,7 +6,7 @@ from functools import lru_cache
 from itertools import count
 from typing import Any, Final, TypeVar, cast
 
-from simharness.systems.swim.config import Defect
+from simharness.systems.swim.config import Bug
 from simharness.systems.swim.diagnostics import Event
 from simharness.systems.swim.dissemination import UNBOUNDED
 from simharness.systems.swim.ids import NodeId
@@ -381,53 +381,53 @@ class RestartAsksNobody(SwimNode):
 
 # --- the choice -------------------------------------------------------------------------------------------------------
 
-_FAULTY: Final[Mapping[Defect, tuple[type, ...]]] = {
-    Defect.REFUTE_STALE_CLAIM: (RefuteStaleClaim,),
-    Defect.ONE_STEP_REFUTE: (OneStepRefute,),
-    Defect.HEARSAY_OVER_EVIDENCE: (HearsayOverEvidence,),
-    Defect.DEATH_RUMOUR_BELIEVED: (DeathRumourBelieved,),
-    Defect.CLAIM_SURVIVES_ACK: (ClaimSurvivesAck,),
-    Defect.TIMER_SURVIVES_REFUTATION: (TimerSurvivesRefutation, DeadWithoutAsking, SignOfLifeIgnored),
-    Defect.DEAD_WITHOUT_ASKING: (DeadWithoutAsking, SignOfLifeIgnored),
-    Defect.SIGN_OF_LIFE_IGNORED: (SignOfLifeIgnored,),
-    Defect.PAUSE_RESTARTS_SUSPICIONS: (PauseRestartsSuspicions,),
-    Defect.TIMER_SURVIVES_PAUSE: (TimerSurvivesPause,),
-    Defect.TIMER_SURVIVES_ACK: (TimerSurvivesAck,),
-    Defect.OLD_PROBE_ACCUSES: (OldProbeAccuses,),
-    Defect.DEMAND_QUEUE_STUCK: (DemandQueueStuck,),
-    Defect.CHANGE_RESTARTS_ROUND: (ChangeRestartsRound,),
-    Defect.FALSE_DEATH_ERASES_NAMES: (FalseDeathErasesNames,),
-    Defect.PROBE_KEY_SHARED: (ProbeKeyShared, FixedTable),
-    Defect.COMBINED_PIGGYBACK: (CombinedPiggyback,),
-    Defect.ACK_DISPATCHED_AS_PING: (AckDispatchedAsPing,),
-    Defect.UNORDERED_MEMBERS: (UnorderedMembers,),
-    Defect.OWN_PAUSE_COUNTED: (OwnPauseCounted,),
-    Defect.REPROBE_SPREADS_DEATH: (ReprobeSpreadsDeath, NoClaimsForDead),
-    Defect.NAME_DIES_WITH_ONE_OWNER: (NameDiesWithOneOwner,),
-    Defect.RESTART_LEAVES_AGAIN: (RestartLeavesAgain,),
-    Defect.RESTART_ASKS_NOBODY: (RestartAsksNobody,),
-    Defect.FAILED_SEND_SPENDS_GOSSIP: (FailedSendSpendsGossip,),
+_BUG_CLASSES: Final[Mapping[Bug, tuple[type, ...]]] = {
+    Bug.REFUTE_STALE_CLAIM: (RefuteStaleClaim,),
+    Bug.ONE_STEP_REFUTE: (OneStepRefute,),
+    Bug.HEARSAY_OVER_EVIDENCE: (HearsayOverEvidence,),
+    Bug.DEATH_RUMOUR_BELIEVED: (DeathRumourBelieved,),
+    Bug.CLAIM_SURVIVES_ACK: (ClaimSurvivesAck,),
+    Bug.TIMER_SURVIVES_REFUTATION: (TimerSurvivesRefutation, DeadWithoutAsking, SignOfLifeIgnored),
+    Bug.DEAD_WITHOUT_ASKING: (DeadWithoutAsking, SignOfLifeIgnored),
+    Bug.SIGN_OF_LIFE_IGNORED: (SignOfLifeIgnored,),
+    Bug.PAUSE_RESTARTS_SUSPICIONS: (PauseRestartsSuspicions,),
+    Bug.TIMER_SURVIVES_PAUSE: (TimerSurvivesPause,),
+    Bug.TIMER_SURVIVES_ACK: (TimerSurvivesAck,),
+    Bug.OLD_PROBE_ACCUSES: (OldProbeAccuses,),
+    Bug.DEMAND_QUEUE_STUCK: (DemandQueueStuck,),
+    Bug.CHANGE_RESTARTS_ROUND: (ChangeRestartsRound,),
+    Bug.FALSE_DEATH_ERASES_NAMES: (FalseDeathErasesNames,),
+    Bug.PROBE_KEY_SHARED: (ProbeKeyShared, FixedTable),
+    Bug.COMBINED_PIGGYBACK: (CombinedPiggyback,),
+    Bug.ACK_DISPATCHED_AS_PING: (AckDispatchedAsPing,),
+    Bug.UNORDERED_MEMBERS: (UnorderedMembers,),
+    Bug.OWN_PAUSE_COUNTED: (OwnPauseCounted,),
+    Bug.REPROBE_SPREADS_DEATH: (ReprobeSpreadsDeath, NoClaimsForDead),
+    Bug.NAME_DIES_WITH_ONE_OWNER: (NameDiesWithOneOwner,),
+    Bug.RESTART_LEAVES_AGAIN: (RestartLeavesAgain,),
+    Bug.RESTART_ASKS_NOBODY: (RestartAsksNobody,),
+    Bug.FAILED_SEND_SPENDS_GOSSIP: (FailedSendSpendsGossip,),
 }
-"""Defect to the classes that contain it."""
+"""Bug to the classes that contain it."""
 
 
-def description(defect: Defect) -> str:
-    """Return what a defect does wrong: the first sentence of the docstring of its class."""
-    text = (_FAULTY[defect][0].__doc__ or "").partition(".")[0]
+def description(bug: Bug) -> str:
+    """Return what a bug does wrong: the first sentence of the docstring of its class."""
+    text = (_BUG_CLASSES[bug][0].__doc__ or "").partition(".")[0]
     return text[:1].lower() + text[1:]
 
 
-def with_defects(part: type[_Part], defects: frozenset[Defect]) -> type[_Part]:
-    """Return the class of a part with the methods of these defects; the class itself if none concerns it."""
-    bases = [faulty for defect in Defect if defect in defects for faulty in _FAULTY.get(defect, ())]
+def with_bugs(part: type[_Part], bugs: frozenset[Bug]) -> type[_Part]:
+    """Return the class of a part with the methods of these bugs; the class itself if none concerns it."""
+    bases = [faulty for bug in Bug if bug in bugs for faulty in _BUG_CLASSES.get(bug, ())]
     bases = [faulty for faulty in dict.fromkeys(bases) if issubclass(faulty, part)]
     return cast("type[_Part]", type(part.__name__, (*bases, part), {"__slots__": ()})) if bases else part
 
 
 @lru_cache(maxsize=64)
-def node_class(defects: frozenset[Defect]) -> type[SwimNode]:
-    """Return the class of nodes with these defects."""
-    if not defects:
+def node_class(bugs: frozenset[Bug]) -> type[SwimNode]:
+    """Return the class of nodes with these bugs."""
+    if not bugs:
         return SwimNode
-    parts = Parts._make(with_defects(part, defects) for part in SwimNode.parts)
-    return type("SwimNode", (with_defects(SwimNode, defects),), {"parts": parts})
+    parts = Parts._make(with_bugs(part, bugs) for part in SwimNode.parts)
+    return type("SwimNode", (with_bugs(SwimNode, bugs),), {"parts": parts})

@@ -1,4 +1,4 @@
-"""Each defect, on and off, on the smallest feed that shows it.
+"""Each bug, on and off, on the smallest feed that shows it.
 
 The others: `test_unverified_suspicions` (HEARSAY_OVER_EVIDENCE), `test_names` (COMBINED_PIGGYBACK, FALSE_DEATH_ERASES_NAMES),
 `test_members` (UNORDERED_MEMBERS).
@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.systems.swim.config import Defect
+from simharness.systems.swim.config import Bug
 from simharness.systems.swim.diagnostics import ProbeAcked, ProbeTimedOut, Transition
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.members import MemberState
@@ -21,14 +21,14 @@ from tests.systems.swim.driver import TICK, ack_of, alone, events, next_ping, ru
 ALIVE, SUSPECT, DEAD = MemberState
 
 
-def with_defect(defect: Defect, *, on: bool, **changes: Any) -> SwimNode:
-    return alone(**{"defects": frozenset({defect}) if on else frozenset(), **changes})
+def with_bug(bug: Bug, *, on: bool, **changes: Any) -> SwimNode:
+    return alone(**{"bugs": frozenset({bug}) if on else frozenset(), **changes})
 
 
 @pytest.mark.parametrize(("on", "incarnation"), [(True, 50), (False, 1)])
 def test_refute_stale_claim(on: bool, incarnation: int) -> None:
     """B1, shape R0: fifty copies of one stale claim raise the incarnation fifty times, or once; a current one then counts."""
-    node = with_defect(Defect.REFUTE_STALE_CLAIM, on=on)
+    node = with_bug(Bug.REFUTE_STALE_CLAIM, on=on)
     for _ in range(50):
         node.handle(rumour(("a", SUSPECT, 0)), 0)
     assert node.members.self_incarnation == incarnation
@@ -39,7 +39,7 @@ def test_refute_stale_claim(on: bool, incarnation: int) -> None:
 @pytest.mark.parametrize(("on", "incarnation"), [(True, 1), (False, 11)])
 def test_one_step_refute(on: bool, incarnation: int) -> None:
     """B5: a restarted node climbs one by one, or jumps above the claim."""
-    node = with_defect(Defect.ONE_STEP_REFUTE, on=on)
+    node = with_bug(Bug.ONE_STEP_REFUTE, on=on)
     node.handle(rumour(("a", DEAD, 10)), 0)
     assert node.members.self_incarnation == incarnation
 
@@ -47,7 +47,7 @@ def test_one_step_refute(on: bool, incarnation: int) -> None:
 @pytest.mark.parametrize("on", [True, False])
 def test_timer_survives_refutation(on: bool) -> None:
     """B4: the timer of a refuted suspicion ends the next one early, or dies with it."""
-    node = with_defect(Defect.TIMER_SURVIVES_REFUTATION, on=on, others="b", dead_reprobe_interval=0)
+    node = with_bug(Bug.TIMER_SURVIVES_REFUTATION, on=on, others="b", dead_reprobe_interval=0)
     run_ticks(node, 40)
     assert view(node, "b") == (SUSPECT, 0)  # timed since tick 16, for thirty ticks
     for claim in (("b", ALIVE, 1), ("b", SUSPECT, 1)):
@@ -93,7 +93,7 @@ def note(out: Any, since: dict[bytes, int], tick: int) -> None:
 @pytest.mark.parametrize("on", [True, False])
 def test_demand_queue_stuck(on: bool) -> None:
     """B7: a send that failed while a probe was open is forgotten for good, or probed one tick after it ends."""
-    node = with_defect(Defect.DEMAND_QUEUE_STUCK, on=on)
+    node = with_bug(Bug.DEMAND_QUEUE_STUCK, on=on)
     now, ping = next_ping(node)
     other = node_id("c") if ping.to == node_id("b") else node_id("b")
     assert sent(node.report_send_failure(other, now * TICK)) == []
@@ -106,7 +106,7 @@ def test_demand_queue_stuck(on: bool) -> None:
 @pytest.mark.parametrize(("on", "completed"), [(True, 1), (False, 0)])
 def test_probe_key_shared(on: bool, completed: int) -> None:
     """B8: the Ack of a relayed probe completes the relay's own probe of the same target too, or only what it answers."""
-    node = with_defect(Defect.PROBE_KEY_SHARED, on=on)
+    node = with_bug(Bug.PROBE_KEY_SHARED, on=on)
     now, own = next_ping(node)
     asker = node_id("c") if own.to == node_id("b") else node_id("b")
     ask = PingReq(sender=asker, target=own.to, sequence=own.message.sequence)
@@ -119,7 +119,7 @@ def test_probe_key_shared(on: bool, completed: int) -> None:
 @pytest.mark.parametrize("on", [True, False])
 def test_ack_dispatched_as_ping(on: bool) -> None:
     """S1: an Ack or a PingReq is answered like a Ping and completes nothing, or is what its tag says."""
-    node = with_defect(Defect.ACK_DISPATCHED_AS_PING, on=on)
+    node = with_bug(Bug.ACK_DISPATCHED_AS_PING, on=on)
     now, ping = next_ping(node)
     out = node.handle(ack_of(ping), now * TICK)
     assert len(events(out, ProbeAcked)) == (0 if on else 1)
@@ -132,7 +132,7 @@ def test_ack_dispatched_as_ping(on: bool) -> None:
 @pytest.mark.parametrize("phase", range(1, 7))
 def test_own_pause_counted(phase: int, on: bool, verdict: bool) -> None:
     """A node paused at any tick of an open probe judges nobody by it, and probes the same peer again at once."""
-    node = with_defect(Defect.OWN_PAUSE_COUNTED, on=on, others="b", dead_reprobe_interval=0)
+    node = with_bug(Bug.OWN_PAUSE_COUNTED, on=on, others="b", dead_reprobe_interval=0)
     now, ping = next_ping(node)
     run_ticks(node, phase - 1, now)
     resumed = now + phase - 1 + 200
@@ -153,13 +153,13 @@ def deaths(node: SwimNode, ticks: int, start: int, pause_every: int = 0) -> list
 
 
 @pytest.mark.parametrize(
-    ("defect", "dead_at"),
-    [(None, 39), (Defect.TIMER_SURVIVES_PAUSE, 37), (Defect.PAUSE_RESTARTS_SUSPICIONS, 66), ("OWN_PAUSE_COUNTED", 37)],
+    ("bug", "dead_at"),
+    [(None, 39), (Bug.TIMER_SURVIVES_PAUSE, 37), (Bug.PAUSE_RESTARTS_SUSPICIONS, 66), ("OWN_PAUSE_COUNTED", 37)],
 )
-def test_a_pause_repeats_the_last_question(defect: Defect | None, dead_at: int) -> None:
+def test_a_pause_repeats_the_last_question(bug: Bug | None, dead_at: int) -> None:
     """A suspicion since tick 7 ends at tick 37. A pause after the question of tick 34 makes the node ask again, no more."""
-    defects = frozenset() if defect is None else frozenset({Defect(defect)})
-    node = alone(defects=defects, others="b", dead_reprobe_interval=0, probe_interval=1_000)
+    bugs = frozenset() if bug is None else frozenset({Bug(bug)})
+    node = alone(bugs=bugs, others="b", dead_reprobe_interval=0, probe_interval=1_000)
     node.report_send_failure(node_id("b"), 0)
     run_ticks(node, 35)
     assert view(node, "b") == (SUSPECT, 0)
@@ -177,7 +177,7 @@ def test_pauses_do_not_keep_a_dead_peer_alive(pause_every: int) -> None:
 @pytest.mark.parametrize("on", [True, False])
 def test_timer_survives_ack(on: bool, relayed: bool) -> None:
     """A Suspect that has answered without a refutation is buried by the timer from before, or stays Suspect until a probe fails."""
-    node = with_defect(Defect.TIMER_SURVIVES_ACK, on=on, others="b", dead_reprobe_interval=0)
+    node = with_bug(Bug.TIMER_SURVIVES_ACK, on=on, others="b", dead_reprobe_interval=0)
     run_ticks(node, 16)
     assert view(node, "b") == (SUSPECT, 0)  # timed for thirty ticks
     for tick in range(17, 80):
@@ -195,7 +195,7 @@ def test_timer_survives_ack(on: bool, relayed: bool) -> None:
 @pytest.mark.parametrize("on", [True, False])
 def test_claim_survives_ack(on: bool) -> None:
     """What a peer has answered is believed once its last answer is old enough, or is settled."""
-    node = with_defect(Defect.CLAIM_SURVIVES_ACK, on=on, dead_reprobe_interval=0, probe_interval=1_000)
+    node = with_bug(Bug.CLAIM_SURVIVES_ACK, on=on, dead_reprobe_interval=0, probe_interval=1_000)
     node.handle(Ack(sender=node_id("b"), sequence=99), 0)
     node.handle(rumour(("b", SUSPECT, 0), sender="c"), 0)
     (ping,) = sent(node.tick(TICK), Ping)
