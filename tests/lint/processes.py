@@ -16,7 +16,7 @@ _CLOCKS: Final = ("now", "start")
 _STREAMS: Final = ("simharness.model.rng.", "simharness.model.xoshiro.")
 _DRAWS: Final = ("u64", "u32", "triple", "halves", "substream", "shared", "host_rng")
 _HOME_OF_DRAWS: Final = "simharness/systems/supervisor/world/schedule_source.py"
-_BUG_CLASS: Final = re.compile(r"(?:[A-Z]\w*)?Bug")
+_BUG_CLASS: Final = re.compile(r"(?!Planted)(?:[A-Z]\w*)?Bug")
 _SETS: Final = ("set", "frozenset")
 
 

@@ -1,8 +1,7 @@
 """Six classic bugs in Raft implementations. Each one replaces one method of `Raft`. `bugs` in a scenario switches them on."""
 
 from collections.abc import Collection, Sequence
-from enum import StrEnum, auto
-from typing import Final
+from typing import Final, Literal
 
 from simharness.systems.raft.log import Ballot
 from simharness.systems.raft.messages import Entry
@@ -65,24 +64,21 @@ class SnapshotWithoutTerm(Raft):
         return 0
 
 
-class Bug(StrEnum):
-    """The names of the bugs in scenario files."""
-
-    VOTE_NOT_SAVED = auto()
-    OLD_TERM_COMMITTED = auto()
-    STALE_APPEND_TRUNCATES = auto()
-    ELECTION_TIMER_NOT_RESET = auto()
-    LEASE_OUTLIVES_PAUSE = auto()
-    SNAPSHOT_WITHOUT_TERM = auto()
-
-
-BUG_CLASSES: Final = {
-    Bug.VOTE_NOT_SAVED: VoteNotSaved,
-    Bug.OLD_TERM_COMMITTED: OldTermCommitted,
-    Bug.STALE_APPEND_TRUNCATES: StaleAppendTruncates,
-    Bug.ELECTION_TIMER_NOT_RESET: ElectionTimerNotReset,
-    Bug.LEASE_OUTLIVES_PAUSE: LeaseOutlivesPause,
-    Bug.SNAPSHOT_WITHOUT_TERM: SnapshotWithoutTerm,
+Bug = Literal[
+    "vote_not_saved",
+    "old_term_committed",
+    "stale_append_truncates",
+    "election_timer_not_reset",
+    "lease_outlives_pause",
+    "snapshot_without_term",
+]
+BUG_CLASSES: Final[dict[Bug, type[Raft]]] = {
+    "vote_not_saved": VoteNotSaved,
+    "old_term_committed": OldTermCommitted,
+    "stale_append_truncates": StaleAppendTruncates,
+    "election_timer_not_reset": ElectionTimerNotReset,
+    "lease_outlives_pause": LeaseOutlivesPause,
+    "snapshot_without_term": SnapshotWithoutTerm,
 }
 
 

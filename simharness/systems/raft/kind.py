@@ -37,7 +37,7 @@ class RaftConfig(msgspec.Struct):
     """How long a client waits for the end of an operation."""
     pause_ns: _Positive = 200 * NS_PER_MS
     """The longest pause of a client between two operations."""
-    bugs: tuple[Bug, ...] = ()
+    bugs: list[Bug] = []
     """The planted bugs that are switched on."""
 
 

@@ -14,5 +14,7 @@ SYSTEM: Final = System(
         "raft_under_faults": f"{LIBRARY}/raft/test_raft.py:RaftUnderFaults",
     },
     bugs="simharness.systems.raft.planted_bugs:BUGS",
-    options={"bug": Option({"raft": "bugs", "raft_client": "bugs"}, "simharness.systems.raft.bugs:Bug", is_list=True)},
+    options={
+        "bug": Option({"raft": "bugs", "raft_client": "bugs"}, "simharness.systems.raft.bugs:BUG_CLASSES", is_list=True)
+    },
 )
