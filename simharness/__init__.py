@@ -102,6 +102,7 @@ if TYPE_CHECKING:
     from simharness.run import Run as Run
     from simharness.run import load as load
     from simharness.run import simulate as simulate
+    from simharness.scenario.kind_config import resolve_config as resolve_config
     from simharness.system import Command as Command
     from simharness.system import Option as Option
     from simharness.system import System as System

@@ -15,7 +15,8 @@ from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from simharness.scenario.merged_tables import ARRAYS, SCALARS, TABLES
 from simharness.scenario.schema import spec_of
-from simharness.systems.swim.config import ALIASES, FIELDS, Bug
+from simharness.systems.swim.config import Bug
+from simharness.systems.swim.kind import SwimTable
 from simharness.systems.training import kind_config as training
 from simharness.systems.training.config import TrainingBug
 from tests.checks.registered import ASSERTION_TYPES
@@ -88,5 +89,5 @@ def test_every_host_kind_is_described() -> None:
     kinds = Kinds()
     examples = [loads(example.text, kinds) for example in EXAMPLES if example.name.startswith("file ")]
     resolved = {field for scenario in examples for peer in scenario.peers for field in peer.kind_config}
-    fields = {*resolved, *FIELDS, *ALIASES, *training.FIELDS}
+    fields = {*resolved, *SwimTable.__struct_fields__, *training.TrainingTable.__struct_fields__}
     assert not {*fields, *Kinds().names(), *Bug.__members__, *TrainingBug.__members__} - words()

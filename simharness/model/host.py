@@ -2,7 +2,7 @@
 
 import json
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from inspect import iscoroutinefunction
 from typing import Any, NamedTuple, NoReturn, Protocol
 
@@ -178,6 +178,15 @@ class PeerFacts(msgspec.Struct, frozen=True, kw_only=True):
     tick_period_ns: int
     peer_ids: tuple[str, ...]
 
+    def undeclared_peers(self, config: Mapping[str, Any], field: str) -> list[tuple[str, str]]:
+        """Return the field and the rule for each id in the optional list `config[field]` that is no peer of the scenario."""
+        ids = enumerate(config.get(field, ()))
+        return [
+            (f"{field}[{index}]", f"{peer!r} is not a declared peer")
+            for index, peer in ids
+            if peer not in self.peer_ids
+        ]
+
 
 class ConfigError(NamedTuple):
     """One broken rule of a host kind: `field` is relative to the peer's table, such as `kind_config.names[0]`."""
@@ -199,6 +208,11 @@ class Validated(NamedTuple):
 
     config: dict[str, Any]
     complaints: tuple[ConfigError, ...] = ()
+
+    @classmethod
+    def of(cls, config: Mapping[str, Any], mistakes: Iterable[tuple[str, str]]) -> "Validated":
+        """Return the outcome for mistakes given as (field of `kind_config`, rule)."""
+        return cls(dict(config), tuple([ConfigError(f"kind_config.{field}", rule) for field, rule in mistakes]))
 
 
 class Clock:
@@ -271,11 +285,16 @@ class Kind(ABC):
     Config: type[msgspec.Struct] | None = None
     """The fields of `kind_config`, with their types and defaults. The loader reports every unknown key and wrong value.
 
-    `context.config` is a dictionary of all fields, without those that are None. Bound an integer with `Annotated[int,
-    msgspec.Meta(ge=1, le=9)]`. If `Config` is None, `validate` alone checks the table.
+    `context.config` is a dictionary of all fields, without those that are None. A field is an int, a bool, a str, a
+    Literal or StrEnum, a list, a dict, a Struct, or a union of these. Bound an integer with `Annotated[int, msgspec.Meta(ge=1,
+    le=9)]`; a `description` in `Meta` is shown with each error of the field.
+
+    If `Config` is None, `validate` alone checks the table.
     """
     initial_state: str = "ready"
     """The state of a peer whose table in the scenario names none."""
+    initial_states: tuple[str, ...] | None = None
+    """The states that a peer may start in. With None, any word is valid."""
     ticks: bool = True
     """Whether its hosts are ticked. With False a host needs no `tick` (ruling H5)."""
     uses_wall_clock: bool = False
@@ -309,7 +328,9 @@ class Kind(ABC):
         """Check the rules that `Config` cannot express, and return the resolved `kind_config`. By default there are none.
 
         With a `Config`, `config` has its fields, and the default in place of each missing or wrong value. Without one, it is
-        the table as written. The method must be pure and fast to import, because `simharness check` calls it.
+        the table as written. Name the other field in a rule between two: the rule is left out if that field is wrong itself.
+
+        The method must be pure and fast to import, because `simharness check` calls it.
         """
         del facts
         return Validated(dict(config))

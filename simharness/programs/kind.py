@@ -59,6 +59,7 @@ class ProgramKind(Kind):
     Config = ProgramConfig
     kind_tag = PROGRAM_KIND
     table = PROGRAM_KIND
+    initial_states = ("ready",)
     codec = PacketCodec()
     ticks = False
     always_rebuilt = True
@@ -85,13 +86,11 @@ class ProgramKind(Kind):
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check the names and paths in a `kind_config`, without importing the program."""
+        del facts
         if sys.platform not in _PLATFORMS:
             rule = f"programs run on Linux and macOS only, not on {sys.platform}. Use a Linux container or a virtual machine"
             return Validated({}, (ConfigError("kind", rule),))
-        complaints = [ConfigError(f"kind_config.{field}", rule) for field, rule in _mistakes(config)]
-        if facts.initial_state != "ready":
-            complaints.append(ConfigError("initial_state", 'a program starts "ready"'))
-        return Validated(dict(config), tuple(complaints))
+        return Validated.of(config, _mistakes(config))
 
     def new(self, context: HostContext) -> Host:
         """Build the host of one process. The process starts with `start`."""

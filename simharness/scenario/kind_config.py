@@ -1,48 +1,73 @@
 """Resolves the `kind_config` of a peer: the validator of scenario files reads the kind's `Config`, then the kind adds its rules."""
 
-from collections.abc import Mapping
+import re
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
 from functools import cache
-from types import UnionType
-from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Literal, TypeGuard, Union, get_args, get_origin
 
 import msgspec
 
 from simharness.model.host import ConfigError, Kind, PeerFacts, Validated
 from simharness.model.units import U63_MAX
-from simharness.scenario.error_text import key_shown
+from simharness.scenario.error_text import key_shown, type_word
 from simharness.scenario.schema import Check, Field, Spec, array, choice, integer, of_type, read
 
 _table: Final = of_type(dict)
+_NO_META: Final = msgspec.Meta()
 
 
 def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Validated:
-    """Return a `kind_config` with all defaults, or every mistake in it."""
-    if kind.Config is None:
-        return kind.validate(raw, facts)
-    spec = _spec(kind.Config)
-    mistakes: list[ConfigError] = []
-    values, _ = read(spec, raw, lambda field, rule: mistakes.append(ConfigError(f"kind_config.{field}", rule)))
-    if not all(key in values for key in spec.required):
-        return Validated({}, tuple(mistakes))
+    """Validate a `kind_config` as the loader does. Return it with all defaults, and every mistake in it.
+
+    Example:
+        >>> facts = sim.PeerFacts(id="a", initial_state="ready", tick_period_ns=1_000_000, peer_ids=("a", "b"))
+        >>> config, errors = sim.resolve_config(KIND, {"lease_ns": 5}, facts)
+    """
+    validated = kind.validate(raw, facts) if kind.Config is None else _resolve(kind, kind.Config, raw, facts)
+    if kind.initial_states is None or facts.initial_state in kind.initial_states:
+        return validated
+    states = " or ".join([f'"{state}"' for state in kind.initial_states])
+    error = ConfigError("initial_state", f"a peer of kind {kind.kind_tag} starts {states}")
+    return Validated(validated.config, (error, *validated.complaints))
+
+
+def _resolve(kind: Kind, struct: type[msgspec.Struct], raw: Mapping[str, Any], facts: PeerFacts) -> Validated:
+    errors: list[ConfigError] = []
+    values, _ = read(_spec(struct), raw, lambda field, rule: errors.append(ConfigError(f"kind_config.{field}", rule)))
+    valid = _valid_part(struct, raw) if errors else values
+    if valid is None:
+        return Validated({}, tuple(errors))
     try:
-        config = _without_none(msgspec.to_builtins(msgspec.convert(values, kind.Config)))
+        config = _without_none(msgspec.to_builtins(msgspec.convert(valid, struct)))
     except msgspec.ValidationError as error:  # a constraint that only msgspec checks, such as a pattern
-        return Validated({}, (*mistakes, ConfigError("kind_config", str(error))))
+        return Validated({}, (*errors, ConfigError("kind_config", str(error))))
     validated = kind.validate(config, facts)
-    if not mistakes:
+    if not errors:
         return validated
     # The kind saw the default in place of a wrong value. What it says about that default would mislead.
-    reported = {mistake.field for mistake in mistakes}
-    return Validated(config, (*mistakes, *[item for item in validated.complaints if item.field not in reported]))
+    wrong = [error.field.partition("[")[0] for error in errors if not error.rule.startswith("unknown field")]
+    independent = [error for error in validated.complaints if not any(_is_about(error, field) for field in wrong)]
+    return Validated(validated.config, (*errors, *independent))
 
 
-def undeclared_peers(config: Mapping[str, Any], field: str, facts: PeerFacts) -> list[ConfigError]:
-    """Return a mistake for each id in the optional list `field` that is not a peer of the scenario."""
-    return [
-        ConfigError(f"kind_config.{field}[{index}]", f"{peer!r} is not a declared peer")
-        for index, peer in enumerate(config.get(field, ()))
-        if peer not in facts.peer_ids
-    ]
+def _is_about(error: ConfigError, field: str) -> bool:
+    """Tell whether an error is at a field or inside it, or names the field in its rule, as a rule between two fields does."""
+    is_inside = error.field == field or error.field.startswith((f"{field}.", f"{field}["))
+    return is_inside or field.rpartition(".")[2] in re.findall(r"\w+", error.rule)
+
+
+def _valid_part(struct: type[msgspec.Struct], table: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return a table without its wrong values, also those of inner tables. None if a required value is missing then."""
+    spec = _spec(struct)
+    values, _ = read(spec, table, lambda _field, _rule: None)
+    for field in msgspec.structs.fields(struct):
+        key = field.encode_name
+        inner = next(filter(_is_struct, _alternatives(field.type)), None)
+        if inner and type(table.get(key)) is dict and (part := _valid_part(inner, table[key])) is not None:
+            values[key] = part
+    return values if all(key in values for key in spec.required) else None
 
 
 def _without_none(value: Any) -> Any:
@@ -53,40 +78,71 @@ def _without_none(value: Any) -> Any:
 
 
 @cache
-def _spec(config: type[msgspec.Struct]) -> Spec:
+def _spec(struct: type[msgspec.Struct]) -> Spec:
     # Not `schema.spec_of`: it derives bounds and keys from the names of our fields, and a kind's fields may have any name.
-    fields = msgspec.structs.fields(config)
+    fields = msgspec.structs.fields(struct)
     return Spec(
-        {field.encode_name: Field(field.encode_name, _check(field.type)) for field in fields},
+        {field.encode_name: Field(field.encode_name, _check(field.type)[1]) for field in fields},
         tuple([field.encode_name for field in fields if field.required]),
     )
 
 
-def _check(annotation: Any) -> Check:
+def _is_struct(annotation: Any) -> TypeGuard[type[msgspec.Struct]]:
+    return isinstance(annotation, type) and issubclass(annotation, msgspec.Struct)
+
+
+def _alternatives(annotation: Any) -> list[Any]:
+    """Return the members of a union without None, or the annotation itself."""
+    is_union = get_origin(annotation) in (Union, UnionType)
+    return [member for member in get_args(annotation) if member is not NoneType] if is_union else [annotation]
+
+
+def _check(annotation: Any, meta: msgspec.Meta = _NO_META) -> tuple[type | None, Check]:
+    """Return the Python type that a TOML value of this annotation has, if there is just one, and the check of the value."""
     origin, arguments = get_origin(annotation), get_args(annotation)
-    if annotation is int:
-        return _integer(msgspec.Meta())
-    if annotation in (str, bool):
-        return of_type(annotation)
-    if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
-        return lambda value: _table(value) or _mistakes_in(_spec(annotation), value)
     if origin is Annotated:
-        base, meta, *_ = arguments
-        return _integer(meta) if base is int and isinstance(meta, msgspec.Meta) else _check(base)
-    if origin in (Union, UnionType) and arguments[1:] == (type(None),):
-        return _check(arguments[0])
+        meta = next((extra for extra in arguments[1:] if isinstance(extra, msgspec.Meta)), meta)
+        value_type, check = _check(arguments[0], meta)
+        return value_type, _with_hint(check, meta.description) if meta.description else check
+    if origin in (Union, UnionType):
+        return None, _any_of([_check(member) for member in _alternatives(annotation)])
+    if annotation is int:
+        low, high = -U63_MAX - 1 if meta.ge is None else meta.ge, U63_MAX if meta.le is None else meta.le
+        return int, integer(int(low), int(high))
+    if annotation in (str, bool):
+        return annotation, of_type(annotation)
     if origin is Literal and all(isinstance(option, str) for option in arguments):
-        return choice(arguments, {})
-    if origin is list:
-        return array(_check(arguments[0]), may_be_empty=True)
+        return str, choice(arguments, {})
+    if isinstance(annotation, type) and issubclass(annotation, StrEnum):
+        return str, choice([member.value for member in annotation], {})
+    if origin is list or (origin is tuple and arguments[1:] == (...,)):
+        return list, array(_check(arguments[0])[1], may_be_empty=not meta.min_length)
     if origin is dict:
-        return _table_of(_check(arguments[1]))
-    return lambda _: None  # `msgspec.convert` checks the other types
+        return dict, _table_of(_check(arguments[1])[1])
+    if _is_struct(annotation):
+        return dict, lambda value: _table(value) or _mistakes_in(_spec(annotation), value)
+    return None, lambda _: None  # `msgspec.convert` checks the other types
 
 
-def _integer(meta: msgspec.Meta) -> Check:
-    """Check the bounds `ge` and `le`. Without them, those of a TOML integer hold."""
-    return integer(-U63_MAX - 1 if meta.ge is None else int(meta.ge), U63_MAX if meta.le is None else int(meta.le))
+def _any_of(members: Sequence[tuple[type | None, Check]]) -> Check:
+    """Check a union. The type of the value selects the member."""
+    checks = dict(members)
+    if len(members) == 1:
+        return members[0][1]
+    if None in checks or len(checks) < len(members):
+        return lambda _: None  # the type does not tell the members apart; `msgspec.convert` does
+    expected = " or ".join([type_word(value_type()) for value_type in checks if value_type is not None])
+
+    def check(value: Any) -> Sequence[tuple[str, str]] | None:
+        member = checks.get(list if type(value) is tuple else type(value))
+        return [("", f"must be {expected}, not {type_word(value)}")] if member is None else member(value)
+
+    return check
+
+
+def _with_hint(check: Check, description: str) -> Check:
+    """Add the description of a field to each of its mistakes."""
+    return lambda value: [(suffix, f"{rule}; write {description}") for suffix, rule in check(value) or ()] or None
 
 
 def _table_of(check: Check) -> Check:

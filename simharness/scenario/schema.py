@@ -117,7 +117,7 @@ def array(of: Check, *, may_be_empty: bool = False) -> Check:
     """Check a list. An empty one is refused by default, because a fault or an assertion without a subject is a mistake."""
 
     def check(value: Any) -> _Mistakes | None:
-        if type(value) is not list:
+        if type(value) not in (list, tuple):  # a table that Python code builds may have tuples
             return [("", f"must be an array, not {type_word(value)}")]
         if not (value or may_be_empty):
             return [("", "must not be empty")]

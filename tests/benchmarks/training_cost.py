@@ -15,7 +15,7 @@ from simharness.scenario.loader import loads
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.config import config_from
 from simharness.systems.training.job import Job
-from simharness.systems.training.kind_config import resolve
+from simharness.systems.training.kind import resolve
 from simharness.systems.training.plan import Member
 from simharness.systems.training.reference.ieee import decode
 from simharness.systems.training.reference.problem import problem_of

@@ -125,7 +125,7 @@ def test_what_a_kind_refuses_is_named():
         find(meshes(kind="ecko"), lambda _: True)
     with pytest.raises(ScenarioError, match=r"peers\[0\].kind_config.size\nrule: unknown field"):
         find(meshes(kind="echo", config={"size": 1}), lambda _: True)
-    with pytest.raises(ScenarioError, match="profile\nrule: must be one of current, deployed"):
+    with pytest.raises(ScenarioError, match="profile\nrule: unknown value; known: current, deployed"):
         find(swim_meshes(profile="future"), lambda _: True)
 
 

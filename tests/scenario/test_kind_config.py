@@ -25,6 +25,8 @@ class Store(sim.Kind):
         shards: list[Shard] = []
         limits: dict[str, int] | None = None
         label: Annotated[str, msgspec.Meta(pattern="^[a-z]*$")] = ""
+        backup: bool | Shard | None = None
+        ratio: Annotated[list[int], msgspec.Meta(min_length=1, description="[a, b]")] | None = None
 
     def validate(self, config: Any, facts: Any) -> sim.Validated:
         too_large = config["quorum"] > len(facts.peer_ids)
@@ -52,6 +54,9 @@ def test_defaults_are_filled_in_and_none_is_left_out() -> None:
         ({"shards": [3]}, [(".shards[0]", "must be a table, not an integer")]),
         ({"limits": {"a b": "1"}}, [(".limits.'a b'", "must be an integer, not a string")]),
         ({"label": "A"}, [("", "Expected `str` matching regex '^[a-z]*$' - at `$.label`")]),
+        ({"backup": 1}, [(".backup", "must be a boolean or a table, not an integer")]),
+        ({"backup": {"first": "1"}}, [(".backup.first", "must be an integer, not a string")]),
+        ({"ratio": []}, [(".ratio", "must not be empty; write [a, b]")]),
         ({"target": 1}, [(".target", "must be a string, not an integer")]),
     ],
 )
@@ -59,3 +64,16 @@ def test_each_mistake_is_reported_once(table: dict[str, Any], mistakes: list[tup
     """The rules of the kind come after those of its `Config`, but not for a field that is wrong already."""
     complaints = resolve_config(Store(), {"target": "x", "quorum": 1} | table, FACTS).complaints
     assert list(complaints) == [(f"kind_config{field}", rule) for field, rule in mistakes]
+
+
+def test_rules_between_fields_see_the_valid_part_of_an_inner_table() -> None:
+    """A wrong value hides only the rules that name its field."""
+
+    class Backed(Store):
+        def validate(self, config: Any, facts: Any) -> sim.Validated:
+            del facts
+            first = config["backup"]["first"]
+            return sim.Validated.of(config, [("backup.first", f"{first} is taken"), ("backup.first", "is after last")])
+
+    errors = resolve_config(Backed(), {"target": "x", "backup": {"first": 7, "last": "9"}}, FACTS).complaints
+    assert [rule for _, rule in errors] == ["must be an integer, not a string", "7 is taken"]

@@ -6,14 +6,12 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from simharness.model.host import (
-    ConfigError,
     Host,
     HostContext,
     Kind,
     PeerFacts,
     Validated,
 )
-from simharness.scenario.kind_config import undeclared_peers
 from simharness.systems.echo.host import EchoCodec, EchoHost
 
 _MAX_PAYLOAD: Final = 1 << 20
@@ -23,6 +21,7 @@ class EchoKind(Kind):
     """Hosts that ping each other."""
 
     kind_tag = "echo"
+    initial_states = ("ready",)
     codec = EchoCodec()
     event_kinds = ("EchoFailed", "EchoReceived")
 
@@ -35,13 +34,11 @@ class EchoKind(Kind):
         records: bool = True
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check the targets and the initial state."""
-        complaints = undeclared_peers(config, "targets", facts)
+        """Check that the targets are other peers."""
+        mistakes = facts.undeclared_peers(config, "targets")
         if facts.id in config.get("targets", ()):
-            complaints.append(ConfigError("kind_config.targets", "a host may not send to itself"))
-        if facts.initial_state != "ready":
-            complaints.append(ConfigError("initial_state", 'an echo peer starts "ready"'))
-        return Validated(dict(config), tuple(complaints))
+            mistakes.append(("targets", "a host may not send to itself"))
+        return Validated.of(config, mistakes)
 
     def new(self, context: HostContext) -> Host:
         """Build one instance."""

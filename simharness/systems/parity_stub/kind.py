@@ -8,7 +8,6 @@ import msgspec
 from simharness.model import canonical_json
 from simharness.model.host import (
     Action,
-    ConfigError,
     Host,
     HostContext,
     HostMessage,
@@ -22,7 +21,6 @@ from simharness.model.host import (
     Validated,
     Wire,
 )
-from simharness.scenario.kind_config import undeclared_peers
 
 _TAG: Final = "parity::Bytes"
 
@@ -93,6 +91,7 @@ class ParityKind(Kind):
     """Hosts that send their tick numbers."""
 
     kind_tag = "parity_stub"
+    initial_states = ("ready",)
     codec = ParityCodec()
     event_kinds = ("app_recv", "send_failed_recv", "tick_record", "timer_recv")
 
@@ -102,11 +101,8 @@ class ParityKind(Kind):
         peers: list[str] | None = None
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check the peers and the initial state."""
-        complaints = undeclared_peers(config, "peers", facts)
-        if facts.initial_state != "ready":
-            complaints.append(ConfigError("initial_state", 'a parity stub starts "ready"'))
-        return Validated(dict(config), tuple(complaints))
+        """Check that the listed peers exist."""
+        return Validated.of(config, facts.undeclared_peers(config, "peers"))
 
     def new(self, context: HostContext) -> Host:
         """Build one instance."""

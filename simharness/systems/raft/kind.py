@@ -1,11 +1,11 @@
 """The kinds `raft`, a server of the key-value store, and `raft_client`. All peers of a scenario form one cluster."""
 
-from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, Final
+from collections.abc import Sequence
+from typing import Annotated, Final
 
 import msgspec
 
-from simharness.model.host import ConfigError, GroupConfigError, HostContext, Kind, PeerFacts, Validated, Wire
+from simharness.model.host import GroupConfigError, HostContext, Kind, Wire
 from simharness.model.scenario import PeerDecl
 from simharness.model.units import NS_PER_MS
 from simharness.systems.raft.bugs import Bug, with_bugs
@@ -17,7 +17,6 @@ from simharness.systems.raft.store import Store
 
 SERVER: Final = "raft"
 CLIENT: Final = "raft_client"
-STATE: Final = "ready"
 
 _Positive = Annotated[int, msgspec.Meta(ge=1, le=1 << 40)]
 
@@ -73,17 +72,11 @@ class RaftKind(Kind):
 
     Config = RaftConfig
     table = "raft"
+    initial_states = ("ready",)
     codec = RaftCodec()
 
     def __init__(self, kind_tag: str, event_kinds: tuple[str, ...]) -> None:
         self.kind_tag, self.event_kinds = kind_tag, event_kinds
-
-    def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check the initial state."""
-        complaints = []
-        if facts.initial_state != STATE:
-            complaints.append(ConfigError("initial_state", f'must be "{STATE}"'))
-        return Validated(dict(config), tuple(complaints))
 
     def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupConfigError]:
         """Refuse clients without a server."""

@@ -4,8 +4,10 @@ The waiting calls of the world are no entries of the engine's queue, because tim
 holds one timer, and each time it fires the world performs one step.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
+
+import msgspec
 
 from simharness.model import canonical_json
 from simharness.model.errors import EngineAbort
@@ -25,8 +27,9 @@ from simharness.model.host import (
     Wire,
 )
 from simharness.systems.supervisor.config import SupervisorBug
+from simharness.systems.supervisor.world.fault_modes import KINDS
 from simharness.systems.supervisor.world.invariants import Violation
-from simharness.systems.supervisor.world.params import FIELDS, complaints, draw
+from simharness.systems.supervisor.world.params import Profile, draw
 from simharness.systems.supervisor.world.schedule import read
 from simharness.systems.supervisor.world.schedule_source import JOB, Draws, ReplayedSchedule
 from simharness.systems.supervisor.world.trace import Recorded
@@ -130,56 +133,45 @@ class SupervisorKind(Kind):
     No mutation may be aimed at it: the schedule of the world contains the faults of processes and machines.
     """
 
+    Config = msgspec.defstruct(
+        "SupervisorTable",
+        [
+            *[(field.name, field.type | None, None) for field in msgspec.structs.fields(Profile)],
+            ("bugs", list[SupervisorBug] | None, None),
+            ("schedule", list[str] | None, None),
+        ],
+        rename={field.name: field.encode_name for field in msgspec.structs.fields(Profile)},
+    )
     kind_tag = "supervisor"
     initial_state = "fresh"
+    initial_states = ("fresh",)
     codec = NoMessages()
     accepts: tuple[str, ...] = ()
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check a `kind_config`; what is absent stays absent, for the seed to draw."""
-        found: list[ConfigError] = []
-        if facts.id != JOB:
-            found.append(ConfigError("id", f'the peer of a supervisor scenario is called "{JOB}"'))
-        if facts.initial_state != self.initial_state:
-            found.append(ConfigError("initial_state", 'the world of a job starts "fresh"'))
-        given = {name: value for name, value in config.items() if name in FIELDS}
-        found += [ConfigError(f"kind_config.{field}", rule) for field, rule in complaints(given)]
-        for name in config:
-            if name not in (*FIELDS, "bugs", "schedule"):
-                choices = ", ".join((*FIELDS, "bugs", "schedule"))
-                found.append(ConfigError(f"kind_config.{name}", f"unknown field; this kind knows: {choices}"))
-        found += _schedule(config.get("schedule"))
-        found += _bugs(config.get("bugs", []))
-        return Validated(dict(config), tuple(found))
+        validated = Validated.of(config, _mistakes(config))
+        if facts.id == JOB:
+            return validated
+        error = ConfigError("id", f'the peer of a supervisor scenario is called "{JOB}"')
+        return Validated(validated.config, (error, *validated.complaints))
 
     def new(self, context: HostContext) -> Host:
         """Build one instance."""
         return SupervisorHost(context)
 
 
-def _schedule(schedule: Any) -> list[ConfigError]:
-    if schedule is None:
-        return []
-    if not isinstance(schedule, list):
-        return [ConfigError("kind_config.schedule", "must be a list of strings")]
-    found = []
-    for place, entry in enumerate(schedule):
+def _mistakes(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    for index, kind in enumerate(config.get("kinds", ())):
+        if kind not in KINDS:
+            yield f"kinds[{index}]", f"unknown fault kind {kind!r}; choose from {', '.join(KINDS)}"
+    if config.get("tamper", "none") != "none" and config.get("store") != "file":
+        yield "tamper", 'needs store = "file": a record in memory cannot be tampered with'
+    for index, entry in enumerate(config.get("schedule", ())):
         try:
-            read([entry if isinstance(entry, str) else ""])
+            read([entry])
         except ValueError as error:
-            found.append(ConfigError(f"kind_config.schedule[{place}]", str(error)))
-    return found
-
-
-def _bugs(bugs: Any) -> list[ConfigError]:
-    if not isinstance(bugs, list):
-        return [ConfigError("kind_config.bugs", "must be a list of names")]
-    known = ", ".join(SupervisorBug)
-    return [
-        ConfigError(f"kind_config.bugs[{place}]", f"unknown bug {name!r}; choose from {known}")
-        for place, name in enumerate(bugs)
-        if name not in list(SupervisorBug)
-    ]
+            yield f"schedule[{index}]", str(error)
 
 
 KIND: Final = SupervisorKind()

@@ -1,8 +1,8 @@
-"""Configuration of a node, and validation of a raw `kind_config` table. It imports no node code, so that `check` stays fast."""
+"""The configuration of a node, and the names of its bugs. It imports no node code, so that `check` stays fast."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from enum import StrEnum
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -112,11 +112,11 @@ class Lifeguard(msgspec.Struct, frozen=True, kw_only=True):
     The defaults are those of the paper's evaluation.
     """
 
-    max_health_score: int = 8
+    max_health_score: Annotated[int, msgspec.Meta(ge=0, le=64)] = 8
     """Highest Local Health score. Probe interval and timeout are multiplied by at most this score plus one."""
-    max_suspicion_factor: int = 6
+    max_suspicion_factor: Annotated[int, msgspec.Meta(ge=1, le=1_000)] = 6
     """Factor of the suspicion timeout as long as no other node confirms the suspicion."""
-    confirmations: int = 3
+    confirmations: Annotated[int, msgspec.Meta(ge=0, le=16)] = 3
     """Number of independent suspicions that reduce the timeout to the configured one."""
 
 
@@ -141,228 +141,6 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
     lifeguard: Lifeguard | None = None
 
 
-ALIASES: Final = {"indirect_probes": "indirect_ping_fanout", "retransmit_mult": "gossip_lambda"}
-_MIN_TICKS: Final = {
-    "probe_interval_ns": 1,
-    "probe_timeout_ns": 1,
-    "suspicion_timeout_ns": 1,
-    "dead_reprobe_interval_ns": 0,
-    "join_at_ns": 0,
-    "leave_at_ns": 1,
-}
-_MIN_COUNT: Final = {
-    "indirect_ping_fanout": 1,
-    "gossip_lambda": 1,
-    "max_piggyback": 1,
-    "max_message_bytes": 0,
-    "initial_incarnation": 0,
-}
-_OTHERS: Final = ("seeds", "names", "metadata", "probe_mode", "profile", "bugs", "lifeguard")
-_LIFEGUARD_BOUNDS: Final = {"max_health_score": (0, 64), "max_suspicion_factor": (1, 1_000), "confirmations": (0, 16)}
-FIELDS: Final = (*_MIN_TICKS, *_MIN_COUNT, *_OTHERS)
-"""Every field of the table, by its canonical name."""
-
-Resolved = dict[str, object]
-Complaints = list[tuple[str, str]]
-
-
-def resolve(
-    raw: Mapping[str, object],
-    *,
-    tick_period_ns: int,
-    peer_ids: Sequence[str],
-    initial_state: str = "alive",
-    own_id: str | None = None,
-) -> tuple[Resolved | None, Complaints]:
-    """Validate a raw `kind_config`, and fill in the defaults of its profile and fields.
-
-    Returns:
-        The resolved table, or None; and every mistake as (field inside the table, one-line rule). The resolved table has canonical
-        names, durations in ns, the order of `FIELDS`, and only values that TOML supports. Resolving it again gives the same table.
-    """
-    check = _Check(raw)
-    base = PROFILES[check.choice("profile", tuple(PROFILES), "current")]
-    for field, least in _MIN_TICKS.items():
-        rule = f"must be an integer number of nanoseconds, a whole multiple of the tick ({tick_period_ns} ns)"
-        rule += ", at least one tick" * (least > 0)
-        default = base.ticks.get(field)
-        default_ns = None if default is None else default * tick_period_ns
-        check.integer(field, rule, default_ns, least=least * tick_period_ns, step=tick_period_ns)
-    for field, least in _MIN_COUNT.items():
-        rule = f"must be an integer of at least {least} and at most 2**63-1"
-        check.integer(field, rule, base.counts.get(field, 0), least=least)
-    check.derived_durations(tick_period_ns)
-    check.relations()
-    check.seeds(peer_ids, own_id, needed=initial_state == "joining")
-    check.names()
-    check.metadata()
-    check.choice("probe_mode", ("periodic",), "periodic")
-    check.bugs(base)
-    check.lifeguard()
-    check.message_size()
-    resolved = {field: check.found[field] for field in FIELDS if field in check.found}
-    return (None if check.complaints else resolved), check.complaints
-
-
-class _Check:
-    """Validates one table, and collects its valid values and its mistakes."""
-
-    def __init__(self, raw: Mapping[str, object]) -> None:
-        self.complaints: Complaints = []
-        self.found: Resolved = {}
-        self._raw: dict[str, tuple[str, object]] = {}
-        for spelling, value in raw.items():
-            field = ALIASES.get(spelling, spelling)
-            if field not in FIELDS:
-                self.wrong(spelling, f"unknown field; a swim table has {', '.join(FIELDS)}")
-            elif field in self._raw:
-                self.wrong(spelling, f"{self._raw[field][0]} and {spelling} are two spellings of one field; write one")
-            else:
-                self._raw[field] = (spelling, value)
-
-    def wrong(self, field: str, rule: str) -> None:
-        """Record one mistake."""
-        self.complaints.append((field, rule))
-
-    def integer(self, field: str, rule: str, default: int | None, *, least: int, step: int = 1) -> None:
-        """Read an integer of at least `least` that is a multiple of `step`. A bool is not an integer, and neither is 5.0."""
-        spelling, value = self._raw.get(field, (field, default))
-        if type(value) is int and least <= value <= MAX_INCARNATION and value % step == 0:
-            self.found[field] = value
-        elif field in self._raw:
-            self.wrong(spelling, rule)
-
-    def derived_durations(self, tick_period_ns: int) -> None:
-        """Fill in the durations that follow from others. Report required durations that are missing."""
-        for field in ("probe_interval_ns", "suspicion_timeout_ns"):
-            if field not in self._raw and field not in self.found:
-                self.wrong(field, 'required; only profile = "deployed" has a default')
-        interval = self.found.get("probe_interval_ns")
-        if isinstance(interval, int):
-            third = max(1, interval // 3 // tick_period_ns) * tick_period_ns
-            for field, default in (("probe_timeout_ns", third), ("dead_reprobe_interval_ns", 5 * interval)):
-                if field not in self._raw:
-                    self.found.setdefault(field, default)
-
-    def relations(self) -> None:
-        """Check the rules between fields.
-
-        A rule applies only if both fields are valid, so that one mistake gives one error (ruling L17).
-        """
-        for smaller, larger in (
-            ("probe_interval_ns", "suspicion_timeout_ns"),
-            ("probe_timeout_ns", "suspicion_timeout_ns"),
-            ("join_at_ns", "leave_at_ns"),
-        ):
-            low, high = self.found.get(smaller), self.found.get(larger)
-            if isinstance(low, int) and isinstance(high, int) and low >= high:
-                self.wrong(smaller, f"must be smaller than {larger} ({low} >= {high})")
-
-    def choice(self, field: str, choices: tuple[str, ...], default: str) -> str:
-        """Read one of a closed list of words. After a mistake, continue with the default."""
-        spelling, value = self._raw.get(field, (field, default))
-        if value not in choices:
-            self.wrong(spelling, f"must be one of {', '.join(choices)}")
-            return default
-        self.found[field] = value
-        return str(value)
-
-    def _strings(self, field: str) -> list[tuple[int, str]]:
-        """Read a list of distinct strings. Return the valid ones with their index."""
-        _, value = self._raw.get(field, (field, []))
-        if not isinstance(value, list | tuple):
-            self.wrong(field, "must be a list of strings")
-            return []
-        good: list[tuple[int, str]] = []
-        seen: dict[str, None] = {}
-        for index, item in enumerate(value):
-            if not isinstance(item, str):
-                self.wrong(f"{field}[{index}]", "must be a string")
-            elif item in seen:
-                self.wrong(f"{field}[{index}]", f"{item!r} is listed twice")
-            else:
-                seen[item] = None
-                good.append((index, item))
-        self.found[field] = [*seen]
-        return good
-
-    def seeds(self, peer_ids: Sequence[str], own_id: str | None, *, needed: bool) -> None:
-        """Read the seeds: declared peers other than the node itself."""
-        good = self._strings("seeds")
-        for index, seed in good:
-            if seed not in peer_ids:
-                self.wrong(f"seeds[{index}]", f"{seed!r} is not a declared peer")
-            elif seed == own_id:
-                self.wrong(f"seeds[{index}]", "a node is no seed of its own")
-        if needed and not good and "seeds" not in {field.partition("[")[0] for field, _ in self.complaints}:
-            self.wrong("seeds", 'initial_state = "joining" needs at least one seed')
-
-    def names(self) -> None:
-        """Read the names that the node registers."""
-        for index, name in self._strings("names"):
-            self._text(f"names[{index}]", name)
-
-    def _text(self, field: str, value: object) -> bool:
-        if isinstance(value, str) and value and json_text_bytes(value) <= MAX_TEXT_BYTES:
-            return True
-        self.wrong(field, f"must be a non-empty string of at most {MAX_TEXT_BYTES} bytes as JSON text")
-        return False
-
-    def metadata(self) -> None:
-        """Read the metadata table. Missing fields stay missing."""
-        _, value = self._raw.get("metadata", ("metadata", {}))
-        if not isinstance(value, Mapping):
-            self.wrong("metadata", "must be a table with relay_url and node_name")
-            return
-        taken: dict[str, object] = {}
-        for key, text in value.items():
-            if key not in ("relay_url", "node_name"):
-                self.wrong(f"metadata.{key}", "unknown field; metadata has relay_url, node_name")
-            elif self._text(f"metadata.{key}", text):
-                taken[key] = text
-        if taken:
-            self.found["metadata"] = {key: taken[key] for key in ("relay_url", "node_name") if key in taken}
-
-    def bugs(self, profile: Profile) -> None:
-        """Read the bugs: those of the profile and those listed, in the order of the enum."""
-        named, rule = list[str](), f"must be one of {', '.join(Bug.__members__)}"
-        for index, name in self._strings("bugs"):
-            if name in Bug.__members__:
-                named.append(name)
-            else:
-                self.wrong(f"bugs[{index}]", rule)
-        self.found["bugs"] = [bug.value for bug in Bug if bug in profile.bugs or bug.value in named]
-
-    def lifeguard(self) -> None:
-        """Read the Lifeguard table. `true` enables it with all defaults. `false` disables it, like a missing table."""
-        _, value = self._raw.get("lifeguard", ("lifeguard", False))
-        if value is False:
-            return
-        if value is not True and not isinstance(value, Mapping):
-            self.wrong("lifeguard", f"must be true, false or a table with {', '.join(_LIFEGUARD_BOUNDS)}")
-            return
-        table: Mapping[str, object] = {} if value is True else value
-        for key in table:
-            if key not in _LIFEGUARD_BOUNDS:
-                known = ", ".join(_LIFEGUARD_BOUNDS)
-                self.wrong(f"lifeguard.{key}", f"unknown field; lifeguard has {known}")
-        defaults = msgspec.structs.asdict(Lifeguard())
-        taken = {key: table.get(key, default) for key, default in defaults.items()}
-        for key, (low, high) in _LIFEGUARD_BOUNDS.items():
-            number = taken[key]
-            if type(number) is not int or not low <= number <= high:
-                self.wrong(f"lifeguard.{key}", f"must be an integer from {low} to {high}")
-        self.found["lifeguard"] = taken
-
-    def message_size(self) -> None:
-        """Check that the byte limit leaves room for any update. With Lifeguard, updates also name an accuser."""
-        least = MIN_LIFEGUARD_BYTES if "lifeguard" in self.found else MIN_MESSAGE_BYTES
-        cap = self.found.get("max_message_bytes")
-        if isinstance(cap, int) and 0 < cap < least:
-            rule = f"must be 0 (no cap) or at least {least}, so that every message can carry news"
-            self.wrong("max_message_bytes", rule)
-
-
 def json_text_bytes(text: str) -> int:
     """Return the size of `text` as a JSON string, quotes included."""
     return len(msgspec.json.encode(text))
@@ -372,7 +150,7 @@ def config_from(resolved: Mapping[str, Any], tick_period_ns: int) -> SwimConfig:
     """Build a node's configuration from a resolved table.
 
     Args:
-        resolved: What `resolve` returned.
+        resolved: A valid `kind_config` with all its defaults.
         tick_period_ns: The node's tick.
     """
     metadata: Mapping[str, str] = resolved.get("metadata", {})

@@ -1,27 +1,90 @@
 """The host kind `swim`. Validation does not import node code; the node is imported when a host is built (§6.3, §8.2)."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
-from simharness.model.host import ConfigError, HostContext, Kind, PeerFacts, Validated
-from simharness.systems.swim.config import resolve
+import msgspec
+
+from simharness.model.host import HostContext, Kind, PeerFacts, Validated
+from simharness.systems.swim.config import (
+    MAX_INCARNATION,
+    MAX_TEXT_BYTES,
+    MIN_LIFEGUARD_BYTES,
+    MIN_MESSAGE_BYTES,
+    PROFILES,
+    Bug,
+    Lifeguard,
+    json_text_bytes,
+)
 
 if TYPE_CHECKING:
     from simharness.model.host import Codec, Host
 
-STATES: Final = ("alive", "joining")
 EVENT_KINDS: Final = (
     *("Error", "GossipReceived", "MessageReceived", "MessageSent", "SwimIncarnationBumped", "SwimProbeAcked"),
     *("SwimProbeSent", "SwimProbeTimedOut", "SwimTransition"),
 )
+_ALIASES: Final = {"indirect_probes": "indirect_ping_fanout", "retransmit_mult": "gossip_lambda"}
+_TEXT_RULE: Final = f"must be a non-empty string of at most {MAX_TEXT_BYTES} bytes as JSON text"
+_ORDERED: Final = (
+    ("probe_interval_ns", "suspicion_timeout_ns"),
+    ("probe_timeout_ns", "suspicion_timeout_ns"),
+    ("join_at_ns", "leave_at_ns"),
+)
+"""Pairs of durations of which the first must be the smaller one."""
+
+_Natural = Annotated[int, msgspec.Meta(ge=0)]
+_Positive = Annotated[int, msgspec.Meta(ge=1)]
+Mistake = tuple[str, str]
+"""A field of a table, and the rule that it breaks."""
+
+
+class Metadata(msgspec.Struct):
+    """What a node tells the cluster about itself."""
+
+    relay_url: str | None = None
+    node_name: str | None = None
+
+
+class SwimTable(msgspec.Struct):
+    """The `kind_config` of a node. Durations are whole ticks. A number that is None gets its default from the profile."""
+
+    probe_interval_ns: _Positive | None = None
+    probe_timeout_ns: _Positive | None = None
+    """A third of the probe interval, unless the profile has a default."""
+    suspicion_timeout_ns: _Positive | None = None
+    dead_reprobe_interval_ns: _Natural | None = None
+    """Five probe intervals, unless the profile has a default. With 0, dead members are never probed."""
+    join_at_ns: _Natural | None = None
+    leave_at_ns: _Positive | None = None
+    indirect_ping_fanout: _Positive | None = None
+    indirect_probes: _Positive | None = None
+    """Another spelling of `indirect_ping_fanout`."""
+    gossip_lambda: _Positive | None = None
+    retransmit_mult: _Positive | None = None
+    """Another spelling of `gossip_lambda`."""
+    max_piggyback: _Positive | None = None
+    max_message_bytes: _Natural | None = None
+    initial_incarnation: Annotated[int, msgspec.Meta(ge=0, le=MAX_INCARNATION)] = 0
+    seeds: list[str] = []
+    names: list[str] = []
+    metadata: Metadata | None = None
+    probe_mode: Literal["periodic"] = "periodic"
+    profile: Literal["current", "deployed"] = "current"
+    bugs: list[Bug] = []
+    """They are added to those of the profile."""
+    lifeguard: bool | Lifeguard = False
+    """`true` enables it with all defaults."""
 
 
 class SwimKind(Kind):
-    """`kind_config`: see `systems.swim.config`. `initial_state`: `alive` knows every member, `joining` knows only its seeds."""
+    """A SWIM node. One that starts `alive` knows every member; one that starts `joining` knows only its seeds."""
 
+    Config = SwimTable
     kind_tag = "swim"
     initial_state = "alive"
+    initial_states = ("alive", "joining")
     uses_wall_clock = True
     accepts = (*Kind.accepts, "peer_slow")
     event_kinds = EVENT_KINDS
@@ -34,19 +97,11 @@ class SwimKind(Kind):
         return SwimCodec()
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Validate and resolve a `kind_config`."""
-        complaints = []
-        if facts.initial_state not in STATES:
-            complaints.append(ConfigError("initial_state", f"must be one of {', '.join(STATES)}"))
-        resolved, found = resolve(
-            config,
-            tick_period_ns=facts.tick_period_ns,
-            peer_ids=facts.peer_ids,
-            initial_state=facts.initial_state,
-            own_id=facts.id,
-        )
-        complaints += [ConfigError(f"kind_config.{field}", rule) for field, rule in found]
-        return Validated(resolved or {}, tuple(complaints))
+        """Fill in the defaults of the profile, and check the rules between fields."""
+        resolved, mistakes = resolve_node(config, facts)
+        if facts.initial_state == "joining" and not config["seeds"]:
+            mistakes.append(("seeds", 'initial_state = "joining" needs at least one seed'))
+        return Validated.of(resolved, mistakes)
 
     def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:
         """Return which peer an event declares Alive, Suspect or Dead."""
@@ -66,6 +121,73 @@ class SwimKind(Kind):
             instance=context.instance,
             wanted_events=context.wanted_events,
         )
+
+
+def resolve_node(config: Mapping[str, Any], facts: PeerFacts) -> tuple[dict[str, Any], list[Mistake]]:
+    """Return a `SwimTable` with all defaults and without aliases, and its mistakes. Resolving it again changes nothing."""
+    table = _with_defaults(config, facts.tick_period_ns)
+    mistakes = [
+        (alias, f"{field} and {alias} are two spellings of one field; write one")
+        for alias, field in _ALIASES.items()
+        if alias in config and field in config
+    ]
+    mistakes += _duration_mistakes(table, config, facts.tick_period_ns)
+    mistakes += _list_mistakes(config, facts)
+    mistakes += [(f"metadata.{key}", _TEXT_RULE) for key, text in table.get("metadata", {}).items() if not fits(text)]
+    # With Lifeguard, an update also names its accuser.
+    minimum = MIN_LIFEGUARD_BYTES if "lifeguard" in table else MIN_MESSAGE_BYTES
+    if 0 < table["max_message_bytes"] < minimum:
+        mistakes.append(("max_message_bytes", f"must be 0 (no limit) or at least {minimum}, so that any update fits"))
+    return table, mistakes
+
+
+def fits(text: str) -> bool:
+    """Tell whether a message of a node can carry a text."""
+    return bool(text) and json_text_bytes(text) <= MAX_TEXT_BYTES
+
+
+def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
+    profile = PROFILES[config["profile"]]
+    table: dict[str, Any] = {field: ticks * tick_ns for field, ticks in profile.ticks.items()} | dict(profile.counts)
+    table |= {_ALIASES.get(field, field): value for field, value in config.items()}
+    if interval_ns := table.get("probe_interval_ns"):
+        table.setdefault("probe_timeout_ns", max(1, interval_ns // 3 // tick_ns) * tick_ns)
+        table.setdefault("dead_reprobe_interval_ns", 5 * interval_ns)
+    table["bugs"] = [bug.value for bug in Bug if bug in profile.bugs or bug in config["bugs"]]
+    if table["lifeguard"] is True:
+        table["lifeguard"] = msgspec.to_builtins(Lifeguard())
+    for field in ("metadata", "lifeguard"):
+        if not table.get(field):
+            table.pop(field, None)
+    return {field: table[field] for field in SwimTable.__struct_fields__ if field in table}
+
+
+def _duration_mistakes(table: Mapping[str, Any], written: Mapping[str, Any], tick_ns: int) -> Iterator[Mistake]:
+    for field in ("probe_interval_ns", "suspicion_timeout_ns"):
+        if field not in table:
+            yield field, 'required; only profile = "deployed" has a default'
+    uneven = [field for field, value in written.items() if field.endswith("_ns") and value % tick_ns]
+    for field in uneven:
+        yield field, f"must be a whole multiple of the tick ({tick_ns} ns)"
+    for smaller, larger in _ORDERED:
+        if (
+            all(field in table and field not in uneven for field in (smaller, larger))
+            and table[smaller] >= table[larger]
+        ):
+            yield smaller, f"must be smaller than {larger} ({table[smaller]} >= {table[larger]})"
+
+
+def _list_mistakes(config: Mapping[str, Any], facts: PeerFacts) -> Iterator[Mistake]:
+    yield from facts.undeclared_peers(config, "seeds")
+    for field in ("seeds", "names", "bugs"):
+        first_index: dict[str, int] = {}
+        for index, item in enumerate(config[field]):
+            if first_index.setdefault(item, index) != index:
+                yield f"{field}[{index}]", f"{item!r} is listed twice"
+            elif field == "seeds" and item == facts.id:
+                yield f"seeds[{index}]", "a node cannot be its own seed"
+            elif field == "names" and not fits(item):
+                yield f"names[{index}]", _TEXT_RULE
 
 
 KIND: Final = SwimKind()

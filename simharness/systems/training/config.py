@@ -29,7 +29,6 @@ Strategy = Literal["ring", "ps"]
 Policy = Literal["own", "reshard"]
 STRATEGIES: Final[tuple[Strategy, ...]] = get_args(Strategy)
 POLICIES: Final[tuple[Policy, ...]] = get_args(Policy)
-MODELS: Final = ("linear", "sqhinge", "mlp", "payload")
 
 
 class TrainingBug(StrEnum):

@@ -4,10 +4,11 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.model.host import ConfigError, GroupConfigError, HostContext, Kind, PeerFacts, Validated
+from simharness.model.host import GroupConfigError, HostContext, Kind, PeerFacts, Validated
 from simharness.model.scenario import PeerDecl
+from simharness.scenario.kind_config import resolve_config
 from simharness.systems.training.config import HUB_KIND, MAX_WORKERS, WORKER_KIND
-from simharness.systems.training.kind_config import group_rules, resolve
+from simharness.systems.training.kind_config import TrainingTable, bug_mistakes, group_rules, mistakes_in, with_defaults
 
 if TYPE_CHECKING:
     from simharness.model.host import Codec, Host
@@ -20,9 +21,11 @@ NO_NUMPY: Final = (
 
 
 class TrainKind(Kind):
-    """One of the two kinds. `kind_config`: see `systems.training.kind_config`; it is the same for every peer of the job."""
+    """One of the two kinds. Its `kind_config` is the same for every peer of the job."""
 
+    Config = TrainingTable
     initial_state = STATE
+    initial_states = (STATE,)
     uses_wall_clock = True
     table = "training"
     evidence_tags = ("READY", "PUSH", "CHUNK", "VIEW")
@@ -38,13 +41,10 @@ class TrainKind(Kind):
         return TrainCodec()
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check and resolve a `kind_config`."""
+        """Fill in the remaining defaults, and check the rules between fields."""
         workers = min(max(1, len(facts.peer_ids) - 1), MAX_WORKERS)  # `validate_group` rejects larger jobs
-        resolved, found = resolve(config, tick_period_ns=facts.tick_period_ns, workers=workers)
-        complaints = [ConfigError(f"kind_config.{field}", rule) for field, rule in found]
-        if facts.initial_state != STATE:
-            complaints.append(ConfigError("initial_state", f"must be {STATE}"))
-        return Validated(resolved, tuple(complaints))
+        table = with_defaults(config, workers)
+        return Validated.of(table, [*mistakes_in(table, facts.tick_period_ns), *bug_mistakes(config)])
 
     def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupConfigError]:
         """Check the rules across a job's peers: one hub, at least one worker, one table, a shard for every worker (design, 4)."""
@@ -94,3 +94,10 @@ def has_numpy() -> bool:
 
 KIND_WORKER: Final = TrainKind(WORKER_KIND, (*Kind.accepts, "peer_slow", "process_signal"))
 KIND_HUB: Final = TrainKind(HUB_KIND, Kind.accepts)  # it computes nothing
+
+
+def resolve(raw: Mapping[str, Any], *, tick_period_ns: int, workers: int) -> Validated:
+    """Validate a `[training]` table for a job of this size, as the loader does."""
+    ids = ("hub", *map(str, range(workers)))
+    facts = PeerFacts(id="hub", initial_state=STATE, tick_period_ns=tick_period_ns, peer_ids=ids)
+    return resolve_config(KIND_HUB, raw, facts)

@@ -1,221 +1,182 @@
-"""Checks a `[training]` table, and fills in its defaults. Imports no numpy, because `check` must stay fast."""
+"""The table `[training]`: its fields, defaults and rules. Imports no numpy, because `check` must stay fast."""
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Annotated, Any, Final, Literal
 
-from simharness.scenario.schema import Check, Complain, Field, Spec, array, choice, integer, of_type, read
+import msgspec
+from msgspec import Meta
+
 from simharness.systems.training.config import (
     MAX_FEATURES,
     MAX_PARAMETERS,
     MAX_PAYLOAD,
     MAX_SAMPLES,
     MAX_WORKERS,
-    MODELS,
-    POLICIES,
-    STRATEGIES,
     STRATEGY_OF,
     TARGET_ONE,
+    Policy,
+    Strategy,
     TrainingBug,
     per_worker,
     trained_parameters,
 )
 
 LEASE_TICKS: Final = 3
-_FOREVER: Final = 2**63 - 1
 _HIDDEN: Final = 4
 _GRACE_NS: Final = 6_000_000
-_INTEGERS: Final = {  # field: default, least, most
-    "hidden": (_HIDDEN, 1, MAX_PARAMETERS),
-    "steps": (0, 0, 2**32 - 1),
-    "compute_ns_per_sample": (1_000_000, 0, _FOREVER),
-    "lease_ns": (80_000_000, 1, _FOREVER),
-    "retry_ns": (25_000_000, 1, _FOREVER),
-    "checkpoint_every": (5, 1, 2**32 - 1),
-    "backup_workers": (0, 0, MAX_WORKERS),
-    "backup_grace_ns": (_GRACE_NS, 0, _FOREVER),
-    "suspect_after": (4, 1, 1_000_000),
-    "hold_off_ns": (200_000_000, 0, _FOREVER),
-    "recover_wait_ns": (300_000_000, 0, _FOREVER),
-    "join_max_wait_ns": (200_000_000, 0, _FOREVER),
-    "pace_ns": (0, 0, _FOREVER),
-    "loss_scale": (1, 1, 2**40),
-    "micro_batch_size": (0, 0, MAX_SAMPLES),
-}
-_CHOICES: Final = {"strategy": STRATEGIES, "model": MODELS, "data_policy": POLICIES, "record_state": ("all", "none")}
-"""The first is the default; but a strategy is required."""
-_SWITCHES: Final = {"allow_even": False, "track_stats": False, "guards": True}
-_SIZE: Final = integer(1, MAX_SAMPLES)
-_NAMES: Final = choice(tuple(TrainingBug.__members__), {})
-
-
-def _spec(required: tuple[str, ...] = (), **checks: Check) -> Spec:
-    """Return a kind of table whose fields have these checks."""
-    return Spec({name: Field(name, check) for name, check in checks.items()}, required or tuple(checks))
-
-
-def _fraction(value: Any) -> list[tuple[str, str]] | None:
-    match value:
-        case [int() as top, int() as bottom] if _is_exact(top, bottom):
-            return None
-    rule = (
-        "must be [numerator, denominator]: integers, not negative; both at most 2**53, the denominator a power of two"
-    )
-    return [("", rule)]
-
-
-def _is_exact(top: int, bottom: int) -> bool:
-    """Tell whether top / bottom is exact as a float64. A bool is no integer here."""
-    plain = type(top) is int and type(bottom) is int
-    return plain and 0 <= top <= 2**53 and 0 < bottom <= 2**53 and not bottom & (bottom - 1)
-
-
-_DATA: Final = _spec(features=array(array(integer(-TARGET_ONE, TARGET_ONE))), targets=array(integer(-(2**40), 2**40)))
-
-
-def _samples(value: Any) -> list[tuple[str, str]] | None:
-    if type(value) is not dict:
-        return [("", "must be a table with features, targets")]
-    wrong: list[tuple[str, str]] = []
-    read(_DATA, value, lambda field, rule: wrong.append((f".{field}", rule)))
-    return wrong or None
-
-
-_SPEC: Final = _spec(
-    ("strategy",),
-    **{name: choice(options, {}) for name, options in _CHOICES.items()},
-    **{name: integer(least, most) for name, (_, least, most) in _INTEGERS.items()},
-    **dict.fromkeys(_SWITCHES, of_type(bool)),
-    features=integer(0, MAX_PAYLOAD),
-    samples=_SIZE,
-    shard_sizes=array(integer(0, MAX_SAMPLES)),
-    batch_size=lambda value: (array(_SIZE) if type(value) is list else _SIZE)(value),
-    learning_rate=_fraction,
-    momentum=_fraction,
-    min_workers=integer(1, MAX_WORKERS),
-    init=choice(("zeros", "grid"), {}),
-    initial_weights=array(integer(-(2**52), 2**52)),
-    data=_samples,
-    bugs=lambda value: None if value == [] else array(_NAMES)(value),
+_FRACTION: Final = (
+    "[numerator, denominator]: integers, not negative; both at most 2**53, the denominator a power of two"
 )
-FIELDS: Final = tuple(_SPEC.fields)
-"""Every field of the table. The default of `init` is `grid` for `mlp` and `zeros` for the others."""
-_DEFAULTS: Final = {
-    **{name: options[0] for name, options in _CHOICES.items() if name != "strategy"},
-    **{name: default for name, (default, *_) in _INTEGERS.items()},
-    **_SWITCHES,
-    "features": 4,
-    "batch_size": 4,
-    "learning_rate": [1, 16],
-    "momentum": [29, 32],
-    "bugs": [],
-}
 
-Complaints = list[tuple[str, str]]
+_Natural = Annotated[int, Meta(ge=0)]
+_Positive = Annotated[int, Meta(ge=1)]
+_Samples = Annotated[int, Meta(ge=0, le=MAX_SAMPLES)]
+_Size = Annotated[int, Meta(ge=1, le=MAX_SAMPLES)]
+_Fraction = Annotated[list[Annotated[int, Meta(ge=0, le=2**53)]], Meta(description=_FRACTION)]
+"""The bounds make the quotient exact as a float64."""
+_NOT_EMPTY: Final = Meta(min_length=1)
+_Row = Annotated[list[Annotated[int, Meta(ge=-TARGET_ONE, le=TARGET_ONE)]], _NOT_EMPTY]
+Mistake = tuple[str, str]
+"""A field of the table, and the rule that it breaks."""
 
 
-def resolve(raw: Mapping[str, Any], *, tick_period_ns: int, workers: int) -> tuple[dict[str, Any], Complaints]:
-    """Check what one process can check of its table, and fill in the defaults.
+class Data(msgspec.Struct):
+    """Explicit samples, in place of drawn ones."""
 
-    Args:
-        raw: The table as written.
-        tick_period_ns: The tick of the process.
-        workers: How many workers there are, for the defaults of `samples`, `shard_sizes` and `min_workers`.
+    features: Annotated[list[_Row], _NOT_EMPTY]
+    targets: Annotated[list[Annotated[int, Meta(ge=-(2**40), le=2**40)]], _NOT_EMPTY]
 
-    Returns:
-        The resolved table in the order of `FIELDS` (resolving it again gives it back), and every mistake as (field, rule).
-    """
-    wrong: Complaints = []
 
-    def complain(field: str, rule: str) -> None:
-        wrong.append((field, rule))
+class TrainingTable(msgspec.Struct):
+    """The `kind_config` of every peer of a job. docs/scenario.md explains the fields."""
 
-    values, _ = read(_SPEC, raw, complain)
-    found: dict[str, Any] = {name: default for name, default in _DEFAULTS.items() if name not in raw} | values
-    # Each rule between fields is checked only if both are well formed (ruling L17: one mistake, one error).
-    if found.keys() >= {"model", "features", "hidden"}:
-        _check_model(found, raw, complain)
-    if found.get("loss_scale", 1).bit_count() != 1:
-        complain("loss_scale", "must be a power of two, so that it changes no bit")
-    if "data" in found:
-        _check_data(found, complain)
-    if found.get("lease_ns", _FOREVER) < LEASE_TICKS * tick_period_ns:
-        complain("lease_ns", f"must be at least {LEASE_TICKS} ticks ({LEASE_TICKS * tick_period_ns} ns)")
+    strategy: Strategy
+    model: Literal["linear", "sqhinge", "mlp", "payload"] = "linear"
+    data_policy: Policy = "own"
+    record_state: Literal["all", "none"] = "all"
+    hidden: Annotated[int, Meta(ge=1, le=MAX_PARAMETERS)] = _HIDDEN
+    steps: Annotated[int, Meta(ge=0, le=2**32 - 1)] = 0
+    compute_ns_per_sample: _Natural = 1_000_000
+    lease_ns: _Positive = 80_000_000
+    retry_ns: _Positive = 25_000_000
+    checkpoint_every: Annotated[int, Meta(ge=1, le=2**32 - 1)] = 5
+    backup_workers: Annotated[int, Meta(ge=0, le=MAX_WORKERS)] = 0
+    backup_grace_ns: _Natural = _GRACE_NS
+    suspect_after: Annotated[int, Meta(ge=1, le=1_000_000)] = 4
+    hold_off_ns: _Natural = 200_000_000
+    recover_wait_ns: _Natural = 300_000_000
+    join_max_wait_ns: _Natural = 200_000_000
+    pace_ns: _Natural = 0
+    loss_scale: Annotated[int, Meta(ge=1, le=2**40)] = 1
+    micro_batch_size: _Samples = 0
+    allow_even: bool = False
+    track_stats: bool = False
+    guards: bool = True
+    features: Annotated[int, Meta(ge=0, le=MAX_PAYLOAD)] = 4
+    """The model determines the exact bounds."""
+    samples: _Size | None = None
+    """By default the number of rows in `data`, or the sum of the shards."""
+    shard_sizes: Annotated[list[_Samples], _NOT_EMPTY] | None = None
+    """By default `default_shard_sizes`."""
+    batch_size: _Size | Annotated[list[_Size], _NOT_EMPTY] = 4
+    learning_rate: _Fraction = msgspec.field(default_factory=lambda: [1, 16])
+    momentum: _Fraction = msgspec.field(default_factory=lambda: [29, 32])
+    min_workers: Annotated[int, Meta(ge=1, le=MAX_WORKERS)] | None = None
+    """By default a majority."""
+    init: Literal["zeros", "grid"] | None = None
+    """By default `grid` for `mlp`, and `zeros` for the other models."""
+    initial_weights: Annotated[list[Annotated[int, Meta(ge=-(2**52), le=2**52)]], _NOT_EMPTY] | None = None
+    data: Data | None = None
+    bugs: list[TrainingBug] = []
+
+
+def with_defaults(config: Mapping[str, Any], workers: int) -> dict[str, Any]:
+    """Return a `TrainingTable` with the defaults that depend on other fields, or on the number of workers."""
+    table = dict(config)
+    table.setdefault("init", "grid" if table["model"] == "mlp" else "zeros")
+    table.setdefault("min_workers", workers // 2 + 1)
+    if "data" in table:
+        table.setdefault("samples", len(table["data"]["features"]))
+    table.setdefault("shard_sizes", default_shard_sizes(workers, table.get("samples")))
+    table.setdefault("samples", sum(table["shard_sizes"]))
+    table["bugs"] = [bug.value for bug in TrainingBug if bug in config["bugs"]]
+    return {field: table[field] for field in TrainingTable.__struct_fields__ if field in table}
+
+
+def mistakes_in(table: Mapping[str, Any], tick_period_ns: int) -> Iterator[Mistake]:
+    """Yield what one process can find wrong in a table that has all defaults."""
+    yield from _model_mistakes(table)
+    for field in ("learning_rate", "momentum"):
+        match table[field]:
+            case [_, denominator] if denominator.bit_count() == 1:
+                pass
+            case _:
+                yield field, f"must be {_FRACTION}"
+    if table["loss_scale"].bit_count() != 1:
+        yield "loss_scale", "must be a power of two, so that it changes no bit"
+    if "data" in table:
+        yield from _data_mistakes(table)
+    if table["lease_ns"] < LEASE_TICKS * tick_period_ns:
+        yield "lease_ns", f"must be at least {LEASE_TICKS} ticks ({LEASE_TICKS * tick_period_ns} ns)"
     for field, default in (("backup_workers", 0), ("backup_grace_ns", _GRACE_NS)):
-        if found.get("strategy") == "ring" and found.get(field, default) != default:
-            complain(field, 'needs strategy = "ps"; a ring waits for everybody')
-    _check_bugs(found, complain)
-    _fill_in_shares(found, raw, workers, complain)
-    return {field: found[field] for field in FIELDS if field in found}, wrong
+        if table["strategy"] == "ring" and table[field] != default:
+            yield field, 'needs strategy = "ps"; a ring waits for all workers'
+    yield from _shard_mistakes(table)
 
 
-def _check_model(found: dict[str, Any], raw: Mapping[str, Any], complain: Complain) -> None:
-    """Check the size of the model and its start."""
-    model, features, hidden = found["model"], found["features"], found["hidden"]
-    parameters = trained_parameters(model, features, hidden)
-    widest = MAX_FEATURES if model != "payload" else MAX_PAYLOAD
-    if not 1 <= features <= widest:
-        complain("features", f"must be an integer from 1 to {widest}")
-    elif model == "payload":
-        if found.get("record_state") == "all":
-            complain("model", 'payload trains nothing and cannot be checked; write record_state = "none"')
-    elif parameters > MAX_PARAMETERS:
-        complain("hidden", f"{parameters} parameters; at most {MAX_PARAMETERS}, so that every step can be checked")
-    if model != "mlp" and hidden != _HIDDEN:
-        complain("hidden", f'needs model = "mlp"; {model} has no hidden units')
-    if "init" not in raw:
-        found["init"] = "grid" if model == "mlp" else "zeros"
-    if len(found.get("initial_weights", range(parameters))) != parameters:
-        complain("initial_weights", f"{len(found['initial_weights'])} numbers for {parameters} parameters")
-
-
-def _check_data(found: dict[str, Any], complain: Complain) -> None:
-    """Check explicit samples."""
-    rows, targets, width = found["data"]["features"], found["data"]["targets"], found.get("features")
-    for at, row in enumerate(rows):
-        if width is not None and len(row) != width:
-            complain(f"data.features[{at}]", f"{len(row)} numbers for {width} features")
-    if len(targets) != len(rows):
-        complain("data.targets", f"{len(targets)} targets for {len(rows)} rows")
-    elif found.setdefault("samples", len(rows)) != len(rows):
-        complain("data.features", f"{len(rows)} rows for {found['samples']} samples")
-    elif found.get("model") == "sqhinge" and any(abs(target) != TARGET_ONE for target in targets):
-        complain("data.targets", f"labels of sqhinge are {-TARGET_ONE} and {TARGET_ONE}")
-
-
-def _check_bugs(found: dict[str, Any], complain: Complain) -> None:
-    """Check that the job has code for each bug, and put them in the order of the enum."""
-    named, strategy = found.get("bugs", []), found.get("strategy")
-    for at, name in enumerate(named):
-        if name in named[:at]:
-            complain(f"bugs[{at}]", f"{name} is there twice")
-        elif strategy is not None and STRATEGY_OF.get(name, strategy) != strategy:
-            rule = f'{name} is a bug of strategy = "{STRATEGY_OF[name]}"; a {strategy} job has no code for it'
-            complain(f"bugs[{at}]", rule)
-        elif name == "STATS_MEAN_OF_MEANS" and found.get("track_stats") is False:
-            complain(f"bugs[{at}]", f"{name} needs track_stats = true; without it there are no statistics")
-        elif name == "MICRO_BATCH_MEANS" and found.get("micro_batch_size") == 0:
-            complain(f"bugs[{at}]", f"{name} needs micro_batch_size; without it a batch has one part")
-    found["bugs"] = [bug.value for bug in TrainingBug if bug.value in named]
-
-
-def _fill_in_shares(found: dict[str, Any], raw: Mapping[str, Any], workers: int, complain: Complain) -> None:
-    """Fill in what depends on the number of workers, and check that the shards hold the samples."""
-    if "shard_sizes" not in raw:
-        found["shard_sizes"] = default_shard_sizes(workers, found.get("samples"))
-    if "min_workers" not in raw:
-        found["min_workers"] = workers // 2 + 1
-    sizes = found.get("shard_sizes")
-    if sizes is None:
-        return
-    if "samples" not in raw:
-        found.setdefault("samples", sum(sizes))
-    samples = found.get("samples", sum(sizes))
-    if sum(sizes) != samples:
-        complain("shard_sizes", f"must sum to samples ({sum(sizes)} is not {samples})")
+def _shard_mistakes(table: Mapping[str, Any]) -> Iterator[Mistake]:
+    total, samples = sum(table["shard_sizes"]), table["samples"]
+    if total != samples:
+        yield "shard_sizes", f"must sum to samples ({total} is not {samples})"
     elif samples > MAX_SAMPLES:
-        complain("shard_sizes", f"at most {MAX_SAMPLES} samples in all")
-    elif not any(sizes):
-        complain("shard_sizes", "at least one worker needs a sample")
+        yield "shard_sizes", f"at most {MAX_SAMPLES} samples in all"
+    elif not total:
+        yield "shard_sizes", "at least one worker needs a sample"
+
+
+def _model_mistakes(table: Mapping[str, Any]) -> Iterator[Mistake]:
+    model, features, hidden = table["model"], table["features"], table["hidden"]
+    parameters = trained_parameters(model, features, hidden)
+    max_features = MAX_FEATURES if model != "payload" else MAX_PAYLOAD
+    if not 1 <= features <= max_features:
+        yield "features", f"must be an integer from 1 to {max_features} for this model"
+    elif model == "payload":
+        if table["record_state"] == "all":
+            yield "model", 'payload trains nothing and cannot be checked; write record_state = "none"'
+    elif parameters > MAX_PARAMETERS:
+        yield "hidden", f"{parameters} parameters; at most {MAX_PARAMETERS}, so that every step can be checked"
+    if model != "mlp" and hidden != _HIDDEN:
+        yield "hidden", f'needs model = "mlp"; {model} has no hidden units'
+    if "initial_weights" in table and (count := len(table["initial_weights"])) != parameters:
+        yield "initial_weights", f"{count} numbers for {parameters} parameters, as model, features and hidden give"
+
+
+def _data_mistakes(table: Mapping[str, Any]) -> Iterator[Mistake]:
+    rows, targets = table["data"]["features"], table["data"]["targets"]
+    for index, row in enumerate(rows):
+        if len(row) != table["features"]:
+            yield f"data.features[{index}]", f"{len(row)} numbers for {table['features']} features"
+    if len(targets) != len(rows):
+        yield "data.targets", f"{len(targets)} targets for {len(rows)} rows"
+    elif table["samples"] != len(rows):
+        yield "data.features", f"{len(rows)} rows for {table['samples']} samples"
+    elif table["model"] == "sqhinge" and any(abs(target) != TARGET_ONE for target in targets):
+        yield "data.targets", f"labels of sqhinge are {-TARGET_ONE} and {TARGET_ONE}"
+
+
+def bug_mistakes(config: Mapping[str, Any]) -> Iterator[Mistake]:
+    """Yield each bug that the job has no code for. `config` has the bugs as written, so that the indices are those of the file."""
+    bugs, strategy = config["bugs"], config["strategy"]
+    for index, name in enumerate(bugs):
+        field = f"bugs[{index}]"
+        if name in bugs[:index]:
+            yield field, f"{name} is there twice"
+        elif STRATEGY_OF.get(name, strategy) != strategy:
+            yield field, f'{name} is a bug of strategy = "{STRATEGY_OF[name]}"; a {strategy} job has no code for it'
+        elif name == "STATS_MEAN_OF_MEANS" and not config["track_stats"]:
+            yield field, f"{name} needs track_stats = true; without it there are no statistics"
+        elif name == "MICRO_BATCH_MEANS" and not config["micro_batch_size"]:
+            yield field, f"{name} needs micro_batch_size; without it a batch has one part"
 
 
 def default_shard_sizes(workers: int, samples: int | None) -> list[int]:
@@ -250,13 +211,13 @@ def shows_wrong_weighting(
     return full_steps * workers * batch < samples and (not steps or full_steps < steps)
 
 
-def group_rules(table: Mapping[str, Any], workers: int, *, disturbed: bool = False) -> Complaints:
+def group_rules(table: Mapping[str, Any], workers: int, *, disturbed: bool = False) -> list[Mistake]:
     """Check a resolved table against the number of workers; return every mistake as (field, rule).
 
     A job that can go on without one of its workers is never refused as even: a divisor that is out of date shows when one is
     missing. That needs no fault of the scenario. A heartbeat that comes late or is lost is enough.
     """
-    wrong: Complaints = []
+    wrong: list[Mistake] = []
     sizes, batches, backups = table["shard_sizes"], per_worker(table["batch_size"], workers), table["backup_workers"]
     if len(sizes) != workers:
         wrong.append(("shard_sizes", f"{len(sizes)} sizes for {workers} workers"))

@@ -15,6 +15,7 @@ from simharness.model.units import NS_PER_MS
 from simharness.properties.number_strategies import Number, ints, seeds, value_of
 from simharness.properties.session_options import with_session_options
 from simharness.properties.topologies import PLACEHOLDER_NS, use_kind
+from simharness.scenario.kind_config import resolve_config
 from simharness.systems.training.assertions import (
     TRAINING_INVARIANTS,
 )
@@ -54,7 +55,7 @@ def training_job(
     """
     ids = (HUB, *workers_named(workers))
     facts = PeerFacts(id=HUB, initial_state="alive", tick_period_ns=TICK_NS, peer_ids=ids)
-    config, complaints = use_kind(HUB_KIND).validate(with_session_options(HUB_KIND, table), facts)
+    config, complaints = resolve_config(use_kind(HUB_KIND), with_session_options(HUB_KIND, table), facts)
     if complaints:
         raise ScenarioError(Problem("(strategy)", item.field, item.rule) for item in complaints)
     kinds = {peer: HUB_KIND if peer == HUB else WORKER_KIND for peer in ids}

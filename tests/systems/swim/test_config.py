@@ -9,15 +9,15 @@ import tomli_w
 from hypothesis import given
 from hypothesis import strategies as st
 
+from simharness import PeerFacts, resolve_config
 from simharness.systems.swim.config import (
-    FIELDS,
     MAX_INCARNATION,
     PROFILES,
     Bug,
     Lifeguard,
     config_from,
-    resolve,
 )
+from simharness.systems.swim.kind import KIND, SwimTable
 
 MS = 1_000_000
 TICK = 100 * MS
@@ -26,7 +26,9 @@ PEERS = ("a", "b", "c")
 
 
 def check(raw: dict[str, Any], **facts: Any) -> tuple[dict[str, Any] | None, list[tuple[str, str]]]:
-    return resolve(raw, **{"tick_period_ns": TICK, "peer_ids": PEERS, "own_id": "a", **facts})
+    peer = PeerFacts(**{"id": "a", "initial_state": "alive", "tick_period_ns": TICK, "peer_ids": PEERS, **facts})
+    resolved, errors = resolve_config(KIND, raw, peer)
+    return None if errors else resolved, [(field.removeprefix("kind_config."), rule) for field, rule in errors]
 
 
 def fields(raw: dict[str, Any], **facts: Any) -> list[str]:
@@ -57,7 +59,7 @@ def test_defaults() -> None:
         "profile": "current",
         "bugs": [],
     }
-    assert list(resolved) == [field for field in FIELDS if field in resolved]
+    assert list(resolved) == [field for field in SwimTable.__struct_fields__ if field in resolved]
 
 
 @pytest.mark.parametrize(("interval", "timeout"), [(1, 1), (2, 1), (5, 1), (6, 2), (11, 3)])
@@ -184,11 +186,11 @@ def test_one_mistake_one_complaint(change: dict[str, Any], field: str) -> None:
 
 def test_independent_mistakes_come_together() -> None:
     """All of them, and the choices are named where there are any."""
-    raw = {"x": 1, "profile": "best", "bugs": ["B1"], "max_piggyback": 0}
+    raw = {"x": 1, "probe_mode": "best", "bugs": ["B1"], "max_piggyback": 0}
     found = fields(raw)
-    assert found == ["x", "profile", "max_piggyback", "probe_interval_ns", "suspicion_timeout_ns", "bugs[0]"]
+    assert found == ["probe_mode", "bugs[0]", "max_piggyback", "x", "probe_interval_ns", "suspicion_timeout_ns"]
     rules = dict(check(raw)[1])
-    assert "current, deployed" in rules["profile"]
+    assert "periodic" in rules["probe_mode"]
     assert "REFUTE_STALE_CLAIM" in rules["bugs[0]"]
 
 

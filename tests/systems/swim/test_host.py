@@ -27,6 +27,7 @@ from simharness.model.host import (
 from simharness.model.rng import Root
 from simharness.model.scenario import PeerDecl
 from simharness.properties.conformance import HostKindConformance
+from simharness.scenario.kind_config import resolve_config
 from simharness.systems.swim.config import Bug
 from simharness.systems.swim.host import SwimHost
 from simharness.systems.swim.host_codec import Malformed, SwimCodec
@@ -72,7 +73,7 @@ def build(
         kind = (kinds or {}).get(host, "swim")
         table = tables.get(host, CONFIG)
         if kind == "swim":
-            validated = KIND.validate(table, facts(host, state if host == "a" else "alive"))
+            validated = resolve_config(KIND, table, facts(host, state if host == "a" else "alive"))
             assert validated.complaints == ()
             table = validated.config
         peers.append(PeerDecl(id=host, kind=kind, initial_state=state, kind_config=table))
@@ -320,11 +321,11 @@ def test_leaving_names_and_metadata_come_from_the_table() -> None:
 
 def test_complaints_name_the_field_of_the_peer() -> None:
     """Each under `kind_config`, the state under `initial_state`."""
-    found = KIND.validate({"probe_interval_ns": 5}, facts("a", "ready")).complaints
+    found = resolve_config(KIND, {"probe_interval_ns": 5}, facts("a", "ready")).complaints
     assert [complaint.field for complaint in found] == [
         "initial_state",
-        "kind_config.probe_interval_ns",
         "kind_config.suspicion_timeout_ns",
+        "kind_config.probe_interval_ns",
     ]
 
 
@@ -335,7 +336,8 @@ def test_checking_a_swim_peer_imports_no_node_code() -> None:
         "from simharness.registry import Kinds\n"
         "from simharness.model.host import PeerFacts\n"
         "kind = Kinds().get('swim')\n"
-        "kind.validate({}, PeerFacts(id='a', initial_state='alive', tick_period_ns=1, peer_ids=('a',)))\n"
+        "from simharness import resolve_config\n"
+        "resolve_config(kind, {}, PeerFacts(id='a', initial_state='alive', tick_period_ns=1, peer_ids=('a',)))\n"
         "print(sorted(name for name in sys.modules if name.startswith('simharness.systems.')))"
     )
     found = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.strip()

@@ -5,7 +5,8 @@ from typing import Any
 
 from simharness.model.rng import Root, Stream
 from simharness.systems.training.config import TrainConfig, config_from
-from simharness.systems.training.kind_config import group_rules, resolve
+from simharness.systems.training.kind import resolve
+from simharness.systems.training.kind_config import group_rules
 
 TICK_NS = 10_000_000
 

@@ -26,6 +26,7 @@ from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
 from simharness.runner import run_to_bundle
 from simharness.scenario.emit import emit
+from simharness.scenario.kind_config import resolve_config
 from simharness.scenario.loader import load, loads
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingBug
 from simharness.systems.training.host import TrainHost
@@ -88,7 +89,7 @@ class _Job(HostKindConformance):
 
     def build(self, seed: int = 0) -> TrainHost:
         """Build the host among peers of both kinds."""
-        validated = self.kind.validate(self.kind_config, self._facts(self.peer_ids[0]))
+        validated = resolve_config(self.kind, self.kind_config, self._facts(self.peer_ids[0]))
         assert not validated.complaints
         return build(self.kind.kind_tag, self.peer_ids[0], seed, validated.config)
 
@@ -185,16 +186,16 @@ BAD = [
     ("steps = 2", "training.steps", "more steps would show it"),
     ("shard_sizes = [0, 0]", "training.shard_sizes", "at least one worker needs a sample"),
     ("learning_rate = 0.1", "training.learning_rate", "[numerator, denominator]"),
-    ("learning_rate = [-1, 2]", "training.learning_rate", "not negative"),
+    ("learning_rate = [-1, 2]", "training.learning_rate[0]", "not negative"),
     ("momentum = [1, 3]", "training.momentum", "power of two"),
-    ("momentum = [1.0, 2]", "training.momentum", "integers"),
+    ("momentum = [1.0, 2]", "training.momentum[0]", "integers"),
     ("lease_ns = 29_999_999", "training.lease_ns", "at least 3 ticks"),
     ('strategy = "ps"\nbackup_workers = 2', "training.backup_workers", "less than the number of workers (2 of 2)"),
     ("backup_workers = 1", "training.backup_workers", 'needs strategy = "ps"'),
     ("min_workers = 3", "training.min_workers", "at most the number of workers (2)"),
     ("features = 17", "training.features", "must be an integer from 1 to 16"),
     ("features = 0", "training.features", "must be an integer from 1 to 16"),
-    ("learning_rate = [1152921504606846976, 1]", "training.learning_rate", "both at most 2**53"),
+    ("learning_rate = [1152921504606846976, 1]", "training.learning_rate[0]", "both at most 2**53"),
     ("backup_grace_ns = 7", "training.backup_grace_ns", 'needs strategy = "ps"'),
     ("hidden = 5", "training.hidden", 'needs model = "mlp"; linear has no hidden units'),
     (
@@ -309,7 +310,7 @@ def test_emission_is_the_same_scenario() -> None:
 def host(kind_tag: str, name: str, **fields: Any) -> TrainHost:
     """Build a host by its table."""
     facts = PeerFacts(id=name, initial_state="alive", tick_period_ns=TICK, peer_ids=("a", "b", "hub"))
-    validated = KIND_WORKER.validate({"strategy": "ps", **fields}, facts)
+    validated = resolve_config(KIND_WORKER, {"strategy": "ps", **fields}, facts)
     assert not validated.complaints
     return build(kind_tag, name, 1, validated.config)
 

@@ -1,7 +1,7 @@
 """The parameters of one seed. Each is a keyed draw, so that fixing one of them changes no other."""
 
 from collections.abc import Mapping
-from typing import Any, Final, Literal, get_args, get_origin
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -17,8 +17,10 @@ _RATES: Final = (80_000, 200_000, 350_000)
 _LINGERS: Final = (2 * NS_PER_S, 30 * NS_PER_S, 180 * NS_PER_S)
 _STORM_LINGERS: Final = (0, 0, 2 * NS_PER_S, 30 * NS_PER_S)
 _TAMPER_PPM: Final = 60_000
-_THIRD: Final = 3
+_MAX_SUPERVISORS: Final = 3
 _MIN_STEPS, _MAX_STEPS = 300, 1_200
+_HOUR_NS: Final = 3_600 * NS_PER_S
+_Steps = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
 
 
 class Profile(msgspec.Struct, frozen=True, kw_only=True, rename={"seed_class": "class"}, forbid_unknown_fields=True):
@@ -26,24 +28,24 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True, rename={"seed_class": "
 
     shape: Shape
     store: Literal["memory", "file"]
-    supervisors: int
+    supervisors: Annotated[int, msgspec.Meta(ge=1, le=_MAX_SUPERVISORS)]
     lock: Literal["exclusive", "everyone"]
     seed_class: Literal["plain", "requeue_storm", "hold_storm", "early_cancel", "launch_storm", "long_waits"]
     kinds: tuple[str, ...]
-    """The fault kinds of the seed, in the order of `faults.KINDS`."""
-    rate_ppm: int
+    """The fault kinds of the seed, in the order of `fault_modes.KINDS`."""
+    rate_ppm: Annotated[int, msgspec.Meta(ge=0, le=PPM)]
     """How often a fault fires at a call it applies to."""
-    start_wait_ns: int
+    start_wait_ns: Annotated[int, msgspec.Meta(ge=1, le=_HOUR_NS)]
     shared: bool
     """Whether the job declares a shared checkpoint."""
     node_loss: Literal["resubmit", "hold"]
     abandon: Literal["auto", "manual"]
     tamper: Literal["none", "flip", "delete", "swap", "recode"]
-    tamper_step: int
+    tamper_step: _Steps
     """The step before which the record is tampered with, if it is."""
-    steps: int
+    steps: _Steps
     """The longest main phase."""
-    linger_ns: int
+    linger_ns: Annotated[int, msgspec.Meta(ge=0, le=_HOUR_NS)]
     """The longest time that a trainer outlives its execution by."""
 
 
@@ -59,14 +61,11 @@ def draw(
     A large world has the maximum of steps, supervisors and fault kinds, and all its supervisors may hold the lock.
 
     Raises:
-        ValueError: If a given value is not one that the field can have; one line a mistake.
+        msgspec.ValidationError: If a given value is not one that the field can have.
     """
     fixed = dict(given or {})
     if shape is not None:
         fixed["shape"] = shape
-    mistakes = complaints(fixed)
-    if mistakes:
-        raise ValueError("\n".join([f"{field}: {rule}" for field, rule in mistakes]))
 
     def below(bound: int, name: str) -> int:
         return draws.below(bound, f"param/{name}")
@@ -82,7 +81,7 @@ def draw(
     storm = name == "launch_storm"
     store = fixed.get("store") or ("memory", "file")[below(2, "store")]
     steps = _MIN_STEPS + size(_MAX_STEPS - _MIN_STEPS + 1, "steps")
-    everyone = is_large or happens(700_000 if storm else PPM // _THIRD, "lock")  # more supervisors act at once
+    everyone = is_large or happens(700_000 if storm else PPM // 3, "lock")  # more supervisors act at once
     density = _DENSITIES[size(len(_DENSITIES), "density")]
     tampered = store == "file" and happens(_TAMPER_PPM, "tamper")
     lingers = _STORM_LINGERS if name == "requeue_storm" else _LINGERS
@@ -91,7 +90,7 @@ def draw(
         "shape": SHAPES[below(len(SHAPES), "shape")],
         "store": store,
         "class": name,
-        "supervisors": fewest + size(_THIRD + 1 - fewest, "supervisors"),
+        "supervisors": fewest + size(_MAX_SUPERVISORS + 1 - fewest, "supervisors"),
         "lock": "everyone" if everyone else "exclusive",
         "kinds": tuple([one for one in KINDS if one in kind.forced or happens(density, f"kind/{one}")]),
         "rate_ppm": _RATES[below(len(_RATES), "rate")],
@@ -105,41 +104,6 @@ def draw(
         "linger_ns": lingers[below(len(lingers), "linger")],
     }
     return msgspec.convert(drawn | fixed, Profile)
-
-
-_RANGES: Final[Mapping[str, tuple[int, int]]] = {
-    "supervisors": (1, 3),
-    "rate_ppm": (0, PPM),
-    "start_wait_ns": (1, 3_600 * NS_PER_S),
-    "steps": (0, 1_000_000),
-    "tamper_step": (0, 1_000_000),
-    "linger_ns": (0, 3_600 * NS_PER_S),
-}
-_TYPES: Final = {field.encode_name: field.type for field in msgspec.structs.fields(Profile)}
-
-
-def complaints(given: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return every mistake in given profile fields, as (field, one-line rule)."""
-    found: list[tuple[str, str]] = []
-    for name, value in given.items():
-        if name not in _TYPES:
-            found.append((name, f"unknown field; a profile has {', '.join(_TYPES)}"))
-            continue
-        try:
-            msgspec.convert(value, _TYPES[name])
-        except msgspec.ValidationError as error:
-            choices = get_args(_TYPES[name]) if get_origin(_TYPES[name]) is Literal else ()
-            found.append((name, f"must be one of {', '.join(choices)}" if choices else str(error)))
-            continue
-        if name in _RANGES and not _RANGES[name][0] <= value <= _RANGES[name][1]:
-            found.append((name, f"must be an integer from {_RANGES[name][0]} to {_RANGES[name][1]}"))
-        if name == "kinds":
-            unknown = [(place, kind) for place, kind in enumerate(value) if kind not in KINDS]
-            rule = f"choose from {', '.join(KINDS)}"
-            found += [(f"{name}[{place}]", f"unknown fault kind {kind!r}; {rule}") for place, kind in unknown]
-    if given.get("tamper", "none") != "none" and given.get("store") != "file":
-        found.append(("tamper", 'needs store = "file": a record in memory cannot be tampered with'))
-    return found
 
 
 def table(profile: Profile) -> dict[str, Any]:

@@ -64,7 +64,7 @@ def run(
         quiet: Go through the quiet phase; else the run ends before it.
 
     Raises:
-        ValueError: If a given field is not one that a profile can have.
+        msgspec.ValidationError: If a given field is not one that a profile can have.
     """
     draws = Draws.of_seed(seed)
     profile = draw(draws, shape, given, is_large=is_large)

@@ -6,17 +6,16 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 
-from simharness.model.host import ConfigError, HostContext, Kind, PeerFacts, Validated
+from simharness.model.host import HostContext, Kind, PeerFacts, Validated
 from simharness.model.mutations import AIMED_KINDS
-from simharness.model.units import U63_MAX
-from simharness.systems.swim.config import MAX_TEXT_BYTES, json_text_bytes, resolve
-from simharness.systems.swim.kind import EVENT_KINDS
+from simharness.systems.swim.config import MAX_TEXT_BYTES
+from simharness.systems.swim.kind import EVENT_KINDS, SwimTable, fits, resolve_node
 from simharness.systems.swim.kind import KIND as SWIM
 
 if TYPE_CHECKING:
     from simharness.model.host import Codec, Host
 
-_Delay = Annotated[int, msgspec.Meta(ge=0, le=U63_MAX)]
+_Delay = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class WorkerScript(msgspec.Struct):
@@ -40,8 +39,8 @@ class StageConfig(msgspec.Struct):
 
     name: str = ""
     address: str = ""
-    node: dict[str, Any] | None = None
-    """A SWIM table (ruling S2)."""
+    node: SwimTable | None = None
+    """The embedded node. With seeds it joins through them; without, it knows every member (ruling S2)."""
     subprocess: WorkerScript | None = None
     """Without it there is no worker process, and only the mutation `worker_exit` ends the stage."""
 
@@ -52,6 +51,7 @@ class StageKind(Kind):
     Config = StageConfig
     kind_tag = "stage"
     initial_state = "cold"
+    initial_states = ("cold",)
     uses_wall_clock = True
     accepts = AIMED_KINDS
     event_kinds = (
@@ -75,16 +75,15 @@ class StageKind(Kind):
         resolved, shared = dict(config), "node" in config
         mistakes = [*_text(config, "name", shared=shared), *_text(config, "address", shared=False)]
         if shared:
-            resolved["node"], in_node = _node(config, facts)
+            resolved["node"], in_node = resolve_node(config["node"], facts)
+            if config["name"] in config["node"]["names"]:
+                in_node.append(("names", "the stage itself registers its name, when it starts running"))
             mistakes += [(f"node.{field}", rule) for field, rule in in_node]
         if "subprocess" in config:
             script = config["subprocess"]
             resolved["subprocess"] = _resolved_script(script)
             mistakes += [(f"subprocess.{field}", rule) for field, rule in _script_mistakes(script, shared=shared)]
-        complaints = [ConfigError(f"kind_config.{field}", rule) for field, rule in mistakes]
-        if facts.initial_state != "cold":
-            complaints.insert(0, ConfigError("initial_state", 'a stage starts "cold"'))
-        return Validated(resolved, tuple(complaints))
+        return Validated.of(resolved, mistakes)
 
     def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:
         """Return what the embedded node reports."""
@@ -102,24 +101,8 @@ def _text(table: Mapping[str, Any], field: str, *, shared: bool) -> Iterator[tup
     value = table.get(field)
     if value == "":
         yield field, "must be a non-empty string"
-    elif value is not None and shared and json_text_bytes(value) > MAX_TEXT_BYTES:
+    elif value is not None and shared and not fits(value):
         yield field, f"a name that a node carries has at most {MAX_TEXT_BYTES} bytes as JSON text"
-
-
-def _node(config: Mapping[str, Any], facts: PeerFacts) -> tuple[dict[str, Any], list[tuple[str, str]]]:
-    """Resolve the table of the embedded node. With seeds it joins through them; without, it knows every member (ruling S2)."""
-    table = config["node"]
-    resolved, mistakes = resolve(
-        table,
-        tick_period_ns=facts.tick_period_ns,
-        peer_ids=facts.peer_ids,
-        initial_state="joining" if table.get("seeds") else "alive",
-        own_id=facts.id,
-    )
-    names = resolved["names"] if resolved is not None else []
-    if isinstance(names, list) and config["name"] in names:
-        return {}, [*mistakes, ("names", "the stage itself registers its name, when it starts running")]
-    return resolved or {}, [*mistakes]
 
 
 def _script_mistakes(script: Mapping[str, Any], *, shared: bool) -> Iterator[tuple[str, str]]:

@@ -11,7 +11,7 @@ from simharness.model.scenario import Scenario
 from simharness.model.topology import Direct, Topology
 from simharness.systems.training.checks.record_fields import Parts, cursor_digest, digest, mask
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, per_worker
-from simharness.systems.training.kind_config import resolve
+from simharness.systems.training.kind import resolve
 from simharness.systems.training.reference.problem import Problem, problem_of, shards
 from simharness.systems.training.reference.update import Oracle
 
@@ -88,8 +88,8 @@ def job_of(scenario: Scenario) -> TrainingFacts | None:
     (hub,) = hubs
     config, broken = resolve(hub.kind_config, tick_period_ns=ticks_ns[hub.id], workers=len(workers))
     for field, rule in broken:
-        if field.partition("[")[0] in hub.kind_config:
-            raise InputError(file=SCENARIO, field=f"{hub.id}: kind_config.{field}", rule=rule)
+        if field.removeprefix("kind_config.").partition("[")[0] in hub.kind_config:
+            raise InputError(file=SCENARIO, field=f"{hub.id}: {field}", rule=rule)
     topology = Topology(scenario)
     routes = {worker: topology.route(worker, hub.id) for worker in workers}
     return TrainingFacts(

@@ -21,7 +21,7 @@ from simharness.systems.training.config import TrainConfig, config_from
 from simharness.systems.training.data import Data
 from simharness.systems.training.float_arithmetic import Kernel, add, zeros
 from simharness.systems.training.job import Weighting
-from simharness.systems.training.kind_config import resolve
+from simharness.systems.training.kind import resolve
 from simharness.systems.training.messages import Contribution
 from simharness.systems.training.plan import Member
 from simharness.systems.training.reference.ieee import Vector, decode

@@ -5,11 +5,15 @@ from typing import Any
 import orjson
 import pytest
 
+from simharness import PeerFacts, resolve_config
 from simharness.model.errors import ScenarioError
+from simharness.systems.supervisor.host import KIND
 from simharness.systems.supervisor.world.fault_modes import CLASSES, KINDS, call_faults
-from simharness.systems.supervisor.world.params import FIELDS, SHAPES, Profile, complaints, draw, table
+from simharness.systems.supervisor.world.params import FIELDS, SHAPES, Profile, draw, table
 from simharness.systems.supervisor.world.schedule_source import Draws
 from tests.systems.supervisor.world.scenarios import events_of, played, scenario
+
+FACTS = PeerFacts(id="job", initial_state="fresh", tick_period_ns=1, peer_ids=("job",))
 
 
 @pytest.mark.parametrize(
@@ -40,9 +44,12 @@ def test_the_loader_names_the_field(config: dict[str, object], field: str) -> No
 @pytest.mark.parametrize(
     ("config", "rule"),
     [
-        ({"shape": "pbs"}, "must be one of slurm, kubeflow"),
-        ({"store": "disk"}, "must be one of memory, file"),
-        ({"class": "storm"}, "must be one of plain, requeue_storm, hold_storm, early_cancel, launch_storm, long_waits"),
+        ({"shape": "pbs"}, "unknown value; known: slurm, kubeflow"),
+        ({"store": "disk"}, "unknown value; known: memory, file"),
+        (
+            {"class": "storm"},
+            "unknown value; known: plain, requeue_storm, hold_storm, early_cancel, launch_storm, long_waits",
+        ),
         ({"kinds": ["sup_crash", "gremlins"]}, f"unknown fault kind 'gremlins'; choose from {', '.join(KINDS)}"),
         ({"schedule": ["0 reply sup9"]}, "'reply' is followed by sup0, sup1 or sup2"),
         ({"schedule": ["0 cut disk"]}, "'cut' is followed by record or checkpoint"),
@@ -96,7 +103,7 @@ def test_profiles_are_drawn_whole_and_fields_are_independent() -> None:
         draws = Draws.of_seed(seed)
         for shape in SHAPES:
             profile = draw(draws, shape)
-            assert complaints(table(profile)) == []
+            assert resolve_config(KIND, table(profile), FACTS).complaints == ()
             assert draw(draws, None, table(profile)) == profile
             if profile.tamper == "none":
                 other = draw(draws, shape, {"supervisors": 3, "store": "memory"})

@@ -32,7 +32,9 @@ def test_name_and_address_are_required(field: str, value: Any) -> None:
 
 def test_a_stage_starts_cold() -> None:
     """§8.1: the only legal initial state."""
-    assert problems(stage("s") | {"initial_state": "alive"}) == [("peers[0].initial_state", 'a stage starts "cold"')]
+    assert problems(stage("s") | {"initial_state": "alive"}) == [
+        ("peers[0].initial_state", 'a peer of kind stage starts "cold"')
+    ]
 
 
 def test_unknown_fields_are_refused() -> None:

@@ -8,7 +8,8 @@ from simharness.model.links import LinkPolicy
 from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.systems.training.config import config_from
-from simharness.systems.training.kind_config import group_rules, resolve
+from simharness.systems.training.kind import resolve
+from simharness.systems.training.kind_config import group_rules
 from simharness.systems.training.messages import Message
 from tests.checks.support import Run
 from tests.systems.training.checks.training_history import SIX
