@@ -4,14 +4,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from simharness.model.code_reference import load_reference
-from simharness.model.errors import InputError, choose
+from simharness.model.errors import UsageError, choose
 from simharness.model.scenario import Scenario
 from simharness.registry import system_with, systems
 from simharness.system import Option
 
 BUG: Final = "bug"
 """The option of a system that switches its planted bugs on."""
-_COMMAND_LINE: Final = "(command line)"
 
 
 class _Setting(NamedTuple):
@@ -45,7 +44,7 @@ class Overrides(NamedTuple):
         for name, option, value in (setting for group in settings for setting in group):
             if not option.is_list and values.setdefault(name, value) != value:
                 rule = f"{name} takes one value, not both {values[name]} and {value}"
-                raise InputError(file=_COMMAND_LINE, field="--bug" if value in by_bug else "--option", rule=rule)
+                raise UsageError("--bug" if value in by_bug else "--option", rule)
         return cls(tuple(by_bug), tuple(by_option), settings)
 
     def words(self, option_flag: str = "--option") -> list[str]:
@@ -69,7 +68,7 @@ class Overrides(NamedTuple):
         """Refuse a bug or an option that applies to no peer. Else a run would pass that never had the bug.
 
         Raises:
-            InputError: If there is one.
+            UsageError: If there is one.
         """
         if not self.settings:
             return
@@ -78,7 +77,7 @@ class Overrides(NamedTuple):
             if all(_locate(option, peer.kind, peer.kind_config)[0] is None for _, option, _ in group for peer in peers):
                 kinds = " or ".join([kind for setting in group for kind in setting.option.fields])
                 rule = f"no scenario here has a {kinds} peer to which {group[0].value} applies"
-                raise InputError(file=_COMMAND_LINE, field="--bug" if index < len(self.bugs) else "--option", rule=rule)
+                raise UsageError("--bug" if index < len(self.bugs) else "--option", rule)
 
 
 def bugs_switched_on(scenario: Scenario) -> tuple[str, ...]:

@@ -1,27 +1,53 @@
-"""Runs a scenario in memory, judges its records as those of a bundle, and compares runs."""
+"""Runs a scenario. This module connects it with host kinds, network, disks, engine and checks.
 
-from collections.abc import Iterable, Sequence
-from functools import cached_property
+`simulate` keeps the records in memory. `run_to_bundle` streams them to disk, so that a long run needs little memory. Both get their
+engine from `engine_for`, and give the same events and verdicts.
+"""
+
+import platform
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
+from functools import cache, cached_property, partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from simharness.bundle.digest import event_lines, events_digest, in_time
+import msgspec
+
+from simharness.bundle.digest import bundle_digest, events_digest, in_time
 from simharness.bundle.event_encoding import snapshot_object
-from simharness.bundle.memory_sink import MemorySink
-from simharness.checks.evaluation import EVENTS, Evaluation
+from simharness.bundle.manifest import RunFacts
+from simharness.bundle.message_lines import message_lines
+from simharness.bundle.reader import Bundle
+from simharness.bundle.writer import BundleWriter
+from simharness.checks.evaluation import Evaluation
+from simharness.checks.post_run import write_verdicts
+from simharness.checks.streaming import StreamingEvaluator
+from simharness.disk.crash import CrashDisk
+from simharness.engine.engine import Engine
+from simharness.engine.traced_engine import CallTracingEngine, MessageTracingEngine
 from simharness.model.assertions import Verdict
-from simharness.model.call_trace import CallTrace
+from simharness.model.call_trace import CallTrace, read_messages
 from simharness.model.checks import Event, Trace
-from simharness.model.errors import EngineAbort
-from simharness.model.execution import RUNAWAY, DeliveryObserver, Limits, Termination
-from simharness.model.host import KindRegistry
+from simharness.model.errors import EngineAbort, InputError
+from simharness.model.execution import RUNAWAY, DeliveryObserver, Limits, LiveEvaluator, RecordSink, Termination
+from simharness.model.host import Kind, KindRegistry
 from simharness.model.program_events import as_logged
 from simharness.model.records import Record, SnapshotRecord
+from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
+from simharness.model.version import VERSION
+from simharness.network.link_network import LinkNetwork
+from simharness.overrides import bugs_switched_on
 from simharness.registry import KINDS
-from simharness.runner import engine_for
 from simharness.scenario import loader
 from simharness.scenario.default_assertions import with_default_assertions
+from simharness.scenario.emit import emit
+from simharness.scenario.loader import Loaded
+
+_COMMIT: Final = Path(__file__).with_name("_commit.txt")
+
+Drive = Callable[[Engine, int], Termination]
+"""A function that runs an engine until the given time; the default is `Engine.finish`."""
 
 
 class Run:
@@ -159,16 +185,178 @@ def _feed_snapshot(evaluation: Evaluation, record: SnapshotRecord, number: int) 
         evaluation.router.snapshot(record.virtual_time_ns, record.host_id, snapshot_object(record), number)
 
 
-def first_difference(one: Iterable[Record], two: Iterable[Record]) -> str | None:
-    """Return where the event lines of two runs first differ, both lines shown; None if they are the same."""
-    return first_different_line(list(event_lines(one)), list(event_lines(two)))
+class MemorySink:
+    """A `RecordSink` without a disk."""
+
+    def __init__(self) -> None:
+        self.records: list[Record] = []
+
+    def write_record(self, record: Record) -> None:
+        """Store one record."""
+        self.records.append(record)
+
+    def events_digest(self) -> str:
+        """Return the digest that the bundle of these records would have for its events."""
+        return events_digest(self.records)
 
 
-def first_different_line(left: Sequence[bytes], right: Sequence[bytes]) -> str | None:
-    """Return the same as `first_difference`, for the event lines themselves."""
-    for line in range(max(len(left), len(right))):
-        a = left[line] if line < len(left) else b"(no such line)"
-        b = right[line] if line < len(right) else b"(no such line)"
-        if a != b:
-            return f"{EVENTS}:{line}\n  first run:  {a.decode().strip()}\n  second run: {b.decode().strip()}"
-    return None
+def engine_for(
+    scenario: Scenario,
+    kinds: KindRegistry,
+    sink: RecordSink,
+    *,
+    evaluator: LiveEvaluator | None = None,
+    observer: DeliveryObserver | None = None,
+    limits: Limits = RUNAWAY,
+    trace: CallTrace | None = None,
+    root: Root | None = None,
+    wanted_events: frozenset[str] | None = None,
+) -> Engine:
+    """Create the engine, the hosts and the network of a scenario. The streaming evaluator is added if the scenario may end early.
+
+    With a `trace`, the engine also notes each call of a host and each message there. `root` replaces the source of random numbers.
+    With `wanted_events`, hosts record only events of these kinds, and those that trigger faults.
+
+    Raises:
+        InputError: If a peer's kind is not known to `kinds`.
+    """
+    if evaluator is None and scenario.early_terminate_on_all_assertions_resolved:
+        evaluator = StreamingEvaluator(scenario)
+    if wanted_events is not None:
+        wanted_events |= {one.after.event for one in scenario.triggered}
+    engine: Callable[..., Engine] = Engine
+    if trace is not None:
+        engine = partial(CallTracingEngine if trace.max_messages is None else MessageTracingEngine, trace)
+    return engine(
+        scenario,
+        network=LinkNetwork(scenario, root, splits_delays=observer is not None),
+        kinds=kinds_of(scenario, kinds),
+        disks={peer.id: CrashDisk() for peer in scenario.peers},
+        sink=sink,
+        evaluator=evaluator,
+        observer=observer,
+        root=root,
+        wanted_events=wanted_events,
+        max_dispatches=limits.dispatches,
+        max_pending=limits.pending,
+    )
+
+
+def kinds_of(scenario: Scenario, kinds: KindRegistry) -> dict[str, Kind]:
+    """Return the host kinds that a scenario names.
+
+    Raises:
+        InputError: If one of them is not known to `kinds`.
+    """
+    found: dict[str, Kind] = {}
+    for index, peer in enumerate(scenario.peers):
+        kind = kinds.get(peer.kind)
+        if kind is None:
+            rule = f"unknown host kind {peer.kind!r}; choose from {', '.join(kinds.names())}"
+            raise InputError(file=scenario.name, field=f"peers[{index}].kind", rule=rule)
+        found[peer.kind] = kind
+    return found
+
+
+class Result(msgspec.Struct, frozen=True, kw_only=True):
+    """A finished run: the path of its bundle, and its results."""
+
+    bundle: Path
+    verdicts: tuple[Verdict, ...]
+    termination: Termination
+    digest: str
+    """SHA-256 over events, snapshots and verdicts."""
+    not_applied: tuple[str, ...] = ()
+    """A sentence for each mutation that was to follow an event and was not applied."""
+    interrupted_calls: tuple[tuple[str, int], ...] = ()
+    """The peer and the time of each call in which a fault of its disk has crashed a host."""
+
+
+def run_to_bundle(
+    loaded: Loaded,
+    out: Path,
+    kinds: KindRegistry,
+    *,
+    drive: Drive = Engine.finish,
+    keep_partial: bool = False,
+    observer: DeliveryObserver | None = None,
+    limits: Limits = RUNAWAY,
+    max_messages: int = 0,
+    inspect: Callable[[Bundle, Sequence[Verdict]], object] | None = None,
+) -> Result:
+    """Run a loaded scenario, write its bundle at `out`, judge it.
+
+    The bundle has the messages of the run if there are at most `max_messages` of them.
+
+    `inspect` is called with the complete bundle before it is renamed to `out`, because another run may replace `out` at any time.
+
+    Raises:
+        EngineAbort: If the run is aborted. The bundle is then kept only with `keep_partial` (ruling B9).
+        InputError: If `out` holds something that is not a bundle, or cannot be written.
+    """
+    scenario = loaded.scenario
+    facts = facts_of(loaded)
+    verdicts: list[Verdict] = []
+    digests: list[str] = []
+
+    def judge(bundle: Bundle) -> None:
+        verdicts.extend(write_verdicts(bundle))
+        digests.append(bundle_digest(bundle.root))
+        if inspect is not None:
+            inspect(bundle, verdicts)
+
+    with BundleWriter(out, scenario_toml=emit(scenario), facts=facts, keep_partial=keep_partial) as writer:
+        trace = CallTrace(max_messages) if max_messages else None
+        ids = [peer.id for peer in scenario.peers]
+        writer.messages = lambda: (
+            None if trace is None or trace.is_too_long else message_lines(read_messages(trace.messages, scenario), ids)
+        )
+        with closing(engine_for(scenario, kinds, writer, observer=observer, limits=limits, trace=trace)) as engine:
+            termination = drive(engine, scenario.duration_ns)
+        writer.finish(termination, finalize_received=not engine.dead_peers(), judge=judge)
+    return Result(
+        bundle=out,
+        verdicts=tuple(verdicts),
+        termination=termination,
+        digest=digests[0],
+        not_applied=engine.not_applied(),
+        interrupted_calls=tuple(engine.interrupted_calls),
+    )
+
+
+def facts_of(loaded: Loaded) -> RunFacts:
+    """Return the facts about the scenario that the manifest contains (ruling B6)."""
+    scenario = loaded.scenario
+    return RunFacts(
+        simulator_version=simulator_version(),
+        scenario_path=loaded.scenario_path,
+        source=tuple({"path": source.path, "sha256": source.sha256} for source in loaded.sources),
+        seed=scenario.seed,
+        duration_ns=scenario.duration_ns,
+        host_architecture=platform.machine(),
+        bugs=bugs_switched_on(scenario),
+        substitutions=("wall_ms is virtual time divided by 10**6",),
+    )
+
+
+@cache
+def simulator_version() -> str:
+    """Return the package version, with the commit of the wheel or of the checked-out repository (ruling B6)."""
+    try:
+        commit = _COMMIT.read_text(encoding="ascii").strip()
+    except OSError:
+        commit = _checked_out_commit(Path(__file__).parent.parent)
+    return f"{VERSION}+g{commit}" if commit else VERSION
+
+
+def _checked_out_commit(clone: Path) -> str:
+    """Return the checked-out commit in the form that wheels use; empty if there is no repository or no git."""
+    if not clone.joinpath(".git").exists():
+        return ""
+    import subprocess  # noqa: PLC0415  # slow to import, and a wheel does not need it
+
+    command = ["git", "-C", str(clone), "rev-parse", "--short=12", "HEAD"]
+    try:
+        return subprocess.run(command, capture_output=True, text=True, check=True, timeout=10).stdout.strip()  # noqa: S603
+    except (OSError, subprocess.SubprocessError):
+        return ""

@@ -12,8 +12,8 @@ class Command(NamedTuple):
     """A command of the command line.
 
     Attributes:
-        module: The module that has `add_options(parser)` and `run(args) -> int`. A module without `run` has subcommands: its
-            `add_options` calls `parser.add_commands`.
+        module: The module that has `add_options(parser)` and `run(args) -> int`.
+            `parser` is an `argparse.ArgumentParser`.
         summary: One line for `--help`.
         exit_codes: What the exit codes mean, for `--help`.
     """

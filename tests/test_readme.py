@@ -16,8 +16,7 @@ from simharness.model.execution import MAX_MESSAGES, Limits
 from simharness.model.host import Kind
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
-from simharness.run import simulate
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle, simulate
 from simharness.scenario.loader import load
 from tests.documents import ROOT, block, blocks, play
 

@@ -5,7 +5,7 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.bundle.output_paths import put_file
+from simharness.bundle.files import write_file
 from simharness.properties import session_options
 from simharness.systems.supervisor.world.minimise import minimise, regression
 from simharness.systems.supervisor.world.params import SHAPES, Shape
@@ -35,7 +35,7 @@ def _report(seed: int, shape: Shape) -> str:
     name, text = regression(small)
     place = Path(options.directory, options.artefacts, "supervisor", name)
     place.parent.mkdir(parents=True, exist_ok=True)
-    put_file(place, text.encode())
+    write_file(place, text.encode())
     return (
         f"invariant {found.violated}: {found.message}\n{small.before} entries, minimised to {small.size}: {place}\n"
         f"simharness supervisor batch --seed {seed} --shape {shape} --trace"

@@ -7,9 +7,9 @@ from itertools import repeat
 from pathlib import Path
 
 from simharness.bundle.event_encoding import encode_line
-from simharness.bundle.output_paths import EVENTS, VERDICTS, structured_io
+from simharness.bundle.files import open_regular, structured_io
+from simharness.bundle.manifest import EVENTS, VERDICTS
 from simharness.bundle.reader import Bundle
-from simharness.bundle.regular_file import open_regular
 from simharness.model.records import Record, SnapshotRecord
 
 

@@ -1,12 +1,22 @@
-"""The manifest (§9.4, ruling B6)."""
+"""The files of a bundle, and its manifest (§9.4, ruling B6)."""
 
 import hashlib
 from collections.abc import Mapping
-from typing import Annotated, Any, Literal, NotRequired, TypedDict
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal, NotRequired, TypedDict
 
 import msgspec
 
+from simharness.bundle.files import check_output_directory, read_regular
+from simharness.model.canonical_json import parse
 from simharness.model.execution import Termination
+
+MANIFEST: Final = "manifest.json"
+SCENARIO: Final = "scenario.toml"
+EVENTS: Final = "events.ndjson"
+MESSAGES: Final = "messages.ndjson"
+SNAPSHOTS: Final = "snapshots"
+VERDICTS: Final = "verdicts.json"
 
 _Count = Annotated[int, msgspec.Meta(ge=0)]
 _Sha256 = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{64}\Z")]
@@ -103,3 +113,23 @@ def manifest(
 def sha256_hex(data: bytes) -> str:
     """Return the SHA-256 of `data` in hex."""
     return hashlib.sha256(data).hexdigest()
+
+
+def is_bundle(directory: Path) -> bool:
+    """Tell whether a directory is a bundle without other files."""
+    try:
+        content = parse(read_regular(directory / MANIFEST))
+    except (OSError, ValueError):
+        return False
+    is_ours = isinstance(content, dict) and "events_ndjson_sha256" in content and "simulator_version" in content
+    names = (MANIFEST, SCENARIO, EVENTS, MESSAGES, SNAPSHOTS, VERDICTS)
+    return is_ours and all(entry.name in names for entry in directory.iterdir())
+
+
+def check_bundle_output(target: Path) -> None:
+    """Check that a bundle can be written at `target`: it is free, an empty directory, or an older bundle.
+
+    Raises:
+        InputError: If anything else would be overwritten, or the path cannot be written.
+    """
+    check_output_directory(target, is_bundle, "a simharness bundle")

@@ -11,18 +11,8 @@ from typing import Annotated, Any, NamedTuple
 import msgspec
 
 from simharness.bundle.event_encoding import read_envelope
-from simharness.bundle.manifest import Manifest, sha256_hex
-from simharness.bundle.output_paths import (
-    EVENTS,
-    MANIFEST,
-    MESSAGES,
-    SCENARIO,
-    SNAPSHOTS,
-    VERDICTS,
-    put_file,
-    structured_io,
-)
-from simharness.bundle.regular_file import LONGEST_FILE, open_regular, read_regular
+from simharness.bundle.files import MAX_FILE_BYTES, open_regular, read_regular, structured_io, write_file
+from simharness.bundle.manifest import EVENTS, MANIFEST, MESSAGES, SCENARIO, SNAPSHOTS, VERDICTS, Manifest, sha256_hex
 from simharness.bundle.type_conversion import convert
 from simharness.model.canonical_json import parse
 from simharness.model.errors import InputError, Problem, RefusedError
@@ -99,9 +89,9 @@ class Bundle:
     def lines(self) -> Iterator[bytes]:
         """Yield the event lines, newline included."""
         with structured_io(self.root), open_regular(self.root.joinpath(EVENTS)) as file:
-            while line := file.readline(LONGEST_FILE):
-                if len(line) == LONGEST_FILE:
-                    raise self.malformed(EVENTS, "(size)", f"a line is longer than {LONGEST_FILE} bytes")
+            while line := file.readline(MAX_FILE_BYTES):
+                if len(line) == MAX_FILE_BYTES:
+                    raise self.malformed(EVENTS, "(size)", f"a line is longer than {MAX_FILE_BYTES} bytes")
                 yield line
 
     def events(self) -> Iterator[EventLine]:
@@ -123,7 +113,7 @@ class Bundle:
             return
         path = self.root.joinpath(MESSAGES)
         with structured_io(self.root), open_regular(path) as file:
-            for number, line in enumerate(iter(lambda: file.readline(LONGEST_FILE), b"")):
+            for number, line in enumerate(iter(lambda: file.readline(MAX_FILE_BYTES), b"")):
                 try:
                     yield convert(parse(line), MessageLine, str(path))
                 except ValueError as error:
@@ -166,7 +156,7 @@ class Bundle:
         Raises:
             InputError: If the operating system refuses.
         """
-        put_file(self.root.joinpath(VERDICTS), data)
+        write_file(self.root.joinpath(VERDICTS), data)
 
     def malformed(self, path: str, field: str, rule: str) -> InputError:
         """Return the error for a malformed file of the bundle."""

@@ -1,25 +1,25 @@
 """The bundle writer: accepts records in any order, and writes a complete bundle or nothing (§3.2, §9, ruling B9)."""
 
 import hashlib
-import shutil
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from simharness.bundle.atomic_write import TempPath
 from simharness.bundle.event_encoding import encode_line
 from simharness.bundle.external_sort import DEFAULT_LIMIT, LineFile
-from simharness.bundle.manifest import RunFacts, manifest, sha256_hex
-from simharness.bundle.output_paths import (
+from simharness.bundle.files import replace_directory, structured_io, temporary_directory
+from simharness.bundle.manifest import (
     EVENTS,
     MANIFEST,
     MESSAGES,
     SCENARIO,
-    SCRATCH,
     SNAPSHOTS,
-    check_replaceable,
-    structured_io,
+    RunFacts,
+    check_bundle_output,
+    manifest,
+    sha256_hex,
 )
 from simharness.bundle.reader import Bundle
 from simharness.bundle.snapshots import SnapshotFiles
@@ -57,19 +57,14 @@ class BundleWriter:
     ) -> None:
         self._final, self._facts, self._keep_partial = final, facts, keep_partial
         self._scenario = scenario_toml.encode()
-        with structured_io(final):
-            check_replaceable(final)
-            self._aside = TempPath(final)
-            self._partial = self._aside.path
-            try:
-                self._partial.joinpath(SNAPSHOTS).mkdir()
-                scratch = self._partial.joinpath(SCRATCH)
-                scratch.mkdir()
-                self._partial.joinpath(SCENARIO).write_bytes(self._scenario)
-                self._events = LineFile(self._partial.joinpath(EVENTS), scratch, memory_limit)
-            except BaseException:
-                self._aside.close()
-                raise
+        check_bundle_output(final)
+        with structured_io(final), ExitStack() as cleanup:
+            temporary = cleanup.enter_context(temporary_directory(final))
+            self._partial = temporary / "new"
+            self._partial.joinpath(SNAPSHOTS).mkdir(parents=True)
+            self._partial.joinpath(SCENARIO).write_bytes(self._scenario)
+            self._events = LineFile(self._partial.joinpath(EVENTS), temporary, memory_limit)
+            self._cleanup = cleanup.pop_all()
         self.messages: Callable[[], Iterable[bytes] | None] = lambda: None
         """Returns the lines of `messages.ndjson` when the run has ended, or None for a bundle without that file."""
         self._snapshots = SnapshotFiles(self._partial)
@@ -121,13 +116,12 @@ class BundleWriter:
                 messages_sha256=self._write_messages(),
                 snapshot_sha256=self._snapshots.finish(),
             )
-            shutil.rmtree(self._partial.joinpath(SCRATCH))
             self._partial.joinpath(MANIFEST).write_bytes(pretty(facts))
             if judge is not None:
                 judge(Bundle(self._partial))
-            self._aside.put(self._final, check_replaceable)
+            replace_directory(self._partial, self._final, check_bundle_output)
         self._open = False
-        self._aside.close()
+        self._cleanup.close()
         return self._final
 
     def _write_messages(self) -> str | None:
@@ -146,7 +140,7 @@ class BundleWriter:
         """Remove everything that was written."""
         self._open = False
         self._events.close()
-        self._aside.close()
+        self._cleanup.close()
 
     def __enter__(self) -> Self:
         return self

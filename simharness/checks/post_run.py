@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from simharness.bundle.output_paths import EVENTS, SCENARIO
+from simharness.bundle.manifest import EVENTS, SCENARIO
 from simharness.bundle.reader import Bundle
 from simharness.checks.evaluation import Evaluation
 from simharness.checks.named_check import NamedCheck

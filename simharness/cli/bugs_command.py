@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 import msgspec
 
 from simharness import registry
-from simharness.bundle.output_paths import check_own, put_file
-from simharness.cli import argument_types, formatting, patched_project
+from simharness.bundle.files import check_output_file, write_file
+from simharness.cli import arguments, formatting, patched_project
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.model.errors import choose
 from simharness.model.units import NS_PER_S
@@ -35,7 +35,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--system", default="all", metavar="NAME", help="only the bugs of this system (all)")
     parser.add_argument("--bug", metavar="NAME", action="append", default=[], help="only this bug, repeatable")
     parser.add_argument("--list", action="store_true", help="only list the bugs")
-    parser.add_argument("--jobs", type=argument_types.small_count, metavar="N", help="processes (one a core)")
+    parser.add_argument("--jobs", type=arguments.small_count, metavar="N", help="processes (one a core)")
     parser.add_argument("--out", metavar="DIR", help="where scenario files go (.simharness/bugs)")
 
 
@@ -48,7 +48,7 @@ def run(args: argparse.Namespace) -> int:
         return _print_list(chosen, as_json=args.json)
     for _, bug in chosen:
         bug.check()
-        check_own(_place(args, bug), lambda data: data.startswith(_MARK.encode()), by="simharness bugs")
+        check_output_file(_place(args, bug), lambda data: data.startswith(_MARK.encode()), by="simharness bugs")
     rows, problems = list[BugRow](), list[str]()
     width = max(len(bug.title) for _, bug in chosen)
     if not args.json:
@@ -91,7 +91,7 @@ def _searched(args: argparse.Namespace, bugs: Sequence[PlantedBug]) -> Iterator[
     for bug, result in zip(bugs, results, strict=True):
         if result.found.scenario:
             text = f"{_MARK}{bug.name}, found by {result.found.by}.\n{result.found.scenario}"
-            put_file(_place(args, bug), text.encode())
+            write_file(_place(args, bug), text.encode())
         yield result
 
 

@@ -17,7 +17,7 @@ SWEEPS: Final = Path(".simharness", "sweeps")
 """The folder for the failing scenarios of sweeps."""
 
 
-def place_name(parts: tuple[str, ...]) -> str:
+def flat_name(parts: tuple[str, ...]) -> str:
     """Return a directory name for the path of a file: `-` between its parts, `_` for unusual characters, no suffix."""
     path = Path(*parts)
     return _LOSSY.sub("_", "-".join((path.with_suffix("") if path.name else path).parts))
@@ -33,7 +33,7 @@ def default_name(file: str) -> str:
     parts = real.relative_to(here).parts if below else real.parts[-2:]
     in_tree = below and len(parts) > 1 and parts[0] == _SCENARIOS
     parts = parts[1:] if in_tree else parts
-    name = place_name(parts).lstrip(".-") or _SCENARIOS
+    name = flat_name(parts).lstrip(".-") or _SCENARIOS
     plain = below and len(name) <= _LONGEST and all(_PLAIN.fullmatch(part) for part in parts)
     if plain and real.suffix == ".toml" and (in_tree or not here.joinpath(_SCENARIOS, *parts).exists()):
         return name

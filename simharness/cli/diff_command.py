@@ -3,11 +3,10 @@
 import argparse
 from pathlib import Path
 
-from simharness.bundle.diff import first_divergence
-from simharness.bundle.manifest import sha256_hex
-from simharness.bundle.output_paths import SCENARIO
+from simharness.bundle.diff import bundle_divergence
+from simharness.bundle.manifest import SCENARIO, sha256_hex
 from simharness.bundle.reader import Bundle
-from simharness.cli import argument_types, formatting
+from simharness.cli import arguments, formatting
 from simharness.cli.exit_codes import FAILED, PASSED
 
 
@@ -17,7 +16,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("second", metavar="B", help="bundle directory")
     parser.add_argument(
         "--context",
-        type=argument_types.small_count,
+        type=arguments.small_count,
         default=3,
         metavar="N",
         help="lines shown before the divergence (3)",
@@ -26,7 +25,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Compare two bundles; exit 1 if they differ."""
-    found = first_divergence(_described(args.first), _described(args.second), args.context)
+    found = bundle_divergence(_described(args.first), _described(args.second), args.context)
     if args.json:
         formatting.print_json({"equal": found is None, "divergence": None if found is None else found._asdict()})
     elif found is None:

@@ -8,3 +8,7 @@ BAD_INPUT: Final = 2
 INCONCLUSIVE: Final = 3
 ABORTED: Final = 4
 INTERRUPTED: Final = 130
+
+# What the codes mean, for `--help`.
+JUDGED: Final = "0 all Pass, 1 a Fail, 2 bad input, 3 nothing worse than Inconclusive"
+WRITTEN: Final = "0 written, 2 bad input"

@@ -3,8 +3,8 @@
 import argparse
 import shlex
 
-from simharness.bundle.output_paths import put_file
-from simharness.cli import argument_types, formatting
+from simharness.bundle.files import write_file
+from simharness.cli import arguments, formatting
 from simharness.cli.exit_codes import PASSED
 from simharness.cli.progress import Pulse, tell
 from simharness.cli.view_files import page_path
@@ -22,9 +22,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
     parser.add_argument("file", metavar="FILE", help="scenario file that fails")
     parser.add_argument("--out", metavar="FILE", help="page to write (.simharness/views/...)")
-    parser.add_argument("--seed", type=argument_types.unsigned, help="use this seed instead of the file's")
+    parser.add_argument("--seed", type=arguments.unsigned, help="use this seed instead of the file's")
     parser.add_argument(
-        "--runs", type=argument_types.small_count, default=400, metavar="N", help="most runs with fewer faults (400)"
+        "--runs", type=arguments.small_count, default=400, metavar="N", help="most runs with fewer faults (400)"
     )
 
 
@@ -40,7 +40,7 @@ def run(args: argparse.Namespace) -> int:
         raise InputError(file=printable(args.file), field=error.problem.field, rule=error.problem.rule) from None
     seed = () if args.seed is None else ("--seed", str(args.seed))
     story, _ = record_run(scenario, kinds, shlex.join(("simharness", "run", args.file, *seed)))
-    put_file(out, draw_run(story, kinds, explanation=found).encode())
+    write_file(out, draw_run(story, kinds, explanation=found).encode())
     if args.json:
         formatting.print_json(
             {

@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from simharness.bundle.reader import Bundle
-from simharness.cli import argument_types, formatting, progress
+from simharness.cli import arguments, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import ABORTED, INCONCLUSIVE, PASSED
-from simharness.cli.stdio import complain
+from simharness.cli.stdio import print_error
 from simharness.live.run import LiveResult, refuse, run_live
 from simharness.model.errors import EngineAbort
 from simharness.model.scenario import Scenario
@@ -29,10 +29,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
     parser.add_argument("file", metavar="SCENARIO", help="scenario file")
     parser.add_argument("--out", metavar="DIR", help="bundle directory")
-    parser.add_argument("--seed", type=argument_types.unsigned, help="use this seed instead of the file's")
+    parser.add_argument("--seed", type=arguments.unsigned, help="use this seed instead of the file's")
     parser.add_argument("--address", default="127.0.0.1", metavar="IP", help="loopback address to bind to (127.0.0.1)")
     parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of a run that was broken off")
-    argument_types.add_overrides(parser)
+    arguments.add_overrides(parser)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -63,7 +63,7 @@ def run(args: argparse.Namespace) -> int:
                 ),
             )
     except EngineAbort as abort:
-        complain(abort)
+        print_error(abort)
         kept = printable(str(place)) if args.keep_partial else None
         if args.json:
             formatting.print_json(report | {"bundle": kept, "error": formatting.plain_abort(abort)})

@@ -1,35 +1,115 @@
-"""Reads the command line, calls one command, turns structured errors into exit codes."""
+"""The command `simharness`: parses the command line, runs one command, and turns errors into exit codes."""
 
 import sys
 from collections.abc import Sequence
+from importlib import import_module
+from typing import Final
 
-from simharness.cli.commands import COMMANDS
-from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, PASSED
-from simharness.cli.parser import CommandParser, WrongUsageError, cannot_be_loaded
-from simharness.cli.stdio import complain, guarded
+from simharness.cli.arguments import ArgumentParser, add_json_option
+from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, JUDGED, PASSED, WRITTEN
+from simharness.cli.stdio import guarded_stdout, print_error
 from simharness.model.errors import EngineAbort, InputError, RefusedError
 from simharness.model.process import ended_by_signals
-from simharness.model.safe_repr import printable
+from simharness.model.safe_repr import describe_exception, printable, responsible_frame
 from simharness.model.version import VERSION
 from simharness.registry import names, system_with
 from simharness.system import Command
 
+COMMANDS: Final = {
+    "new": Command("simharness.cli.new_command", "create an example project with a planted bug", WRITTEN),
+    "run": Command(
+        "simharness.cli.run_command", "run scenarios, write their bundles, print verdicts", f"{JUDGED}, 4 engine abort"
+    ),
+    "live": Command(
+        "simharness.cli.live_command",
+        "run a scenario in real time, with processes and UDP sockets",
+        f"{JUDGED}, or ticks were too late, 4 a process failed",
+    ),
+    "check": Command("simharness.cli.check_command", "validate scenario files", "0 valid, 2 bad input"),
+    "eval": Command("simharness.cli.eval_command", "evaluate the assertions of a bundle again", JUDGED),
+    "replay": Command(
+        "simharness.cli.replay_command",
+        "rerun the scenario of a bundle and compare the digests",
+        "0 equal, 1 different, 2 bad input, 4 engine abort",
+    ),
+    "diff": Command(
+        "simharness.cli.diff_command", "show the first difference of two bundles", "0 equal, 1 different, 2 bad input"
+    ),
+    "shrink": Command(
+        "simharness.cli.shrink_command",
+        "minimise a failing scenario",
+        "0 minimal, 2 bad input, or nothing fails, 3 out of runs",
+    ),
+    "explain": Command(
+        "simharness.cli.explain_command",
+        "show which faults a failure needs, and when it became certain",
+        "0 explained, 2 bad input, or nothing fails",
+    ),
+    "sweep": Command(
+        "simharness.cli.sweep_command",
+        "run many seeds in parallel",
+        "0 clean, 1 a violation, or lost determinism, 2 bad input, 3 something Inconclusive, or never met, 4 a run aborted",
+    ),
+    "bugs": Command(
+        "simharness.cli.bugs_command",
+        "check that tests find each planted bug or patch",
+        "0 all found or exempt, 1 a bug was not found as expected, 2 bad input",
+    ),
+    "view": Command("simharness.cli.view_command", "write an HTML page of a run", WRITTEN),
+    "watch": Command(
+        "simharness.cli.watch_command",
+        "rerun a scenario or a property when a source file changes",
+        "2 bad input, 130 interrupted",
+    ),
+}
+"""The commands of the harness. Systems add their own. Each command also exits with 130 after Ctrl-C."""
 
-def parser(words: Sequence[str] = ()) -> CommandParser:
-    """Return the parser of the command line. If `words` starts with a command, it knows only that one: a parser costs time."""
-    root = CommandParser(prog="simharness", description="Deterministic simulation of distributed protocols.")
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run one command and return its exit code. A user's mistake never shows a traceback."""
+    if "" not in sys.path:
+        sys.path.append("")  # as with `python -m`: scenario files may name host kinds in the working directory
+    try:
+        with guarded_stdout():
+            code = _run_command(sys.argv[1:] if argv is None else argv)
+            sys.stdout.flush()
+            return code
+    except RefusedError as error:  # standard output cannot be written
+        print_error(error)
+        return BAD_INPUT
+    except KeyboardInterrupt:  # before or after the command
+        print_error("interrupted")
+        return INTERRUPTED
+
+
+def build_parser(argv: Sequence[str]) -> ArgumentParser:
+    """Return the parser for a command line. Only the command that `argv` names is imported, so that each starts fast.
+
+    Raises:
+        InputError: If the module of that command cannot be imported.
+    """
+    root = ArgumentParser(prog="simharness", description="Deterministic simulation of distributed systems.")
     root.add_argument("--version", action="version", version=f"simharness {VERSION}")
     root.set_defaults(json=False)
-    first = _command(words[0]) if words else None
-    if first is not None:
-        root.add_commands({words[0]: first})
-    else:
-        known = [*COMMANDS, *names("commands")]
-        root.add_commands({name: command for name in known if (command := _command(name)) is not None})
+    subparsers = root.add_subparsers(dest="command", metavar="COMMAND", required=True)
+    is_known = bool(argv) and _find_command(argv[0]) is not None
+    for name in argv[:1] if is_known else dict.fromkeys([*COMMANDS, *names("commands")]):
+        command = _find_command(name)
+        assert command is not None
+        epilog = f"exit codes: {command.exit_codes}"
+        parser = subparsers.add_parser(name, help=command.summary, description=command.summary, epilog=epilog)
+        if is_known:
+            try:
+                module = import_module(command.module)
+            except Exception as error:
+                raise _import_error(error) from error
+            add_json_option(parser)
+            module.add_options(parser)
+            parser.set_defaults(run=module.run)
     return root
 
 
-def _command(name: str) -> Command | None:
+def _find_command(name: str) -> Command | None:
     """Return the command of a name. A system cannot replace one of the harness."""
     if name in COMMANDS:
         return COMMANDS[name]
@@ -37,72 +117,49 @@ def _command(name: str) -> Command | None:
     return None if system is None else system.commands[name]
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit code. User errors never show a traceback."""
-    words = [*(sys.argv[1:] if argv is None else argv)]
-    if "" not in sys.path:
-        sys.path.append("")  # as with `python -m`: scenario files may name host kinds in the working directory
-    as_json = "--json" in words
-    try:
-        with guarded():
-            code = _answered(words, as_json=as_json)
-            sys.stdout.flush()
-            return code
-    except RefusedError as error:  # raised by standard output itself
-        complain(error)
-        return BAD_INPUT
-    except KeyboardInterrupt:  # before the command has begun, or when it has ended
-        complain("interrupted")
-        return INTERRUPTED
-
-
-def _answered(words: Sequence[str], *, as_json: bool) -> int:
+def _run_command(argv: Sequence[str]) -> int:
     """Run one command, and report its errors."""
     try:
         try:
-            args = parser(words).parse_args(words)
+            args = build_parser(argv).parse_args(argv)
         except SystemExit:  # --help or --version has printed its text
             return PASSED
         with ended_by_signals():
             try:
                 code: int = args.run(args)
-            except KeyboardInterrupt:
-                complain("interrupted")
+            except KeyboardInterrupt:  # caught inside the block, where a second signal is still ignored
+                print_error("interrupted")
                 return INTERRUPTED
-    except RefusedError as error:
-        _refuse(error, as_json=as_json)
-    except WrongUsageError as wrong:
-        _refuse(wrong.refused, as_json=as_json, after=f"\n{wrong.usage}".rstrip())
-    except (ImportError, SyntaxError, OSError) as error:
-        _refuse(_refusal(error), as_json=as_json)
+            return code
     except EngineAbort as abort:
-        from simharness.cli.formatting import plain_abort  # noqa: PLC0415  # slow to import, and needed only here
+        from simharness.cli.formatting import plain_abort  # noqa: PLC0415  # slow to import
 
-        _report({"error": plain_abort(abort)}, as_json=as_json)
-        complain(abort)
+        _report(argv, abort, {"error": plain_abort(abort)})
         return ABORTED
-    else:
-        return code
+    except RefusedError as error:
+        refusal = error
+    except (ImportError, SyntaxError) as error:
+        refusal = _import_error(error)
+    except OSError as error:
+        refusal = InputError(file=str(error.filename or "(system)"), field="(io)", rule=error.strerror or str(error))
+    problems = [{name: printable(text) for name, text in problem._asdict().items()} for problem in refusal.problems]
+    _report(argv, refusal, {"problems": problems})
     return BAD_INPUT
 
 
-def _refusal(error: Exception) -> InputError:
-    """Return the error for a module that cannot be imported, or for a path that the command line did not name."""
-    if isinstance(error, OSError):
-        return InputError(file=str(error.filename or "(system)"), field="(io)", rule=error.strerror or str(error))
-    return cannot_be_loaded(error)
+def _report(argv: Sequence[str], error: Exception, as_json: object) -> None:
+    """Print an error to standard error, and with `--json` also to standard output."""
+    if "--json" in argv:  # not `args.json`: parsing may have failed
+        from simharness.model import canonical_json  # noqa: PLC0415  # slow to import
+
+        print(canonical_json.pretty(as_json).decode())
+    print_error(error)
 
 
-def _refuse(error: RefusedError, *, as_json: bool, after: str = "") -> None:
-    """Report refused input."""
-    problems = [{name: printable(text) for name, text in p._asdict().items()} for p in error.problems]
-    _report({"problems": problems}, as_json=as_json)
-    complain(f"{error}{after}")
-
-
-def _report(value: object, *, as_json: bool) -> None:
-    """Print the JSON form of an error if `--json` was given."""
-    if as_json:
-        from simharness.model import canonical_json  # noqa: PLC0415
-
-        print(canonical_json.pretty(value).decode())
+def _import_error(error: Exception) -> InputError:
+    """Return the error for code that cannot be imported, with its file and line."""
+    frame = responsible_frame(error)
+    file, line = ("(code)", None) if frame is None else (frame.filename, frame.lineno)
+    if isinstance(error, SyntaxError) and error.filename:
+        file, line = error.filename, error.lineno
+    return InputError(file=file, field=f"line {line}", rule=f"cannot be loaded: {describe_exception(error)}")

@@ -2,16 +2,16 @@
 
 import argparse
 import keyword
+import os
 import sys
 from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Final
 
-from simharness.bundle.atomic_write import aside
-from simharness.bundle.output_paths import structured_io
+from simharness.bundle.files import write_directory
 from simharness.cli.exit_codes import PASSED
 from simharness.model import canonical_json
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, UsageError
 
 _TEMPLATES: Final = Path(__file__).with_name("new_project")
 _FILES: Final = {
@@ -37,13 +37,18 @@ def _is_taken(name: str) -> bool:
     if name in sys.stdlib_module_names:
         return True
     elsewhere = [path for path in sys.path if path not in ("", str(Path.cwd()))]
-    found = PathFinder.find_spec(name, elsewhere)
-    return found is not None and found.origin is not None
+    spec = PathFinder.find_spec(name, elsewhere)
+    return spec is not None and spec.origin is not None
+
+
+def _check_free(folder: Path) -> None:
+    if os.path.lexists(folder):
+        raise InputError(file=str(folder), field="NAME", rule="exists already; choose another name")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
-    parser.add_argument("name", metavar="NAME", help="directory to make, which is also the name of the Python package")
+    parser.add_argument("name", metavar="NAME", help="name of the new directory and Python package")
 
 
 def run(args: argparse.Namespace) -> int:
@@ -52,20 +57,15 @@ def run(args: argparse.Namespace) -> int:
     name = folder.name
     if not name.isidentifier() or not name.isascii() or name.startswith("__") or keyword.iskeyword(name):
         rule = "must be the name of a Python package: letters of A-Z and a-z, digits and underscores, no digit first"
-        raise InputError(file="(command line)", field="NAME", rule=rule)
+        raise UsageError("NAME", rule)
     if name in _OWN_FOLDERS or _is_taken(name):
         rule = f"there is a module {name!r} already, and the project would hide it; choose another name"
-        raise InputError(file="(command line)", field="NAME", rule=rule)
+        raise UsageError("NAME", rule)
     files = project_files(name)
-    with structured_io(folder):
-        if folder.exists():
-            raise InputError(file=str(folder), field="NAME", rule="exists already; choose another name")
-        with aside(folder) as partial:
-            for file, content in files.items():
-                target = partial / file
-                target.parent.mkdir(parents=True, exist_ok=True)
-                target.write_text(content, "utf-8")
-            partial.rename(folder)
+    with write_directory(folder, _check_free) as new:
+        for file, content in files.items():
+            (new / file).parent.mkdir(parents=True, exist_ok=True)
+            (new / file).write_text(content, "utf-8")
     if args.json:
         print(canonical_json.pretty({"project": str(folder), "files": list(files)}).decode())
         return PASSED

@@ -15,11 +15,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple
 
-from simharness.bundle.output_paths import structured_io
+from simharness.bundle.files import structured_io
 from simharness.cli import formatting, progress
 from simharness.cli.child_process import QUIET_PYTEST, run_module
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, FAILED, PASSED
-from simharness.model.errors import InputError, Problem, RefusedError
+from simharness.model.errors import InputError, Problem, RefusedError, UsageError
 from simharness.model.units import NS_PER_S
 from simharness.properties.failures import VIEW
 from simharness.pytest_plugin.artefacts import not_written, put_folder
@@ -65,7 +65,7 @@ def run(args: argparse.Namespace) -> int:
     planted["--out"] = args.out is not None
     for option, given in planted.items():
         if given:
-            raise InputError(file="(command line)", field=option, rule="is for planted bugs, not for PATCH_DIR")
+            raise UsageError(option, "is for planted bugs, not for PATCH_DIR")
     patches = _patches(Path(args.patches))
     limit_s = _check_project(patches, args.tests)
     rows: list[tuple[Path, Tested]] = []

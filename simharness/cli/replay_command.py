@@ -4,7 +4,7 @@ import argparse
 import tempfile
 from pathlib import Path
 
-from simharness.bundle.diff import first_divergence
+from simharness.bundle.diff import bundle_divergence
 from simharness.bundle.digest import bundle_digest
 from simharness.bundle.reader import Bundle, open_checked
 from simharness.cli import formatting, progress
@@ -13,7 +13,7 @@ from simharness.model.errors import InputError
 from simharness.model.execution import UNLIMITED
 from simharness.overrides import bugs_switched_on
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 
 
@@ -42,7 +42,7 @@ def run(args: argparse.Namespace) -> int:
     with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
         same = result.digest == recorded
-        found = None if same else first_divergence(original, Bundle(result.bundle), context=3)
+        found = None if same else bundle_divergence(original, Bundle(result.bundle), context=3)
     if args.json:
         divergence = None if found is None else found._asdict()
         formatting.print_json(

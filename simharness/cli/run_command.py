@@ -7,18 +7,19 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.bundle.output_paths import check_replaceable, put_file, structured_io
+from simharness.bundle.files import structured_io, write_file
+from simharness.bundle.manifest import check_bundle_output
 from simharness.bundle.reader import Bundle
-from simharness.cli import argument_types, formatting, progress
-from simharness.cli.default_paths import PICTURE_MARK, default_name, place_name
+from simharness.cli import arguments, formatting, progress
+from simharness.cli.default_paths import PICTURE_MARK, default_name, flat_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
-from simharness.cli.stdio import complain
+from simharness.cli.stdio import print_error
 from simharness.cli.waiting_messages import LinkWaits
 from simharness.engine.engine import Engine
 from simharness.model import canonical_json
 from simharness.model.assertions import Verdict
 from simharness.model.disk import interrupted_call_note
-from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError
+from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError, UsageError
 from simharness.model.execution import BUDGET_RULES, MAX_MESSAGES, RUNAWAY, Limits, Termination
 from simharness.model.program_events import PROGRAM_KIND, PROGRAM_WAITING, program_output
 from simharness.model.records import ENGINE_EVENTS
@@ -26,7 +27,7 @@ from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds
-from simharness.runner import Result, run_to_bundle
+from simharness.run import Result, run_to_bundle
 from simharness.scenario.error_text import printable
 from simharness.scenario.loader import Loaded, Source, load, loads
 
@@ -49,11 +50,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--program", metavar="MODULE:FUNCTION", help="instead of a file: run this Python program on each peer"
     )
+    parser.add_argument("--peers", type=arguments.small_count, metavar="N", help="with --program: how many peers (3)")
     parser.add_argument(
-        "--peers", type=argument_types.small_count, metavar="N", help="with --program: how many peers (3)"
-    )
-    parser.add_argument(
-        "--seconds", type=argument_types.small_count, metavar="N", help="with --program: virtual seconds (60)"
+        "--seconds", type=arguments.small_count, metavar="N", help="with --program: virtual seconds (60)"
     )
     parser.add_argument(
         "--output", action="store_true", help="show what programs print and log; --program does so anyway"
@@ -61,32 +60,31 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--debug", metavar="PEER", help="open a debugger in the program of this peer")
     parser.add_argument(
         "--at",
-        type=argument_types.small_count,
+        type=arguments.small_count,
         metavar="SECONDS",
         help="with --debug: at this virtual time (0)",
     )
-    parser.set_defaults(refuse=parser.error)
     parser.add_argument(
         "--out", metavar="DIR", help="bundle directory (several files: one directory below it for each)"
     )
-    parser.add_argument("--seed", type=argument_types.unsigned, help="use this seed instead of the file's")
+    parser.add_argument("--seed", type=arguments.unsigned, help="use this seed instead of the file's")
     parser.add_argument(
         "--max-dispatches",
-        type=argument_types.count,
+        type=arguments.count,
         default=RUNAWAY.dispatches,
         metavar="N",
         help=f"abort after N dispatches ({RUNAWAY.dispatches})",
     )
     parser.add_argument(
         "--max-pending",
-        type=argument_types.count,
+        type=arguments.count,
         default=RUNAWAY.pending,
         metavar="N",
         help=f"abort with more than N queued entries ({RUNAWAY.pending})",
     )
     parser.add_argument(
         "--messages",
-        type=argument_types.unsigned,
+        type=arguments.unsigned,
         default=MAX_MESSAGES,
         metavar="N",
         help=f"write the messages into the bundle if there are at most N ({MAX_MESSAGES}); 0 for never",
@@ -97,7 +95,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         action=argparse.BooleanOptionalAction,
         help=f"after a failure, write its page, or only name the command for it (write it up to {_MAX_DISPATCHES} dispatches)",
     )
-    argument_types.add_overrides(parser)
+    arguments.add_overrides(parser)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -113,7 +111,7 @@ def run(args: argparse.Namespace) -> int:
         codes.append(code)
         reports.append(report)
     for file, text in program.items():  # only now: a refused program leaves nothing behind
-        put_file(file, text.encode())
+        write_file(file, text.encode())
     if args.json:
         formatting.print_json({"runs": reports})
     elif breakpoint is not None and not breakpoint.reached:
@@ -125,17 +123,19 @@ def _program_file(args: argparse.Namespace) -> dict[Path, str]:
     """Return the scenario file for the program of `--program`, and its text; nothing without this option."""
     if args.program is None:
         if args.peers is not None or args.seconds is not None:
-            args.refuse("--peers and --seconds go with --program; a scenario file says both itself")
+            raise UsageError(
+                "--seconds" if args.peers is None else "--peers", "needs --program; a scenario file sets it itself"
+            )
         if not args.files:
-            args.refuse("the following arguments are required: FILE, or --program MODULE:FUNCTION")
+            raise UsageError("FILE", "name a scenario file, or use --program MODULE:FUNCTION")
         return {}
     from simharness.programs.new_scenario import scenario_text  # noqa: PLC0415  # few runs have programs
 
-    name = place_name((f"{args.program.replace(':', '-')}.toml",))
+    name = flat_name((f"{args.program.replace(':', '-')}.toml",))
     path = _PROGRAMS / f"{name}.toml"
     text = scenario_text(args.program, args.files, peers=args.peers or 3, seconds=args.seconds or 60)
     if any("\ud800" <= char <= "\udfff" for char in text):
-        args.refuse("the arguments of a program must be UTF-8")
+        raise UsageError("--program", "the arguments of a program must be UTF-8")
     args.files, args.output = [str(path)], True
     return {path: text}
 
@@ -144,7 +144,7 @@ def _set_breakpoint(args: argparse.Namespace, loaded: list[Loaded]) -> "Breakpoi
     """Set a breakpoint, so that a debugger opens in the program of one peer."""
     if args.debug is None:
         if args.at is not None:
-            args.refuse("--at goes with --debug")
+            raise UsageError("--at", "needs --debug")
         return None
     from simharness.programs.host import Breakpoint  # noqa: PLC0415  # slow to import, and few runs have programs
     from simharness.programs.kind import KIND  # noqa: PLC0415
@@ -152,7 +152,7 @@ def _set_breakpoint(args: argparse.Namespace, loaded: list[Loaded]) -> "Breakpoi
     programs = [peer.id for item in loaded for peer in item.scenario.peers if peer.kind == KIND.kind_tag]
     if args.debug not in programs:
         known = ", ".join(programs) or "there is none"
-        raise InputError(file="(command line)", field="--debug", rule=f"must name a peer that runs a program: {known}")
+        raise UsageError("--debug", f"must name a peer that runs a program: {known}")
     KIND.breakpoints[args.debug] = chosen = Breakpoint((args.at or 0) * NS_PER_S)
     return chosen
 
@@ -191,7 +191,7 @@ def _places(args: argparse.Namespace, loaded: list[Loaded]) -> list[Path]:
         if args.out is None:
             names = [default_name(file) for file in args.files]
         else:
-            names = [place_name(PurePosixPath(item.scenario_path).parts) for item in loaded]
+            names = [flat_name(PurePosixPath(item.scenario_path).parts) for item in loaded]
         for index, name in enumerate(names):
             if name in names[:index]:
                 earlier = printable(args.files[names.index(name)])
@@ -199,8 +199,7 @@ def _places(args: argparse.Namespace, loaded: list[Loaded]) -> list[Path]:
                 raise InputError(file=printable(args.files[index]), field="(arguments)", rule=rule)
         places = [root.joinpath(name) for name in names]
     for place in places:
-        with structured_io(place):
-            check_replaceable(place)
+        check_bundle_output(place)
     return places
 
 
@@ -250,7 +249,7 @@ def _run_one(
             max_messages=args.messages,
         )
     except EngineAbort as abort:
-        complain(abort)
+        print_error(abort)
         kept = printable(str(place)) if args.keep_partial else None
         if kept is not None and not args.json:
             print(f"bundle       {kept} (partial)")

@@ -2,15 +2,15 @@
 
 import argparse
 
-from simharness.cli import argument_types
-from simharness.model.errors import InputError
+from simharness.cli import arguments
+from simharness.model.errors import UsageError
 
 
 def add_seed_options(parser: argparse.ArgumentParser) -> None:
     """Add the options that every sweep has: seeds, processes and the row file."""
     parser.add_argument("--seeds", metavar="A..B", help="seeds from A to B, B excluded")
-    parser.add_argument("--seed", type=argument_types.unsigned, help="this one seed")
-    parser.add_argument("--jobs", type=argument_types.small_count, metavar="N", help="processes (one a core)")
+    parser.add_argument("--seed", type=arguments.unsigned, help="this one seed")
+    parser.add_argument("--jobs", type=arguments.small_count, metavar="N", help="processes (one a core)")
     parser.add_argument(
         "--dask",
         nargs="?",
@@ -25,10 +25,10 @@ def chosen_seeds(args: argparse.Namespace) -> tuple[int, int]:
     """Return the first seed of a sweep, and the one after its last.
 
     Raises:
-        InputError: If not exactly one of `--seeds` and `--seed` was given.
+        UsageError: If not exactly one of `--seeds` and `--seed` was given.
     """
     if (args.seeds is None) == (args.seed is None):
-        raise InputError(file="(command line)", field="--seeds", rule="give either --seeds A..B or --seed S")
+        raise UsageError("--seeds", "give either --seeds A..B or --seed S")
     return seeds(args.seeds) if args.seeds is not None else (args.seed, args.seed + 1)
 
 
@@ -46,5 +46,5 @@ def seeds(text: str) -> tuple[int, int]:
         first, last = 0, 0
     if not 0 <= first < last <= 1 << 64:
         rule = f"{text!r} is no range of seeds; write A..B with 0 <= A < B <= 2**64, B excluded, or one seed"
-        raise InputError(file="(command line)", field="--seeds", rule=rule)
+        raise UsageError("--seeds", rule)
     return first, last

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from simharness.bundle.output_paths import check_own, put_file
-from simharness.cli import argument_types, formatting, progress
+from simharness.bundle.files import check_output_file, write_file
+from simharness.cli import arguments, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
@@ -28,9 +28,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
     parser.add_argument("file", metavar="FILE", help="scenario file with a failing assertion, or whose run is aborted")
     parser.add_argument("--out", metavar="FILE", help="where to write the result (.simharness/shrunk/<name>)")
-    parser.add_argument("--seed", type=argument_types.unsigned, help="use this seed instead of the file's")
+    parser.add_argument("--seed", type=arguments.unsigned, help="use this seed instead of the file's")
     parser.add_argument(
-        "--max-runs", type=argument_types.count, default=5_000, metavar="N", help="candidate runs at most (5000)"
+        "--max-runs", type=arguments.count, default=5_000, metavar="N", help="candidate runs at most (5000)"
     )
 
 
@@ -39,7 +39,7 @@ def run(args: argparse.Namespace) -> int:
     kinds = Kinds()
     scenario = load(args.file, kinds, seed=args.seed).scenario
     place = Path(args.out) if args.out is not None else _SHRUNK.joinpath(f"{default_name(args.file)}.toml")
-    check_own(place, lambda data: data.startswith(_MARK.encode()), by="shrink")
+    check_output_file(place, lambda data: data.startswith(_MARK.encode()), by="shrink")
     try:
         with progress.bar("shrinking", hidden=args.json) as show:
             shrinker = Shrinker(
@@ -52,7 +52,7 @@ def run(args: argparse.Namespace) -> int:
                 shrunk, interrupted = shrinker.so_far(), signal
     except InputError as error:  # the error names the scenario, not its file
         raise InputError(file=printable(args.file), field=error.problem.field, rule=error.problem.rule) from None
-    put_file(place, (_header(args.file, shrunk) + emit(shrunk.scenario, brief=True)).encode())
+    write_file(place, (_header(args.file, shrunk) + emit(shrunk.scenario, brief=True)).encode())
     before, after = _sizes(scenario), _sizes(shrunk.scenario)
     if args.json:
         report = {

@@ -58,7 +58,7 @@ class Output:
 
 
 @contextmanager
-def guarded() -> Iterator[None]:
+def guarded_stdout() -> Iterator[None]:
     """Replace standard output with `Output`.
 
     Raises:
@@ -75,7 +75,7 @@ def guarded() -> Iterator[None]:
         yield
 
 
-def complain(text: object) -> None:
+def print_error(text: object) -> None:
     """Print to standard error, after flushing standard output."""
     with suppress(OSError):  # standard error is closed
         if sys.stdout is not None:

@@ -9,8 +9,8 @@ from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import Any
 
-from simharness.bundle.output_paths import check_writable, put_file
-from simharness.cli import argument_types, formatting, progress
+from simharness.bundle.files import check_writable, write_file
+from simharness.cli import arguments, formatting, progress
 from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.seed_options import add_seed_options, chosen_seeds
@@ -40,7 +40,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_seed_options(parser)
     parser.add_argument("--stop-at-first", action="store_true", help="end with the first seed that fails")
     parser.add_argument("--shrink", action="store_true", help="shrink the first failing scenario")
-    argument_types.add_overrides(parser)
+    arguments.add_overrides(parser)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -183,7 +183,7 @@ def _write_scenario(args: argparse.Namespace, task: Task, row: Row, difference: 
 
     def write(name: str, failing: Scenario) -> Path:
         path = SWEEPS.joinpath(f"{name}.toml")
-        put_file(path, (header + emit(failing, brief=True)).encode())
+        write_file(path, (header + emit(failing, brief=True)).encode())
         return path
 
     place = write(stem, scenario)

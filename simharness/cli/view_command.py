@@ -9,13 +9,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.bundle.output_paths import put_file
+from simharness.bundle.files import write_file
 from simharness.bundle.reader import open_checked
-from simharness.cli import argument_types
+from simharness.cli import arguments
 from simharness.cli.exit_codes import PASSED
 from simharness.cli.formatting import print_json
 from simharness.cli.view_files import page_path
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, UsageError
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
@@ -39,7 +39,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("target", metavar="TARGET", help="scenario file or bundle directory")
     parser.add_argument("other", metavar="OTHER", nargs="?", help="another one, to show both at their first difference")
     parser.add_argument(
-        "--seed", type=argument_types.unsigned, metavar="N", help="beside it, show the same run with this seed"
+        "--seed", type=arguments.unsigned, metavar="N", help="beside it, show the same run with this seed"
     )
     parser.add_argument(
         "--without", metavar="TEXT", help="beside it, show the same run without the faults that `explain` calls so"
@@ -47,11 +47,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--open", action="store_true", help="open the page in the browser")
     parser.add_argument("--out", metavar="FILE", help=_OUT)
     parser.add_argument(
-        "--from", dest="start", type=argument_types.seconds, metavar="S", help="show messages from this second on"
+        "--from", dest="start", type=arguments.seconds, metavar="S", help="show messages from this second on"
     )
-    parser.add_argument(
-        "--to", dest="end", type=argument_types.seconds, metavar="S", help="show messages up to this second"
-    )
+    parser.add_argument("--to", dest="end", type=arguments.seconds, metavar="S", help="show messages up to this second")
     parser.add_argument(
         "--peer", metavar="ID", action="append", default=[], help="only messages of this peer, repeatable"
     )
@@ -67,19 +65,17 @@ def run(args: argparse.Namespace) -> int:
     """Run the scenario again, in memory, and write what happened."""
     if args.end is not None and args.end <= (args.start or 0):
         rule = "must be later than 0" if args.start is None else "must be later than --from"
-        raise InputError(file="(command line)", field="--to", rule=rule)
+        raise UsageError("--to", rule)
     out = page_path(args.out, args.target, ".svg", *_EXPORTS)
     kinds = Kinds()
     changed = args.seed is not None or args.without is not None
     if changed and args.other is not None:
-        raise InputError(file="(command line)", field="OTHER", rule="--seed and --without make the second run")
+        raise UsageError("OTHER", "--seed and --without make the second run")
     two = changed or args.other is not None
     if two and out.suffix in (".svg", *_EXPORTS):
-        raise InputError(file="(command line)", field="--out", rule="two runs have a page, and nothing else")
+        raise UsageError("--out", "two runs have a page, and nothing else")
     if args.field and (two or out.suffix in (".svg", *_EXPORTS)):
-        raise InputError(
-            file="(command line)", field="--field", rule="only the page of one run has fields of snapshots"
-        )
+        raise UsageError("--field", "only the page of one run has fields of snapshots")
     stories = [_story(target, kinds) for target in (args.target, args.other) if target is not None]
     names = [args.target, args.other]
     if changed:
@@ -94,7 +90,7 @@ def run(args: argparse.Namespace) -> int:
         drawn = _EXPORTS[out.suffix](stories[0])
     else:
         drawn = draw_run(stories[0], kinds, fields=args.field, alone=out.suffix == ".svg", **shown)
-    put_file(out, drawn.encode())
+    write_file(out, drawn.encode())
     if args.open:
         webbrowser.open(out.resolve().as_uri())
     if args.json:
@@ -116,7 +112,7 @@ def _changed(scenario: Scenario, seed: int | None, text: str | None) -> tuple[st
         left_out = [cause for cause, name in names.items() if text in name]
         if not left_out:
             rule = f"{text!r} is in none of its faults: {'; '.join(names.values()) or 'there are none'}"
-            raise InputError(file="(command line)", field="--without", rule=rule)
+            raise UsageError("--without", rule)
         said.append(f"without {'; '.join(name_faults(left_out))}")
         scenario = with_only(scenario, frozenset(names).difference(left_out))
     if seed is not None:
@@ -129,11 +125,11 @@ def _within(start_ns: int | None, end_ns: int | None, last_ns: int) -> tuple[int
     """Return the part of a time window that lies in a run.
 
     Raises:
-        InputError: If there is none.
+        UsageError: If there is none.
     """
     if start_ns is not None and start_ns >= last_ns:
         rule = f"must be earlier than the end of the run, {seconds(last_ns)}"
-        raise InputError(file="(command line)", field="--from", rule=rule)
+        raise UsageError("--from", rule)
     return start_ns, None if end_ns is None else min(end_ns, last_ns)
 
 
@@ -142,7 +138,7 @@ def _check_peers(wanted: Sequence[str], stories: Sequence[RunView]) -> None:
     for peer in wanted:
         if peer not in known:
             rule = f"{peer!r} is unknown; choose from {', '.join(known)}"
-            raise InputError(file="(command line)", field="--peer", rule=rule)
+            raise UsageError("--peer", rule)
 
 
 def _story(target: str, kinds: Kinds) -> RunView:

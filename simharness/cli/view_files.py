@@ -4,9 +4,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from simharness.bundle.output_paths import check_own, put_file
+from simharness.bundle.files import check_output_file, write_file
 from simharness.cli.default_paths import PICTURE_MARK, default_name
-from simharness.model.errors import EngineAbort, InputError, RefusedError
+from simharness.model.errors import EngineAbort, RefusedError, UsageError
 from simharness.model.safe_repr import shown
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
@@ -23,7 +23,7 @@ def page_path(out: str | None, target: str, *others: str) -> Path:
     """Return the path `out`, or else the default path for the page of a scenario file or bundle.
 
     Raises:
-        InputError: If the path holds something other than a page or a picture, or if its ending is neither .html nor one of the
+        UsageError: If the path holds something other than a page or a picture, or if its ending is neither .html nor one of the
             `others`.
     """
     path = Path(out) if out else _VIEWS / f"{default_name(target)}.html"
@@ -31,7 +31,7 @@ def page_path(out: str | None, target: str, *others: str) -> Path:
     endings = (".html", *others)
     if path.suffix not in ("", *endings):
         rule = f"unknown ending {shown(path.suffix)}; choose from {', '.join(endings)}"
-        raise InputError(file="(command line)", field="--out", rule=rule)
+        raise UsageError("--out", rule)
     return path
 
 
@@ -39,7 +39,7 @@ def write_failure_page(path: Path, tell: Callable[[], RunView], kinds: Kinds) ->
     """Write the page of a failed run, which `tell` returns. Return the path, or why the page was not written."""
     try:
         _check_page(path)
-        put_file(path, draw_run(tell(), kinds).encode())
+        write_file(path, draw_run(tell(), kinds).encode())
     except RefusedError as error:
         return f"not written: {error.problems[0].file}: {error.problems[0].rule}"
     except EngineAbort as abort:  # a host recorded what no file can hold
@@ -48,4 +48,4 @@ def write_failure_page(path: Path, tell: Callable[[], RunView], kinds: Kinds) ->
 
 
 def _check_page(path: Path) -> None:
-    check_own(path, lambda data: any(mark in data for mark in _MARKS), by="simharness view")
+    check_output_file(path, lambda data: any(mark in data for mark in _MARKS), by="simharness view")

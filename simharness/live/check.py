@@ -4,7 +4,7 @@ from collections.abc import Container, Iterator
 from ipaddress import ip_address
 from typing import Final
 
-from simharness.model.errors import InputError, Problem, ScenarioError
+from simharness.model.errors import Problem, ScenarioError, UsageError
 from simharness.model.host import KindRegistry
 from simharness.model.mutations import Mutation, PeerResurrect, kind_of
 from simharness.model.scenario import Scenario
@@ -32,7 +32,7 @@ def check_address(address: str) -> None:
     """Refuse an address that other machines could reach.
 
     Raises:
-        InputError: If it is not the numeric address of a loopback interface.
+        UsageError: If it is not the numeric address of a loopback interface.
     """
     try:
         loopback = ip_address(address).is_loopback
@@ -40,7 +40,7 @@ def check_address(address: str) -> None:
         loopback = False
     if not loopback:
         rule = f"{address!r} is no address of the loopback range (127.0.0.0/8 or ::1)"
-        raise InputError(file="(command line)", field="--address", rule=rule)
+        raise UsageError("--address", rule)
 
 
 def _complaints(scenario: Scenario, kinds: KindRegistry) -> Iterator[tuple[str, str]]:

@@ -21,7 +21,7 @@ from simharness.model.mutations import Mutation, PeerKill, PeerPause, PeerResurr
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.runner import kinds_of
+from simharness.run import kinds_of
 from simharness.scenario.emit import emit
 
 _LEAD_NS: Final = 100 * NS_PER_MS

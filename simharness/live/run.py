@@ -8,9 +8,8 @@ from typing import Final
 import msgspec
 
 from simharness.bundle.digest import bundle_digest
-from simharness.bundle.manifest import RunFacts
+from simharness.bundle.manifest import RunFacts, check_bundle_output
 from simharness.bundle.message_lines import message_lines
-from simharness.bundle.output_paths import check_replaceable, structured_io
 from simharness.bundle.writer import BundleWriter
 from simharness.checks.post_run import write_verdicts
 from simharness.live.channel import Seen
@@ -20,7 +19,7 @@ from simharness.model.assertions import Verdict
 from simharness.model.errors import EngineAbort, InputError
 from simharness.model.execution import Termination
 from simharness.registry import Kinds
-from simharness.runner import facts_of
+from simharness.run import facts_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import Loaded
 
@@ -112,8 +111,7 @@ def refuse(loaded: Loaded, out: Path, address: str = LOOPBACK, *, file: str | No
     """
     check(loaded.scenario, Kinds(), loaded.scenario_path if file is None else file)
     check_address(address)
-    with structured_io(out):
-        check_replaceable(out)
+    check_bundle_output(out)
 
 
 def _write(loaded: Loaded, coordinator: Coordinator, out: Path, termination: Termination) -> tuple[Verdict, ...]:

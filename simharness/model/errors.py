@@ -41,11 +41,18 @@ class ScenarioError(RefusedError):
 
 
 class InputError(RefusedError):
-    """An argument, or a file other than a scenario, was refused."""
+    """Input other than a scenario file was refused."""
 
     def __init__(self, *, file: str, field: str, rule: str) -> None:
         self.problem = Problem(file, field, rule)
         super().__init__((self.problem,))
+
+
+class UsageError(InputError):
+    """The command line was refused. `option` is the option or argument as `--help` names it, such as `--seed`."""
+
+    def __init__(self, option: str, message: str) -> None:
+        super().__init__(file="(command line)", field=option, rule=message)
 
 
 class EngineAbort(SimharnessError):  # noqa: N818  # the specification uses this name (§6A.3)
@@ -65,12 +72,11 @@ def choose(name: str, choices: Iterable[str], *, what: str, field: str = "(argum
     """Return `name`.
 
     Raises:
-        InputError: If it is not one of the choices. The error lists them.
+        UsageError: If it is not one of the choices. The error lists them.
     """
     known = tuple(choices)
     if name not in known:
-        rule = f"unknown {what} {name!r}; choose from {', '.join(known)}"
-        raise InputError(file="(command line)", field=field, rule=rule)
+        raise UsageError(field, f"unknown {what} {name!r}; choose from {', '.join(known)}")
     return name
 
 
@@ -78,6 +84,6 @@ def choose_bugs(names: Iterable[str], known: Iterable[str]) -> tuple[str, ...]:
     """Return the bugs of the command line, without duplicates. Upper and lower case are equal.
 
     Raises:
-        InputError: If one is unknown.
+        UsageError: If one is unknown.
     """
     return tuple(dict.fromkeys([choose(name.upper(), known, what="bug", field="--bug") for name in names]))

@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from simharness.bundle.diff import first_divergence
+from simharness.bundle.digest import event_lines
 from simharness.model.assertions import Verdict, worst_outcome
 from simharness.model.canonical_json import compact
 from simharness.model.errors import EngineAbort
@@ -18,7 +20,7 @@ from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.session_options import PropertyStats
 from simharness.properties.vacuity import Goals, add_goals, goals_of_run
-from simharness.run import Run, first_difference, simulate
+from simharness.run import Run, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 
@@ -95,7 +97,11 @@ def first_difference_again(played: Run, kinds: KindRegistry) -> str | None:
         second = simulate(loads(emit(played.scenario), kinds, name=played.scenario.name), kinds)
     except EngineAbort as abort:
         return f"the second run was aborted: {abort}"
-    return None if second.digest == played.digest else first_difference(played.records, second.records)
+    return (
+        None
+        if second.digest == played.digest
+        else first_divergence(event_lines(played.records), event_lines(second.records))
+    )
 
 
 def diverged(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:

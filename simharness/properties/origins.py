@@ -37,7 +37,7 @@ from simharness.properties.faults import FAULTS, Swarm
 from simharness.properties.number_strategies import POOL
 from simharness.properties.spaces import Space, template_facts
 from simharness.registry import KINDS
-from simharness.runner import kinds_of
+from simharness.run import kinds_of
 from simharness.shrink import passes
 from simharness.shrink.origin import Candidate, Choices, Origin
 

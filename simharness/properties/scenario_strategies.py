@@ -12,7 +12,7 @@ from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Swarm, swarm
 from simharness.properties.number_strategies import Number, ints, pick, value_of
 from simharness.registry import KINDS
-from simharness.runner import kinds_of
+from simharness.run import kinds_of
 
 
 @st.composite

@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import msgspec
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.checks.templates import Facts
 from simharness.model.assertions import Verdict
@@ -20,8 +19,7 @@ from simharness.properties.declared_assertions import Declared, bound, deadline_
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
 from simharness.properties.vacuity import Goals, goals_of_templates
-from simharness.run import Run
-from simharness.runner import engine_for, kinds_of
+from simharness.run import MemorySink, Run, engine_for, kinds_of
 
 
 class Simulation:

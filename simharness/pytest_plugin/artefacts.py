@@ -4,14 +4,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from simharness.bundle.atomic_write import TempPath
-from simharness.bundle.output_paths import put_file, structured_io
+from simharness.bundle.files import write_directory, write_file
 from simharness.model.errors import EngineAbort, InputError, RefusedError
 from simharness.model.execution import MAX_MESSAGES
 from simharness.model.scenario import faults_of
 from simharness.properties.failures import VIEW, Failure, folder, folder_name, look_lines, replay_lines
 from simharness.properties.session_options import Session
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from simharness.view.run_page import draw_run
 from simharness.view.run_story import record_run
@@ -71,17 +70,11 @@ def put_folder(final: Path, files: Mapping[str, bytes], fill: Callable[[Path], o
     Raises:
         InputError: If something else has this name, or the operating system refuses a write.
     """
-    with structured_io(final):
-        _check_report(final)
-        partial = TempPath(final)
-        try:
-            for file, content in files.items():
-                partial.path.joinpath(file).write_bytes(content)
-            if fill is not None:
-                fill(partial.path)
-            partial.put(final, _check_report)
-        finally:
-            partial.close()
+    with write_directory(final, _check_report) as new:
+        for file, content in files.items():
+            new.joinpath(file).write_bytes(content)
+        if fill is not None:
+            fill(new)
 
 
 def _check_report(final: Path) -> None:
@@ -132,4 +125,4 @@ def write_rows(name: str, rows: Iterable[bytes], session: Session) -> None:
     Raises:
         InputError: If it cannot be written.
     """
-    put_file(Path(session.root, "properties", f"{name}.ndjson"), b"".join(row + b"\n" for row in rows))
+    write_file(Path(session.root, "properties", f"{name}.ndjson"), b"".join(row + b"\n" for row in rows))

@@ -16,7 +16,7 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.bundle.output_paths import put_file
+from simharness.bundle.files import write_file
 from simharness.checks.templates import Template
 from simharness.model.errors import RefusedError
 from simharness.properties.declared_assertions import Declared
@@ -112,7 +112,7 @@ class KnownFailures:
     def _write(self, records: list[_Record]) -> None:
         with suppress(OSError, RefusedError):  # the report of a failure says if nothing can be written
             if records:
-                put_file(self._path, msgspec.json.encode(records))
+                write_file(self._path, msgspec.json.encode(records))
             else:
                 self._path.unlink()
 

@@ -11,7 +11,6 @@ import pytest
 from hypothesis import seed as with_seed
 from msgspec.structs import replace
 
-from simharness.bundle.atomic_write import remove_leftovers
 from simharness.model.errors import RefusedError
 from simharness.model.process import ended_by_signals
 from simharness.model.safe_repr import without_controls
@@ -253,8 +252,7 @@ class Recorder:
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Remove the temporary files of killed processes. Fail the session if a required counter stayed zero."""
-        remove_leftovers(Path(self._session.root, "failures"))
+        """Fail the session if a required counter stayed zero."""
         reporter = session.config.pluginmanager.get_plugin("terminalreporter")
         if self._session.options.coverage and not self._is_worker and reporter is not None:
             silent = summary.silent_counters(summary.added_up(session_state.reported(reporter)))

@@ -23,7 +23,7 @@ from simharness.model.mutations import mutation_of
 from simharness.model.rng import Stream
 from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.runner import kinds_of
+from simharness.run import kinds_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.shrink import passes

@@ -17,7 +17,7 @@ from simharness.model.program_events import PROGRAM_FAILED
 from simharness.model.records import EventRecord, Record, SnapshotRecord
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
-from simharness.runner import engine_for
+from simharness.run import engine_for
 
 _SUBJECTS: Final = ("peer", "relay", "name", "message_kind", "event_kind")
 _EXCEPTION: Final = re.compile(r"(\w+).*?( \([^()]+, line \d+\))?")

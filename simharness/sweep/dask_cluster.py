@@ -16,7 +16,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, UsageError
 from simharness.model.process import signals_blocked
 from simharness.model.safe_repr import text_of
 from simharness.sweep.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, lost_worker_error, result_of
@@ -89,7 +89,7 @@ def _answers(client: "Client", setup: WorkerSetup, items: Iterator[object]) -> I
             "the cluster failed. Its scheduler and workers need this package, and the workers need this directory. "
             f"Dask says {type(error).__name__}: {text_of(error)}"
         )
-        raise InputError(file="(command line)", field="--dask", rule=rule) from None
+        raise UsageError("--dask", rule) from None
 
 
 def _batches(items: list[object], most: int) -> list[list[object]]:
@@ -103,14 +103,14 @@ def _connect(address: str, jobs: int) -> "Client":
         from distributed import Client  # noqa: PLC0415  # slow to import, and an extra
     except ImportError:
         rule = "needs the extra `dask`: pip install 'simharness[dask]' (in a clone: pip install -e '.[dask]')"
-        raise InputError(file="(command line)", field="--dask", rule=rule) from None
+        raise UsageError("--dask", rule) from None
     for name in ("distributed", "distributed.client"):  # the command reports its errors itself
         logging.getLogger(name).setLevel(logging.CRITICAL)
     try:
         return Client(address) if address else Client(n_workers=jobs, **_LOCAL)
     except (OSError, RuntimeError, TypeError, ValueError) as error:
         rule = f"no scheduler answers at {address!r}: {error}" if address else f"no cluster could start: {error}"
-        raise InputError(file="(command line)", field="--dask", rule=rule) from None
+        raise UsageError("--dask", rule) from None
 
 
 def _result(client: "Client", batch: list[object], future: Any) -> tuple[list[bytes], int]:

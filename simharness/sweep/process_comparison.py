@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from simharness.bundle.diff import first_divergence
 from simharness.bundle.digest import event_lines
 from simharness.model.execution import Limits
 from simharness.model.process import signals_blocked
@@ -18,7 +19,7 @@ from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
 from simharness.properties.failures import kinds_only_this_process_knows
 from simharness.registry import KINDS, Kinds
-from simharness.run import first_different_line, simulate
+from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.sweep.shared_state import shared_state
@@ -107,7 +108,7 @@ def _compare_hash_seeds(run: Callable[[Iterable[int]], list[_Run]], *, has_faile
 
 
 def _difference(first: _Run, second: _Run, names: str = "two new processes", cause: str = _PROCESS) -> Comparison:
-    position = first_different_line(first.events, second.events)
+    position = first_divergence(first.events, second.events)
     if position is None:
         return Comparison()
     return Comparison(tuple(f"{names} give different events, first at {position}\nlikely cause: {cause}".split("\n")))

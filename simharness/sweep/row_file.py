@@ -12,8 +12,7 @@ from typing import Any, Final, Self
 
 import msgspec
 
-from simharness.bundle.output_paths import check_writable, structured_io
-from simharness.bundle.regular_file import read_named
+from simharness.bundle.files import check_writable, read_named, structured_io
 from simharness.model import canonical_json
 from simharness.model.errors import InputError
 from simharness.model.safe_repr import printable, text_of

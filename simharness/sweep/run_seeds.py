@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness import registry
-from simharness.model.errors import InputError
+from simharness.model.errors import UsageError
 from simharness.model.safe_repr import printable
 from simharness.overrides import Overrides
 from simharness.properties import session_options
@@ -78,7 +78,7 @@ def _source(task: Task) -> Source:
             f"{task.target!r} is neither a scenario file, a space nor a property. "
             f"Name yours as in tests/test_x.py::TestX; the library has {', '.join(registry.names('properties'))}"
         )
-        raise InputError(file="(command line)", field="SPACE", rule=rule)
+        raise UsageError("SPACE", rule)
     loaded = load(task.target, KINDS, reconfigure=task.overrides.reconfigure)
     return FileSource(name=task.name, base=loaded.scenario)
 

@@ -16,6 +16,7 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
+from simharness.bundle.diff import first_divergence
 from simharness.bundle.digest import event_lines
 from simharness.checks.claims import milliseconds
 from simharness.model.execution import Limits
@@ -23,7 +24,7 @@ from simharness.model.host import Action, HostContext, HostMessage, Kind, Receiv
 from simharness.model.mutations import Restart
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
-from simharness.run import first_different_line, simulate
+from simharness.run import simulate
 from simharness.scenario.loader import loads
 
 T = TypeVar("T")
@@ -170,7 +171,7 @@ def shared_state(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> 
     before = shared.variables()
     with_one_copy = events(lambda: shared)
     after = shared.variables()
-    position = first_different_line(with_one_copy, events(partial(_Modules, project)))
+    position = first_divergence(with_one_copy, events(partial(_Modules, project)))
     if position is None:
         return ()
     changed = ", ".join([name for name in after if after[name] != before.get(name)][:_MAX_NAMES])

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from typing import Any, Final
 
-from simharness.bundle.output_paths import MESSAGES
+from simharness.bundle.manifest import MESSAGES
 from simharness.bundle.reader import Bundle, MessageLine
 from simharness.checks.post_run import evaluate
 from simharness.model.call_trace import Call, Message

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from simharness.model.checks import Event
-from simharness.model.errors import InputError
+from simharness.model.errors import UsageError
 from simharness.model.host import KindRegistry
 from simharness.shrink.causes import Explanation, causes_of
 from simharness.view import page_frame
@@ -209,13 +209,13 @@ def _fields(story: RunView, samples: SampledStates, wanted: Sequence[str], palet
     """Draw some fields of the snapshots, each with a row for every peer.
 
     Raises:
-        InputError: If one of the fields that are `wanted` never changes, or does not exist.
+        UsageError: If one of the fields that are `wanted` never changes, or does not exist.
     """
     found = samples.fields()
     for name in wanted:
         if name not in found:
             rule = f"no snapshot has a field {name!r} that changes; these do: {', '.join(found) or 'none'}"
-            raise InputError(file="(command line)", field="--field", rule=rule)
+            raise UsageError("--field", rule)
     chosen = [name for name in found if name in wanted] if wanted else list(found)[:_MAX_FIELDS]
     failed_ns = None if story.first_failure is None else story.first_failure.at_ns
     parts = []

@@ -19,7 +19,7 @@ from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
 from simharness.properties.topologies import peer_ids
 from simharness.registry import KINDS
-from simharness.runner import engine_for
+from simharness.run import engine_for
 from simharness.scenario.emit import emit
 from simharness.systems.swim.config import Bug
 from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster

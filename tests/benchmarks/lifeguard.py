@@ -11,7 +11,7 @@ import tomli_w
 
 from simharness.model.records import Record
 from simharness.model.scenario import Scenario
-from simharness.runner import engine_for
+from simharness.run import engine_for
 from tests.benchmarks.measuring import Row, Scale
 from tests.benchmarks.meshes import KINDS, loaded
 

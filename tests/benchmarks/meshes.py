@@ -13,7 +13,7 @@ from simharness.model.process import rare_collections
 from simharness.model.records import Record
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
-from simharness.runner import engine_for
+from simharness.run import engine_for
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from tests.benchmarks.baselines import BANDWIDTH, LATENCY_NS, LOSS_PPM, PAYLOAD, PERIOD_NS, STDDEV_NS

@@ -24,7 +24,7 @@ import tomli_w
 
 from simharness.bundle.reader import Bundle
 from simharness.live.run import run_live
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from tests.benchmarks.measuring import Row, Scale, Spread
 from tests.benchmarks.meshes import KINDS

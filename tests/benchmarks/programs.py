@@ -16,7 +16,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from simharness.model.mutations import Heal, Partition, Restart
-from simharness.runner import engine_for
+from simharness.run import engine_for
 from tests.benchmarks.meshes import KINDS, Dropped
 from tests.benchmarks.searches import process_family, processor_seconds
 from tests.programs.running import LINK, S, run, scenario_of

@@ -10,7 +10,7 @@ from simharness.model.records import EventRecord, Record
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_S
-from simharness.runner import engine_for
+from simharness.run import engine_for
 from simharness.scenario.loader import loads
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.config import config_from

@@ -7,7 +7,7 @@ import pytest
 
 from simharness.bundle.message_lines import _plain
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from tests.cli.support import Terminal
 from tests.documents import ROOT

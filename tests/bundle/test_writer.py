@@ -13,12 +13,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from simharness.bundle.digest import bundle_digest, events_digest
-from simharness.bundle.memory_sink import MemorySink
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter
 from simharness.model.errors import EngineAbort, InputError
 from simharness.model.execution import Termination
 from simharness.model.records import Record, SnapshotRecord
+from simharness.run import MemorySink
 from tests.bundle.support import END, FACTS, SCENARIO, event, kill, record_lists, snapshot, tree, write
 
 

@@ -14,7 +14,7 @@ from simharness.checks.post_run import evaluate
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.model.errors import InputError, ScenarioError
 from simharness.registry import Kinds, assertion_class, assertion_table
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from tests.documents import ROOT, block
 from tests.properties.running import project, run_pytest

@@ -8,7 +8,7 @@ import pytest
 from simharness.bundle.reader import Bundle
 from simharness.model import canonical_json
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 
 if TYPE_CHECKING:

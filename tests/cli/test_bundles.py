@@ -59,7 +59,7 @@ def test_a_damaged_file_is_refused(simharness: Terminal, command: str, name: str
     assert simharness.tree() == before
 
 
-def test_diff_shows_the_first_divergence_with_context(simharness: Terminal) -> None:
+def test_diff_shows_the_bundle_divergence_with_context(simharness: Terminal) -> None:
     """Exit code 1, the line's number, what both have before it, what each has from there; 0 for equal bundles."""
     one, two = simharness.bundle("one"), simharness.bundle("two")
     assert simharness("diff", one, two) == (0, "events, snapshots and verdicts are equal\n", "")

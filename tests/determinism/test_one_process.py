@@ -4,12 +4,11 @@ from typing import Final
 
 import pytest
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.engine.engine import Engine
 from simharness.model.records import SnapshotRecord
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
-from simharness.runner import engine_for
+from simharness.run import MemorySink, engine_for
 from simharness.scenario.loader import load
 from tests.lint.check import ROOT
 from tests.systems.swim.cases.base import MS, SECOND, at, base, parsed

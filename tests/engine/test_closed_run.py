@@ -3,9 +3,8 @@
 import gc
 import weakref
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.registry import Kinds
-from simharness.runner import engine_for
+from simharness.run import MemorySink, engine_for
 from simharness.scenario.loader import load
 from tests.documents import ROOT
 

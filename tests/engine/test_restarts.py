@@ -3,11 +3,10 @@
 import msgspec
 import pytest
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.model.mutations import MessageDelay, MessageLoss, Mutation, OneWayCut, Restart
 from simharness.model.records import EventRecord, MutationRecord
 from simharness.registry import Kinds
-from simharness.runner import engine_for
+from simharness.run import MemorySink, engine_for
 from simharness.scenario.loader import loads
 
 MS = 1_000_000

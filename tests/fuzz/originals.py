@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 
 from simharness.cli.main import main
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle

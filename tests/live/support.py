@@ -9,7 +9,7 @@ from simharness.live.run import LiveResult, run_live
 from simharness.model.execution import MAX_MESSAGES
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import Loaded, load
 
 MS = 1_000_000

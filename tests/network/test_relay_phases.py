@@ -15,8 +15,7 @@ from simharness.model.records import EventRecord
 from simharness.model.units import transmission_ns
 from simharness.network.link_network import LinkNetwork
 from simharness.registry import Kinds
-from simharness.run import simulate
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from tests.lint.check import ROOT

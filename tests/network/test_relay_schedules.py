@@ -12,7 +12,6 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.engine.engine import Engine
 from simharness.model.host import PeerFacts
 from simharness.model.mutations import (
@@ -26,6 +25,7 @@ from simharness.model.network import Arrive, MutationEffect, SendOutcome
 from simharness.model.records import EventRecord, MutationRecord
 from simharness.model.scenario import PeerDecl, Scenario
 from simharness.network.link_network import LinkNetwork
+from simharness.run import MemorySink
 from simharness.scenario.kind_config import resolve_config
 from simharness.systems.echo.kind import EchoKind
 from tests.engine.scripted import disks_of

@@ -10,11 +10,10 @@ import orjson
 import pytest
 from msgspec.structs import asdict
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.bundle.reader import Bundle
 from simharness.model.links import Delay
 from simharness.registry import Kinds
-from simharness.runner import engine_for, run_to_bundle
+from simharness.run import MemorySink, engine_for, run_to_bundle
 from simharness.scenario.loader import load
 from tests.lint.check import ROOT
 from tests.parity.published import published_lines

@@ -4,7 +4,6 @@ import hashlib
 from contextlib import closing
 from typing import Any, NamedTuple
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.model.host import PeerFacts
 from simharness.model.links import LinkPolicy
 from simharness.model.mutations import Mutation
@@ -12,7 +11,7 @@ from simharness.model.records import EventRecord
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.programs.kind import KIND
 from simharness.registry import Kinds
-from simharness.runner import engine_for
+from simharness.run import MemorySink, engine_for
 from simharness.scenario.kind_config import resolve_config
 
 MS = 1_000_000

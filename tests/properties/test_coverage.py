@@ -52,7 +52,7 @@ from simharness.pytest_plugin.summary import (
     table,
 )
 from simharness.registry import KINDS
-from simharness.runner import kinds_of
+from simharness.run import kinds_of
 from tests.properties.running import explore
 from tests.properties.toy import QuietKind, StoringKind, StreamKind
 

@@ -31,8 +31,7 @@ from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import ENDS, FAULTS, Swarm
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.runner import kinds_of
+from simharness.run import kinds_of, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from tests.documents import ROOT

@@ -5,11 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import RUNAWAY, UNLIMITED, Limits
 from simharness.registry import Kinds
-from simharness.runner import engine_for, run_to_bundle
+from simharness.run import MemorySink, engine_for, run_to_bundle
 from simharness.scenario.loader import load
 from tests.documents import ROOT
 

@@ -6,6 +6,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness import meshes, registry, scenarios, swarm
+from simharness.bundle.diff import first_divergence
+from simharness.bundle.digest import event_lines
 from simharness.checks.counts import EventCount
 from simharness.checks.named_check import NamedCheck
 from simharness.model.errors import InputError
@@ -16,7 +18,7 @@ from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import examples_of_machine
 from simharness.properties.stepwise_run import Simulation
 from simharness.registry import KINDS
-from simharness.run import first_difference, simulate
+from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.systems.swim.assertions import AllAliveAt, ConvergenceAfter, NoFlapWhileProbesOk, PeerDetectedDeadWithin
@@ -152,7 +154,7 @@ def test_the_first_difference_is_shown():
     run = Simulation(base(meshes(peers=2)), KINDS, ())
     run.advance(NS_PER_S)
     records = run.finish("x").records
-    assert first_difference(records, records) is None
+    assert first_divergence(event_lines(records), event_lines(records)) is None
     shown = first_difference(records, records[:-1])
     assert shown is not None
     assert f"events.ndjson:{len(records) - 1}" in shown

@@ -1,10 +1,10 @@
 """What a session leaves on disk: whole folders or nothing, complete enough to replay a failure."""
 
 import pytest
+from simharness.bundle.atomic_write import remove_leftovers
 
 from simharness import SimulationMachine, ints, meshes
-from simharness.bundle.atomic_write import remove_leftovers
-from simharness.bundle.output_paths import put_file
+from simharness.bundle.files import write_file
 from simharness.bundle.reader import Bundle
 from simharness.checks.counts import EventCount
 from simharness.model.canonical_json import parse
@@ -99,10 +99,10 @@ def test_rows_are_verdicts(found, session, tmp_path):
 
 def test_lines_appear_in_one_step(tmp_path):
     """A reader sees the old file or the new one; no temporary file stays."""
-    put_file(tmp_path / "deep/a.ndjson", b"1\n")
-    put_file(tmp_path / "deep/a.ndjson", b"2\n")
+    write_file(tmp_path / "deep/a.ndjson", b"1\n")
+    write_file(tmp_path / "deep/a.ndjson", b"2\n")
     assert [path.name for path in (tmp_path / "deep").iterdir()] == ["a.ndjson"]
     assert (tmp_path / "deep/a.ndjson").read_bytes() == b"2\n"
     (tmp_path / "file").write_text("")
     with pytest.raises(InputError, match=r"field: \(io\)"):
-        put_file(tmp_path / "file/a.ndjson", b"")
+        write_file(tmp_path / "file/a.ndjson", b"")

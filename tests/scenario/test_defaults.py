@@ -8,7 +8,7 @@ import pytest
 from simharness.model.errors import ScenarioError
 from simharness.model.links import LinkPolicy
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from simharness.scenario.resolved import read_resolved

@@ -11,8 +11,7 @@ from simharness.bundle.digest import event_lines
 from simharness.bundle.reader import Bundle
 from simharness.model.mutations import LossBurst, Mutation, PeerKill, RelayPeerConnDown
 from simharness.registry import Kinds
-from simharness.run import Run, simulate
-from simharness.runner import run_to_bundle
+from simharness.run import Run, run_to_bundle, simulate
 from simharness.scenario.loader import load
 from tests.scenario_files.library import (
     FILES,

@@ -13,8 +13,7 @@ from simharness.model.scenario import Scenario
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.registry import Kinds
-from simharness.run import simulate
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from tests.scenario_files.library import FILES, KINDS, declared, finished, header, path_of, records

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from simharness.model.mutations import OTHERS, RECORDER, After, Heal, Partition, PeerPause, Triggered
-from simharness.runner import engine_for
+from simharness.run import engine_for
 from simharness.shrink.passes import without_series, without_unused
 from tests.benchmarks.meshes import KINDS, Dropped, echo_text, loaded
 

@@ -3,11 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.checks.counts import EventCount
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.model.records import EventRecord
-from simharness.runner import engine_for
+from simharness.run import MemorySink, engine_for
 from tests.scenario_files.library import FILES, KINDS, declared
 
 FLAP = "reproduction/gossip_flap.toml"

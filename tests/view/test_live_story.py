@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from simharness.bundle.output_paths import MESSAGES
+from simharness.bundle.manifest import MESSAGES
 from simharness.bundle.reader import Bundle
 from simharness.model.errors import InputError
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from simharness.view.live_story import read_live_run
 from simharness.view.run_story import calls_before, record_run

@@ -24,7 +24,7 @@ from simharness.model.rng import Root
 from simharness.model.scenario import PeerDecl
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.emit import emit
 from simharness.scenario.kind_config import resolve_config
 from simharness.scenario.loader import load, loads

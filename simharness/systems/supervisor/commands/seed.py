@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.bundle.output_paths import check_own, put_file, structured_io
+from simharness.bundle.files import check_output_file, structured_io, write_file
 from simharness.cli import formatting
+from simharness.cli.arguments import refuse_with
 from simharness.cli.exit_codes import FAILED, PASSED
-from simharness.cli.parser import refuse_with
-from simharness.model.errors import InputError, choose_bugs
+from simharness.model.errors import InputError, UsageError, choose_bugs
 from simharness.model.units import NS_PER_S
 from simharness.registry import Kinds
 from simharness.scenario.error_text import printable
@@ -34,7 +34,7 @@ def _one(args: argparse.Namespace, causes: CauseLog | None = None) -> tuple[Task
     """Run the one seed of the command line in its one shape, and keep its schedule."""
     if args.shape in (None, "both"):
         rule = "is required: --shape slurm or --shape kubeflow"
-        raise InputError(file="(command line)", field="--shape", rule=rule)
+        raise UsageError("--shape", rule)
     bugs = choose_bugs(args.bug, BUG_NAMES)
     task = Task(first=args.seed, last=args.seed + 1, shapes=(args.shape,), bugs=bugs)
     return task, run_seed(args.seed, args.shape, bugs=task.switched_off, keep=True, causes=causes)
@@ -56,13 +56,13 @@ def trace(args: argparse.Namespace) -> int:
 def minimised(args: argparse.Namespace) -> int:
     """Write the smallest schedule that breaks the same invariant; say how to see it break."""
     if args.out is not None:
-        check_own(Path(args.out), _is_minimised, by="minimise")
+        check_output_file(Path(args.out), _is_minimised, by="minimise")
     task, found = _one(args)
     if found.violated is None:
         rule = f"seed {args.seed} in the shape {args.shape} breaks no invariant"
-        raise InputError(file="(command line)", field="--seed", rule=rule)
+        raise UsageError("--seed", rule)
     place = Path(args.out) if args.out is not None else _REGRESSIONS.joinpath(f"{found.violated}-{found.seed}.toml")
-    check_own(place, _is_minimised, by="minimise")
+    check_output_file(place, _is_minimised, by="minimise")
     formatting.print_bugs(() if args.json else task.bugs)
     report = write_minimised(found, task, place, quiet=args.json)
     if args.json:
@@ -76,7 +76,7 @@ def write_minimised(found: Run, task: Task, place: Path, *, quiet: bool) -> dict
     _, text = regression(small, found_with=task.bugs)
     with structured_io(place):
         place.parent.mkdir(parents=True, exist_ok=True)
-        put_file(place, text.encode())
+        write_file(place, text.encode())
     report = {
         "invariant": found.violated,
         "before": small.before,

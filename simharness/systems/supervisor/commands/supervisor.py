@@ -9,11 +9,11 @@ from typing import Final
 
 import msgspec
 
-from simharness.cli import argument_types, formatting, progress
+from simharness.cli import arguments, formatting, progress
+from simharness.cli.arguments import add_actions, refuse_with
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
-from simharness.cli.parser import add_actions, refuse_with
 from simharness.cli.seed_options import add_seed_options, seeds
-from simharness.model.errors import InputError, choose_bugs
+from simharness.model.errors import UsageError, choose_bugs
 from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor.commands import seed, sweep
 from simharness.systems.supervisor.commands.batch_file import merged
@@ -39,12 +39,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
     which = batch.add_mutually_exclusive_group(required=True)
     which.add_argument("--seeds", metavar="A..B", help="seeds from A to B, B excluded")
-    which.add_argument("--seed", type=argument_types.unsigned, help="this one seed")
+    which.add_argument("--seed", type=arguments.unsigned, help="this one seed")
     which.add_argument("--merge", metavar="FILE", nargs="+", help="put the files of all shards together")
     batch.add_argument("--shape", choices=[*SHAPES, "both"], help="(both)")
     _add_bugs(batch)
     batch.add_argument("--trace", action="store_true", help="with one seed and one shape: print what happens")
-    batch.add_argument("--jobs", type=argument_types.count, metavar="N", help="processes (one a core)")
+    batch.add_argument("--jobs", type=arguments.count, metavar="N", help="processes (one a core)")
     batch.add_argument("--out", metavar="FILE", help="tallies, NDJSON; a batch that was stopped goes on from it")
     batch.add_argument("--twice", action="store_true", help="run every seed twice and compare the trace hashes")
     batch.add_argument("--coverage", action="store_true", help="fail if a required counter stays zero")
@@ -57,13 +57,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     _add_bugs(search)
 
     which = replay.add_mutually_exclusive_group(required=True)
-    which.add_argument("--seed", type=argument_types.unsigned, help="this seed")
+    which.add_argument("--seed", type=arguments.unsigned, help="this seed")
     which.add_argument("--from", metavar="FILE", dest="source", help="a file that minimise wrote")
     replay.add_argument("--shape", choices=SHAPES, help="required with --seed")
     _add_bugs(replay)
     replay.add_argument("--trace", action="store_true", help="with --from: print what happens")
 
-    minimise.add_argument("--seed", type=argument_types.unsigned, required=True, help="this seed")
+    minimise.add_argument("--seed", type=arguments.unsigned, required=True, help="this seed")
     minimise.add_argument("--shape", choices=SHAPES, required=True)
     _add_bugs(minimise)
     minimise.add_argument("--out", metavar="FILE", help="the scenario (below scenarios/supervisor/regressions)")
@@ -90,7 +90,7 @@ def run(args: argparse.Namespace) -> int:
 def _batch(args: argparse.Namespace) -> int:
     if args.common and not args.coverage:
         rule = "says which counters --coverage asks for; add --coverage"
-        raise InputError(file="(command line)", field="--common", rule=rule)
+        raise UsageError("--common", rule)
     of_a_run = ("twice", "jobs", "out", "shard", "stop_at_first")
     if args.merge:
         refuse_with(args, "--merge", "trace", "shape", "bug", *of_a_run)
@@ -135,9 +135,7 @@ def _shard(text: str | None) -> tuple[int, int]:
         return 0, 1
     index, slash, shards = text.partition("/")
     if not (slash and index.isdecimal() and shards.isdecimal() and int(index) < int(shards)):
-        raise InputError(
-            file="(command line)", field="--shard", rule=f"{text!r} is no shard; write i/k with 0 <= i < k"
-        )
+        raise UsageError("--shard", f"{text!r} is no shard; write i/k with 0 <= i < k")
     return int(index), int(shards)
 
 

@@ -5,7 +5,7 @@ import os
 from contextlib import closing, nullcontext
 from pathlib import Path
 
-from simharness.bundle.output_paths import check_writable
+from simharness.bundle.files import check_writable
 from simharness.cli import formatting, progress
 from simharness.cli.default_paths import SWEEPS
 from simharness.cli.exit_codes import FAILED, PASSED

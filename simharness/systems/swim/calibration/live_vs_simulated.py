@@ -6,18 +6,19 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from simharness.bundle.output_paths import check_replaceable, structured_io
+from simharness.bundle.files import structured_io
+from simharness.bundle.manifest import check_bundle_output
 from simharness.bundle.reader import Bundle
 from simharness.live.check import check
 from simharness.live.run import run_live
-from simharness.model.errors import InputError
+from simharness.model.errors import UsageError
 from simharness.model.host import KindRegistry
 from simharness.model.links import LinkOverrides
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
 from simharness.overrides import bugs_switched_on
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import Loaded, load
 from simharness.systems.swim.calibration.compare import Comparison, Verdict
 from simharness.systems.swim.calibration.distances import median
@@ -70,13 +71,13 @@ def plan(file: "Path", out: "Path", kinds: KindRegistry, *, repeats: int, seed: 
     """Check a scenario. Its first seed is `seed`, or the one in the file; the other repeats use the seeds after it.
 
     Raises:
-        InputError: If it cannot be read, there are too few repeats to show a spread, or something other than a bundle is in the
+        UsageError: If it cannot be read, there are too few repeats to show a spread, or something other than a bundle is in the
             place of one.
         ScenarioError: If it is malformed, or cannot be run live.
     """
     if repeats < MIN_REPEATS:
         rule = f"{repeats} repeats show no spread; at least {MIN_REPEATS}"
-        raise InputError(file="(command line)", field="--repeats", rule=rule)
+        raise UsageError("--repeats", rule)
     loaded = load(file, kinds, seed=seed)
     check(loaded.scenario, kinds, loaded.scenario_path)
     first = loaded.scenario.seed
@@ -86,7 +87,7 @@ def plan(file: "Path", out: "Path", kinds: KindRegistry, *, repeats: int, seed: 
     }
     with structured_io(out):
         for place in chain.from_iterable(places.values()):
-            check_replaceable(place)
+            check_bundle_output(place)
     return Plan(name=file.stem, file=file, scenario=loaded.scenario, places=places)
 
 

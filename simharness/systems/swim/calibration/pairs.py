@@ -12,7 +12,7 @@ from simharness.model.errors import InputError
 from simharness.model.host import KindRegistry
 from simharness.model.units import U64_MAX
 from simharness.overrides import bugs_switched_on
-from simharness.runner import Drive, run_to_bundle
+from simharness.run import Drive, run_to_bundle
 from simharness.scenario.loader import Loaded
 from simharness.systems.swim.calibration.compare import Comparison, against_figures
 from simharness.systems.swim.calibration.corpus import Reference, Tolerances, tolerances_for

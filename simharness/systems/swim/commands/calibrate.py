@@ -8,12 +8,19 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.bundle.output_paths import check_folder, check_replaceable, put_files, structured_io
-from simharness.bundle.regular_file import read_named
-from simharness.cli import argument_types, formatting, progress
+from simharness.bundle.files import (
+    check_output_directory,
+    check_output_file,
+    is_temporary,
+    read_named,
+    structured_io,
+    write_files,
+)
+from simharness.bundle.manifest import check_bundle_output, is_bundle
+from simharness.cli import arguments, formatting, progress
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.model import canonical_json
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, UsageError
 from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.units import NS_PER_MS
 from simharness.registry import Kinds
@@ -59,21 +66,20 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
     parser.add_argument("pairs", nargs="*", metavar="PAIR", help="scenario file or its name, or SCENARIO=FIGURES (all)")
     parser.add_argument("--out", metavar="DIR", help="where everything is written (.simharness/calibration)")
-    parser.add_argument("--seed", type=argument_types.unsigned, help="use this seed instead of the files'")
+    parser.add_argument("--seed", type=arguments.unsigned, help="use this seed instead of the files'")
     parser.add_argument("--live", action="store_true", help="compare them with live runs of themselves")
-    parser.add_argument("--repeats", type=argument_types.count, metavar="N", help="live runs of each, with --live (8)")
+    parser.add_argument("--repeats", type=arguments.count, metavar="N", help="live runs of each, with --live (8)")
     parser.add_argument("--no-html", action="store_true", help="write no report.html, which needs the extra `report`")
 
 
 def run(args: argparse.Namespace) -> int:
     """Run every pair, print the results, and write `calibration.json`, `report.html` and the bundles."""
     if args.repeats is not None and not args.live:
-        raise InputError(file="(command line)", field="--repeats", rule="only live runs are repeated; add --live")
+        raise UsageError("--repeats", "only live runs are repeated; add --live")
     if not args.no_html:
         plotting.require_plotly()
     out = _OUT if args.out is None else Path(args.out)
-    with structured_io(out):
-        check_folder(out, {"calibration.json": _is_calibration, "report.html": _is_report})
+    _check_output(out)
     relations = None if args.live else _relations()
     results: list[_Result] = []
     for result in _live_pairs(args, out) if args.live else _captured_pairs(args, out):
@@ -97,8 +103,7 @@ def run(args: argparse.Namespace) -> int:
     files = {out.joinpath("calibration.json"): canonical_json.pretty({"pairs": full, **more}) + b"\n"}
     if not args.no_html:
         files[out.joinpath("report.html")] = report.page(_TITLES[args.live], parts).encode()
-    with structured_io(out):
-        put_files(files)
+    write_files(files)
     written = [printable(str(file)) for file in (*files, *(bundle for result in results for bundle in result.bundles))]
     verdict = next(verdict for verdict in _CODES if verdict in verdicts)
     if args.json:
@@ -107,6 +112,18 @@ def run(args: argparse.Namespace) -> int:
     else:
         print("\n".join(f"written      {file}" for file in written))
     return _CODES[verdict]
+
+
+def _check_output(out: Path) -> None:
+    """Check that `out` is free, or holds only the files and bundles of an earlier calibration."""
+    files = {"calibration.json": _is_calibration, "report.html": _is_report}
+
+    def is_ours(entry: Path) -> bool:
+        return entry.name in files or is_temporary(entry.name) or (is_bundle(entry) and not entry.is_symlink())
+
+    check_output_directory(out, lambda directory: all(map(is_ours, sorted(directory.iterdir()))), "a calibration")
+    for name, recognises in files.items():
+        check_output_file(out / name, recognises, by="this command")
 
 
 def _print(text: Sequence[str], verdict: Verdict) -> None:
@@ -159,7 +176,7 @@ def _captured_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
     _check_distinct([name for name, *_ in pairs])
     with structured_io(out):
         for name, *_ in pairs:
-            check_replaceable(out.joinpath(name))
+            check_bundle_output(out.joinpath(name))
     for name, loaded, reference, rows in pairs:
         place = out.joinpath(name)
         done = calibrate(loaded, reference, tolerances, place, kinds, name=name, drive=progress.finish)
@@ -190,12 +207,12 @@ def _all_captured() -> list[str]:
     """Return every scenario of the default folder that names a captured run.
 
     Raises:
-        InputError: If there is none.
+        UsageError: If there is none.
     """
     found = [str(path) for path in sorted(_SCENARIOS.glob("*.toml")) if paired_run(_text(path)) is not None]
     if not found:
         rule = f"{_SCENARIOS} holds no scenario with a line `# pairs with: RUN`; name a file"
-        raise InputError(file="(command line)", field="PAIR", rule=rule)
+        raise UsageError("PAIR", rule)
     return found
 
 
@@ -225,7 +242,7 @@ def _live_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
     files = [_scenario(word) for word in args.pairs] or sorted(_SCENARIOS.glob(_LIVE_SCENARIOS))
     if not files:
         rule = f"{_SCENARIOS} holds no {_LIVE_SCENARIOS}; name a file"
-        raise InputError(file="(command line)", field="PAIR", rule=rule)
+        raise UsageError("PAIR", rule)
     _check_distinct([file.stem for file in files])
     for planned in [plan(file, out, kinds, repeats=repeats, seed=args.seed) for file in files]:
         yield _live_result(run_both_ways(planned, kinds, tolerance, say=_say))

@@ -15,8 +15,7 @@ from typing import Any, Final, NoReturn, Self, TypeVar
 
 import msgspec
 
-from simharness.bundle.output_paths import structured_io
-from simharness.bundle.regular_file import LONGEST_FILE, read_regular
+from simharness.bundle.files import MAX_FILE_BYTES, read_regular, structured_io
 from simharness.bundle.type_conversion import fault_of
 from simharness.model import canonical_json
 from simharness.model.errors import InputError
@@ -221,8 +220,8 @@ def _checked_name(member: tarfile.TarInfo, archive: Path) -> str:
         raise _refused(archive, member.name, "(name)", "leads out of the archive")
     if not (member.isdir() or member.isreg()):
         raise _refused(archive, member.name, "(type)", _WRONG_TYPE)
-    if member.size > LONGEST_FILE:
-        raise _refused(archive, member.name, "(size)", f"longer than {LONGEST_FILE} bytes")
+    if member.size > MAX_FILE_BYTES:
+        raise _refused(archive, member.name, "(size)", f"longer than {MAX_FILE_BYTES} bytes")
     return "/".join(part for part in parts if part not in ("", "."))
 
 

@@ -11,8 +11,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from simharness.bundle.atomic_write import aside
-from simharness.bundle.output_paths import check_own, structured_io
+from simharness.bundle.files import check_output_file, structured_io, temporary_directory
 from simharness.model.canonical_json import compact, pretty
 from simharness.systems.swim.production_format.archive_files import (
     BOOT,
@@ -58,12 +57,12 @@ def export(capture: Simulated, final: Path) -> Exported:
             write.
     """
     with structured_io(final):
-        check_own(final, lambda data: data.startswith(_GZIP), by="export")
-        with aside(final) as partial:
-            writer = _TreeWriter(capture, partial.joinpath(_TREE))
+        check_output_file(final, lambda data: data.startswith(_GZIP), by="export")
+        with temporary_directory(final) as temporary:
+            writer = _TreeWriter(capture, temporary.joinpath(_TREE))
             writer.write()
-            packed = partial.joinpath(_PACKED)
-            sha256 = _pack(partial.joinpath(_TREE), capture.facts.run_id, capture.nodes, packed)
+            packed = temporary.joinpath(_PACKED)
+            sha256 = _pack(temporary.joinpath(_TREE), capture.facts.run_id, capture.nodes, packed)
             packed.replace(final)
     return Exported(
         archive=final,

@@ -8,7 +8,7 @@ from itertools import chain, groupby, pairwise
 from types import MappingProxyType
 from typing import Any, Final, TypeVar
 
-from simharness.bundle.output_paths import SCENARIO
+from simharness.bundle.manifest import SCENARIO
 from simharness.bundle.reader import Bundle, EventLine, SnapshotFile
 from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.units import NS_PER_MS

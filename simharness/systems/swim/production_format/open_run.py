@@ -2,7 +2,8 @@
 
 from pathlib import Path
 
-from simharness.bundle.output_paths import MANIFEST, structured_io
+from simharness.bundle.files import structured_io
+from simharness.bundle.manifest import MANIFEST
 from simharness.bundle.reader import Bundle
 from simharness.model.errors import InputError, RefusedError
 from simharness.systems.swim.production_format.archive import Archive

@@ -5,9 +5,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from simharness.bundle.atomic_write import TempPath
-from simharness.bundle.output_paths import check_replaceable, structured_io
-from simharness.model.errors import InputError
+from simharness.bundle.files import check_output_directory, write_directory
+from simharness.model.errors import UsageError
 from simharness.systems.swim.production_format.capture import NodeEvent
 from simharness.systems.swim.production_format.event_types import ENVELOPE
 from simharness.systems.swim.production_format.node_names import Names, Node
@@ -29,7 +28,6 @@ _BETWEEN: Final = (
 """The types that a timeline shows."""
 _HELD_ROWS: Final = 1_024
 
-_ASKED: Final = "(command line)"
 _MARKUP: Final = re.compile(r"<(?=[a-zA-Z/!?])|(?<=\])\(")
 """Where an HTML tag begins, or the address of a link or an image. Text of a bundle is never markup."""
 
@@ -54,15 +52,9 @@ def render(capture: Capture, final: Path, nodes: Sequence[str] = ()) -> Rendered
             operating system refuses a write.
     """
     labels = _timeline_labels(capture, nodes)
-    with structured_io(final):
-        _check_replaceable(final)
-        partial = TempPath(final)
-        try:
-            _write(capture, labels, partial.path)
-            files = tuple(sorted(path.name for path in partial.path.iterdir()))
-            partial.put(final, _check_replaceable)
-        finally:
-            partial.close()
+    with write_directory(final, _check_replaceable) as new:
+        _write(capture, labels, new)
+        files = tuple(sorted(path.name for path in new.iterdir()))
     return Rendered(final, files)
 
 
@@ -106,19 +98,19 @@ def _timeline_labels(capture: Capture, nodes: Sequence[str]) -> list[str]:
     known = [node.label for node in capture.nodes if not node.orphan]
     for label in nodes:
         if label not in known:
-            raise InputError(file=_ASKED, field="--node", rule=f"no node is called {cell(label)}: {', '.join(known)}")
+            raise UsageError("--node", f"no node is called {cell(label)}: {', '.join(known)}")
     labels = [label for label in known if label in nodes] if nodes else known
     if len(labels) > MAX_NODES:
         rule = f"{len(labels)} nodes would give {len(labels) * (len(labels) - 1)} timelines; name those that matter"
-        raise InputError(file=_ASKED, field="--node", rule=rule)
+        raise UsageError("--node", rule)
     names = [_timeline_name(one, other) for one in labels for other in labels if one != other]
     if len(dict.fromkeys(names)) != len(names):
-        raise InputError(file=_ASKED, field="--node", rule="labels that contain -to- make timelines share a name")
+        raise UsageError("--node", "labels that contain -to- make timelines share a name")
     return labels
 
 
 def _check_replaceable(final: Path) -> None:
-    check_replaceable(final, _is_rendering, "a rendering")
+    check_output_directory(final, _is_rendering, "a rendering")
 
 
 def _is_rendering(directory: Path) -> bool:

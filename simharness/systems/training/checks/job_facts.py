@@ -4,7 +4,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.bundle.output_paths import SCENARIO
+from simharness.bundle.manifest import SCENARIO
 from simharness.model.errors import InputError
 from simharness.model.links import LinkPolicy
 from simharness.model.scenario import Scenario

@@ -7,9 +7,8 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from simharness.bundle.output_paths import structured_io
-from simharness.bundle.regular_file import read_named
-from simharness.model.errors import InputError, Problem, RefusedError, ScenarioError
+from simharness.bundle.files import read_named, structured_io
+from simharness.model.errors import InputError, Problem, RefusedError, ScenarioError, UsageError
 from simharness.model.safe_repr import text_of
 from simharness.properties.planted_bugs import BugRow
 from simharness.registry import Kinds
@@ -22,7 +21,6 @@ from simharness.systems.training.report.report_schema import SweepRow
 from simharness.systems.training.report.runner import File, reference_job
 
 SCENARIOS: Final = Path("scenarios", "training")
-COMMAND_LINE: Final = "(command line)"
 _T = TypeVar("_T")
 
 
@@ -46,7 +44,7 @@ def files_of(names: Sequence[str], kinds: Kinds) -> list[File]:
     paths = [_path(name) for name in names] or sorted(SCENARIOS.glob("*.toml"))
     if not paths:
         what = "holds no scenario" if SCENARIOS.is_dir() else "is no directory here: go to where it is"
-        raise InputError(file=COMMAND_LINE, field="NAME", rule=f"{SCENARIOS} {what}, or name scenario files")
+        raise UsageError("NAME", f"{SCENARIOS} {what}, or name scenario files")
     files: list[File] = []
     problems: list[Problem] = []
     for path in paths:

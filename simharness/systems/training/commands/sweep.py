@@ -7,13 +7,13 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.bundle.output_paths import check_own, put_file, structured_io
+from simharness.bundle.files import check_output_file, structured_io, write_file
 from simharness.cli import formatting, progress
+from simharness.cli.arguments import refuse_with
 from simharness.cli.exit_codes import INCONCLUSIVE
-from simharness.cli.parser import refuse_with
 from simharness.cli.seed_options import chosen_seeds
 from simharness.cli.sweep_command import exit_code, what_is_wrong
-from simharness.model.errors import InputError, choose
+from simharness.model.errors import UsageError, choose
 from simharness.model.records import EventRecord, MutationRecord
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_S
@@ -61,13 +61,13 @@ def _space(args: argparse.Namespace) -> Space:
     """Return what is swept.
 
     Raises:
-        InputError: If a name or a number is none.
+        UsageError: If a name or a number is none.
     """
     strategies = [choose(name, STRATEGIES, what="strategy", field="--strategy") for name in args.strategy]
     policies = [choose(name, POLICIES, what="policy", field="--policy") for name in args.policy]
     most = args.max_workers or MAX_WORKERS
     if most > MAX_WORKERS:
-        raise InputError(file="(command line)", field="--max-workers", rule=f"from 1 to {MAX_WORKERS}")
+        raise UsageError("--max-workers", f"from 1 to {MAX_WORKERS}")
     return Space(
         strategies=tuple([name for name in STRATEGIES if name in (strategies or STRATEGIES)]),
         policies=tuple([name for name in POLICIES if name in (policies or POLICIES)]),
@@ -90,7 +90,7 @@ def _one(args: argparse.Namespace, space: Space, first: int, last: int) -> int:
     cases = list(_cases(space, first, min(last, first + 2)))
     if len(cases) != 1:
         rule = "wants one run: --seed S --strategy NAME --policy NAME"
-        raise InputError(file="(command line)", field="--trace" if args.trace else "--emit", rule=rule)
+        raise UsageError("--trace" if args.trace else "--emit", rule)
     (case,) = cases
     scenario = scenario_of(case, space.mix)
     if args.emit is not None:
@@ -147,12 +147,12 @@ def _print_way_on(rows: list[Row]) -> None:
 
 def _write(place: Path, case: Case, scenario: Scenario) -> None:
     """Write the scenario of a case, in the place of nothing but another such file."""
-    check_own(place, lambda data: data.startswith(_MARK.encode()), by="training sweep --emit", field="--emit")
+    check_output_file(place, lambda data: data.startswith(_MARK.encode()), by="training sweep --emit", field="--emit")
     about = f"{_MARK}, {case.strategy}, {case.policy}, seed {case.seed}.\n#\n"
     header = "# reproduces: a run of the sweep, with the same events digest\n# expected: pass-now\n# extends: none\n\n"
     with structured_io(place):
         place.parent.mkdir(parents=True, exist_ok=True)
-        put_file(place, (about + header + emit(scenario)).encode())
+        write_file(place, (about + header + emit(scenario)).encode())
 
 
 def _row(item: tuple[Case, Space]) -> Row:

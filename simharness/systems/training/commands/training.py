@@ -8,19 +8,17 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.bundle.output_paths import check_own, put_file, put_files, structured_io
+from simharness.bundle.files import check_output_file, structured_io, write_file, write_files
 from simharness.cli import formatting, progress
-from simharness.cli.argument_types import small_count
+from simharness.cli.arguments import add_actions, refuse_with, small_count
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
-from simharness.cli.parser import add_actions, refuse_with
 from simharness.cli.seed_options import add_seed_options
-from simharness.model.errors import InputError, choose_bugs
+from simharness.model.errors import InputError, UsageError, choose_bugs
 from simharness.registry import Kinds
-from simharness.runner import simulator_version
+from simharness.run import simulator_version
 from simharness.scenario.error_text import printable
 from simharness.systems.training.commands import sweep
 from simharness.systems.training.commands.inputs import (
-    COMMAND_LINE,
     bug_rows,
     files_of,
     read_input,
@@ -141,7 +139,7 @@ def _with_bugs(files: Sequence[File], bugs: Sequence[str], *, named: bool) -> li
     """Return the files whose strategy has code for every bug.
 
     Raises:
-        InputError: If a file that was named is of the other strategy, or none is left.
+        UsageError: If a file that was named is of the other strategy, or none is left.
     """
     kept = []
     for file in files:
@@ -151,9 +149,9 @@ def _with_bugs(files: Sequence[File], bugs: Sequence[str], *, named: bool) -> li
             kept.append(file)
         elif named:
             rule = f"{file.shown} is of strategy {strategy!r}, which has no code for {foreign[0]}"
-            raise InputError(file=COMMAND_LINE, field="--bug", rule=rule)
+            raise UsageError("--bug", rule)
     if not kept:
-        raise InputError(file=COMMAND_LINE, field="--bug", rule="no strategy has all of these")
+        raise UsageError("--bug", "no strategy has all of these")
     return kept
 
 
@@ -198,12 +196,14 @@ def _report(args: argparse.Namespace) -> int:
     out = _OUT if args.out is None else Path(args.out)
     places = [out.joinpath("report.json"), *([] if args.no_html else [out.joinpath("index.html")])]
     for place in places:
-        check_own(place, _is_page if place.suffix == ".html" else _is(Report), by="training report", field="--out")
+        check_output_file(
+            place, _is_page if place.suffix == ".html" else _is(Report), by="training report", field="--out"
+        )
     made = report.decode(read_input(args.source), printable(args.source)) if args.source else _made(args)
     texts = [report.encode(made), *([] if args.no_html else [page.page(made).encode()])]
     with structured_io(out):
         out.mkdir(parents=True, exist_ok=True)
-        put_files(dict(zip(places, texts, strict=True)))
+        write_files(dict(zip(places, texts, strict=True)))
     files = [printable(str(place)) for place in places]
     code = _CODES[report.outcome_of(made)]
     if args.json:
@@ -310,13 +310,13 @@ def _crosscheck(args: argparse.Namespace) -> int:
     else:
         place = None if args.out is None else Path(args.out)
         if place is not None:
-            check_own(place, _is(crosscheck.Recorded), by="training crosscheck", field="--out")
+            check_output_file(place, _is(crosscheck.Recorded), by="training crosscheck", field="--out")
         with tempfile.TemporaryDirectory(prefix="simharness-ddp-") as scratch:
             recorded = crosscheck.record(str(Path(scratch, "store")))
         if place is not None:
             with structured_io(place):
                 place.parent.mkdir(parents=True, exist_ok=True)
-                put_file(place, msgspec.json.format(msgspec.json.encode(recorded), indent=1) + b"\n")
+                write_file(place, msgspec.json.format(msgspec.json.encode(recorded), indent=1) + b"\n")
     found = crosscheck.checks(recorded)
     if args.json:
         formatting.print_json(

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, UsageError
 from simharness.systems.training.bugs.selection import with_bugs
 from simharness.systems.training.config import TrainConfig, config_from
 from simharness.systems.training.data import Data
@@ -274,7 +274,7 @@ def require_torch() -> str:
     """Return the public version of PyTorch, without what it was built for.
 
     Raises:
-        InputError: If the extra `torch` is not installed.
+        UsageError: If the extra `torch` is not installed.
     """
     try:
         import torch  # noqa: PLC0415  # optional, and slow to import
@@ -283,7 +283,7 @@ def require_torch() -> str:
             "needs PyTorch, which is not installed: pip install 'simharness[torch]' (in a clone: pip install -e '.[torch]'), "
             "or compare what was recorded: --from FILE"
         )
-        raise InputError(file="(command line)", field="crosscheck", rule=rule) from None
+        raise UsageError("crosscheck", rule) from None
     return str(torch.__version__).partition("+")[0]
 
 

@@ -81,8 +81,7 @@ def test_a_violation_is_recorded_and_ends_the_run() -> None:
 
 def test_a_snapshot_shows_the_world() -> None:
     """The fold of the record, objects, parked calls and counters, as one JSON object."""
-    from simharness.bundle.memory_sink import MemorySink
-    from simharness.runner import engine_for
+    from simharness.run import MemorySink, engine_for
     from tests.systems.supervisor.world.scenarios import KINDS
 
     sink = MemorySink()

@@ -9,7 +9,7 @@ import pytest
 
 from simharness.bundle.reader import Bundle, EventLine, SnapshotFile
 from simharness.model.links import Delay
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from simharness.systems.swim.calibration.metrics import TERMS, DelayParts, Metrics, Part, extract, family_of, terms_ns
 from simharness.systems.swim.production_format.export import export

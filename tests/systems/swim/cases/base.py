@@ -12,14 +12,13 @@ import msgspec
 import orjson
 import tomli_w
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.model.assertions import Verdict
 from simharness.model.host import KindRegistry
 from simharness.model.records import Record, SnapshotRecord
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
-from simharness.runner import engine_for
+from simharness.run import MemorySink, engine_for
 from simharness.scenario.loader import loads
 
 MS: Final = 1_000_000

@@ -6,7 +6,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.checks.bounds import RelayQueueDepthBounded
 from simharness.engine.engine import Engine
 from simharness.model.host import Action, Send
@@ -14,7 +13,7 @@ from simharness.model.links import LinkOverrides, RelayDecl
 from simharness.model.records import EventRecord
 from simharness.model.scenario import LinkDecl, Scenario
 from simharness.network.link_network import LinkNetwork
-from simharness.run import Run
+from simharness.run import MemorySink, Run
 from tests.engine.scripted import MS, POLICY, ScriptedHost, ScriptedKind, disks_of, scenario
 
 

@@ -11,7 +11,7 @@ from simharness.engine.engine import Engine
 from simharness.model.errors import ScenarioError
 from simharness.model.execution import Termination
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import Loaded, Source
 from tests.systems.swim.cases.base import LINK, SECOND, TICK, Document, at, base, claim, lossy, parsed, run
 

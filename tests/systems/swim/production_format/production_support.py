@@ -13,7 +13,7 @@ from simharness.bundle.writer import BundleWriter
 from simharness.model.execution import Termination
 from simharness.model.records import Record
 from simharness.registry import Kinds
-from simharness.runner import run_to_bundle
+from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import Capture, open_bundle, open_capture

@@ -313,7 +313,7 @@ def test_huge_members(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archive_files, "MAX_FILES", 5)
     assert refusal(archive)[1] == "(files)"
     monkeypatch.setattr(archive_files, "MAX_FILES", 500)
-    monkeypatch.setattr(regular_file, "LONGEST_FILE", 2_000)
+    monkeypatch.setattr(regular_file, "MAX_FILE_BYTES", 2_000)
     assert refusal(unpack(tmp_path / "tree", fixture_run.files()))[1] == "(io)"
 
 

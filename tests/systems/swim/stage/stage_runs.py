@@ -5,7 +5,6 @@ from typing import Any, Final
 
 import tomli_w
 
-from simharness.bundle.memory_sink import MemorySink
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.engine.engine import Engine
 from simharness.model import canonical_json
@@ -13,7 +12,7 @@ from simharness.model.records import EventRecord, MutationRecord, SnapshotRecord
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
-from simharness.runner import engine_for
+from simharness.run import MemorySink, engine_for
 from simharness.scenario.loader import loads
 
 MS: Final = 10**6

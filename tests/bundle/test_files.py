@@ -7,14 +7,15 @@ from typing import Any
 
 import pytest
 
-from simharness.bundle.output_paths import check_folder, check_own, check_replaceable, check_writable, put_files
+from simharness.bundle.files import check_folder, check_output_file, check_writable, write_files
+from simharness.bundle.manifest import check_bundle_output
 from simharness.model.errors import InputError
 
 LONG = "a" * 250
 CHECKS = {
     "writable": check_writable,
-    "replaceable": check_replaceable,
-    "own": lambda place: check_own(place, lambda _: True, by="a test"),
+    "replaceable": check_bundle_output,
+    "own": lambda place: check_output_file(place, lambda _: True, by="a test"),
     "folder": lambda place: check_folder(place, {"x.json": lambda _: True}),
 }
 
@@ -79,7 +80,7 @@ def test_a_folder_that_takes_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyP
 def test_files_come_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where the second cannot be written whole, the first keeps the bytes that it had, and nothing hidden stays."""
     one, two = tmp_path / "one", tmp_path / "two"
-    put_files({one: b"old"})
+    write_files({one: b"old"})
     write = Path.write_bytes
 
     def full(self: Path, data: bytes) -> int:
@@ -90,7 +91,7 @@ def test_files_come_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
     monkeypatch.setattr(Path, "write_bytes", full)
     with pytest.raises(OSError, match="No space left"):
-        put_files({one: b"new", two: b"too much"})
+        write_files({one: b"new", two: b"too much"})
     assert (one.read_bytes(), tree(tmp_path)) == (b"old", ["one"])
-    put_files({one: b"new", two: b"also new"})
+    write_files({one: b"new", two: b"also new"})
     assert (one.read_bytes(), two.read_bytes(), tree(tmp_path)) == (b"new", b"also new", ["one", "two"])
