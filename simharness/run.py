@@ -32,7 +32,7 @@ from simharness.model.errors import EngineAbort, InputError
 from simharness.model.execution import RUNAWAY, DeliveryObserver, Limits, LiveEvaluator, RecordSink, Termination
 from simharness.model.host import Kind, KindRegistry
 from simharness.model.program_events import as_logged
-from simharness.model.records import Record, SnapshotRecord
+from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
 from simharness.model.version import VERSION
@@ -85,13 +85,19 @@ class Run:
         return events_digest(self.records)
 
     @cached_property
-    def trace(self) -> Trace:
-        """The scenario and every event, as a check receives them."""
-        lines = [
-            Event(number, item.virtual_time_ns, item.host_id, item.event["kind"], as_logged(item.kind_tag, item.event))  # type: ignore[union-attr]  # no snapshot
-            for number, item in enumerate(self.ordered.events)
+    def events(self) -> list[Event]:
+        """Every event, as `events.ndjson` would have it."""
+        return [
+            Event(number, record.virtual_time_ns, record.host_id, record.event["kind"], record.event)
+            for number, record in enumerate(self.ordered.events)
         ]
-        return Trace(self.scenario, lines)
+
+    @cached_property
+    def trace(self) -> Trace:
+        """The scenario and every event, as a check receives them: the events of programs have their floats again."""
+        events = zip(self.events, self.ordered.events, strict=True)
+        logged = [event._replace(event=as_logged(record.kind_tag, event.event)) for event, record in events]
+        return Trace(self.scenario, logged)
 
 
 def load(file: str | Path, *, seed: int | None = None) -> Scenario:
@@ -138,13 +144,13 @@ def simulate(
 class Ordered(NamedTuple):
     """Records in the order of a bundle: event lines, and snapshots numbered per host."""
 
-    events: list[Record]
+    events: list[EventRecord | MutationRecord]
     snapshots: list[tuple[SnapshotRecord, int]]
 
 
 def in_bundle_order(records: Iterable[Record]) -> Ordered:
     """Sort records as the bundle does: by time and sequence; snapshots by time and host, numbered per host."""
-    events: list[Record] = []
+    events: list[EventRecord | MutationRecord] = []
     taken: list[SnapshotRecord] = []
     for record in records:
         if isinstance(record, SnapshotRecord):
@@ -172,7 +178,7 @@ def evaluate(scenario: Scenario, ordered: Ordered, termination: Termination) -> 
         while due is not None and due[0].virtual_time_ns < event.virtual_time_ns:
             _feed_snapshot(evaluation, *due)
             due = next(waiting, None)
-        router.event(event.virtual_time_ns, event.host_id, event.kind_tag, event.event, line)  # type: ignore[union-attr]  # no snapshot
+        router.event(event.virtual_time_ns, event.host_id, event.kind_tag, event.event, line)
     while due is not None:
         _feed_snapshot(evaluation, *due)
         due = next(waiting, None)

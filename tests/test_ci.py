@@ -10,7 +10,7 @@ from typing import Final
 
 import pytest
 
-from simharness.cli.main import parser
+from simharness.cli.main import build_parser
 from tests.documents import ROOT
 
 SCRIPTS: Final = sorted(path for path in ROOT.joinpath(".ci").iterdir() if path.is_file())
@@ -82,7 +82,7 @@ def test_a_script_names_commands_that_exist(script: Path) -> None:
     """Each literal call of the command line is one that its parser takes; each path below properties/ or tests/ is there."""
     text = re.sub(r"\$\w+|\$\(\(.*?\)\)", "1", script.read_text(encoding="utf-8"))
     for line in re.findall(r"^simharness (.*)$", text, re.MULTILINE):
-        parser().parse_args(shlex.split(line))
+        build_parser(words := shlex.split(line)).parse_args(words)
     for path in re.findall(r"\b(?:properties|tests|scenarios)/[\w./]*", text):
         assert ROOT.joinpath(path).exists(), path
 
@@ -92,7 +92,7 @@ def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
     night = Night(tmp_path)
     assert night.outcome.returncode == 0, night.outcome.stderr
     assert night.outcome.stdout.endswith("== all good\n")
-    asked = [parser().parse_args(words) for words in night.of("simharness")]
+    asked = [build_parser(words).parse_args(words) for words in night.of("simharness")]
     batches = [args for args in asked if args.command == "supervisor"]
     assert [(args.seeds, args.shape) for args in batches if args.coverage and args.twice] == [("0..200", "both")]
     assert [(args.system, args.bug) for args in asked if args.command == "bugs"] == [("all", [])]

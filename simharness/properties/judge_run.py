@@ -97,11 +97,9 @@ def first_difference_again(played: Run, kinds: KindRegistry) -> str | None:
         second = simulate(loads(emit(played.scenario), kinds, name=played.scenario.name), kinds)
     except EngineAbort as abort:
         return f"the second run was aborted: {abort}"
-    return (
-        None
-        if second.digest == played.digest
-        else first_divergence(event_lines(played.records), event_lines(second.records))
-    )
+    if second.digest == played.digest:
+        return None
+    return str(first_divergence(event_lines(played.records), event_lines(second.records)))
 
 
 def diverged(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:

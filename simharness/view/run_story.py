@@ -82,20 +82,20 @@ def record_run(scenario: Scenario, kinds: KindRegistry, replay: str, limits: Lim
         InputError: If a kind is not known.
     """
     calls = CallTrace()
-    played = simulate(scenario, kinds, trace=calls, limits=limits, catch_abort=True)
-    lines, call_of = [], {}
-    for number, record in enumerate(played.ordered.events):
-        event: Mapping[str, Any] = record.event  # type: ignore[union-attr]  # no snapshot
-        lines.append(Event(number, record.virtual_time_ns, record.host_id, event["kind"], event))
-        if record.sequence in calls.call_of_record:
-            call_of[number] = calls.call_of_record[record.sequence]
-    failures = [failure_of(verdict, lines) for verdict in played.verdicts if verdict.outcome == "Fail"]
-    end_ns = played.termination.at_ns
-    if played.abort is not None:
-        failures.insert(0, Failure("aborted", str(played.abort), end_ns, ()))
-    trace = Trace(played.scenario, lines)
+    run = simulate(scenario, kinds, trace=calls, limits=limits, catch_abort=True)
+    call_of = {
+        number: calls.call_of_record[record.sequence]
+        for number, record in enumerate(run.ordered.events)
+        if record.sequence in calls.call_of_record
+    }
+    failures = [failure_of(verdict, run.events) for verdict in run.verdicts if verdict.outcome == "Fail"]
+    end_ns = run.termination.at_ns
+    if run.abort is not None:
+        failures.insert(0, Failure("aborted", str(run.abort), end_ns, ()))
     messages = read_messages(calls.messages, scenario)
-    return RunView(trace, calls.calls, messages, call_of, failures, end_ns, replay), played.digest
+    return RunView(
+        Trace(run.scenario, run.events), calls.calls, messages, call_of, failures, end_ns, replay
+    ), run.digest
 
 
 def calls_before(story: RunView) -> set[int]:

@@ -1,4 +1,4 @@
-"""Places that output may take: what cannot be made there is found before any work, and files come whole or not at all."""
+"""Output paths are checked before any work, and files are written completely or not at all (rulings B9, B19)."""
 
 import errno
 import os
@@ -7,16 +7,26 @@ from typing import Any
 
 import pytest
 
-from simharness.bundle.files import check_folder, check_output_file, check_writable, write_files
+from simharness.bundle.files import (
+    check_output_file,
+    check_writable,
+    temporary_directory,
+    write_directory,
+    write_file,
+    write_files,
+)
 from simharness.bundle.manifest import check_bundle_output
+from simharness.bundle.reader import Bundle
+from simharness.bundle.writer import BundleWriter
 from simharness.model.errors import InputError
+from simharness.model.execution import Termination
+from tests.bundle.support import FACTS, event
 
 LONG = "a" * 250
 CHECKS = {
     "writable": check_writable,
     "replaceable": check_bundle_output,
     "own": lambda place: check_output_file(place, lambda _: True, by="a test"),
-    "folder": lambda place: check_folder(place, {"x.json": lambda _: True}),
 }
 
 
@@ -32,7 +42,6 @@ def tree(directory: Path) -> list[str]:
         ("/proc/x", "No such file or directory"),
         ("/proc/x/y/z", "No such file or directory"),
         (LONG, "File name too long"),
-        (f"new/{LONG}{LONG}/x", "File name too long"),
         (f"new/{LONG}", "File name too long"),
         ("file/x", "file is not a directory"),
         ("file/x/y", "file is not a directory"),
@@ -46,7 +55,7 @@ def test_what_the_system_refuses_is_found_at_once(
     tmp_path.joinpath("file").touch()
     with pytest.raises(InputError) as refused:
         check(Path(place))
-    assert (refused.value.problem.file, refused.value.problem.field) in [(place, "(io)"), (f"{place}/x.json", "(io)")]
+    assert (refused.value.problem.file, refused.value.problem.field) == (place, "(io)")
     assert refused.value.problem.rule == rule
     assert tree(tmp_path) == ["file"]
 
@@ -59,22 +68,6 @@ def test_looking_leaves_nothing(check: Any, place: str, tmp_path: Path, monkeypa
     tmp_path.joinpath("there").mkdir()
     check(Path(place))
     assert tree(tmp_path) == ["there"]
-
-
-def test_a_folder_that_takes_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of a directory that is there already it is asked whether files can be made in it, not beside it."""
-    place = tmp_path / "there"
-    place.mkdir()
-    make = Path.mkdir
-
-    def refusing(self: Path, *args: Any, **more: Any) -> None:
-        if self.parent == place:
-            raise OSError(errno.EROFS, os.strerror(errno.EROFS), str(self))
-        make(self, *args, **more)
-
-    monkeypatch.setattr(Path, "mkdir", refusing)
-    with pytest.raises(InputError, match="Read-only file system"):
-        check_folder(place, {"x.json": lambda _: True})
 
 
 def test_files_come_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -90,8 +83,79 @@ def test_files_come_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         return write(self, data)
 
     monkeypatch.setattr(Path, "write_bytes", full)
-    with pytest.raises(OSError, match="No space left"):
+    with pytest.raises(InputError, match="No space left"):
         write_files({one: b"new", two: b"too much"})
     assert (one.read_bytes(), tree(tmp_path)) == (b"old", ["one"])
     write_files({one: b"new", two: b"also new"})
     assert (one.read_bytes(), two.read_bytes(), tree(tmp_path)) == (b"new", b"also new", ["one", "two"])
+
+
+@pytest.mark.parametrize("order", [(3, 7), (7, 3)])
+def test_the_last_of_two_writers_wins(tmp_path: Path, order: tuple[int, int]) -> None:
+    """Both write at the same time, and each bundle is complete (ruling B19)."""
+    target = tmp_path / "out"
+    writers = {events: BundleWriter(target, scenario_toml="", facts=FACTS, memory_limit=2) for events in (3, 7)}
+    for events, writer in writers.items():
+        for number in range(events):
+            writer.write_record(event(number, number))
+    for events in order:
+        writers[events].finish(Termination(reason="duration", at_ns=9), finalize_received=True)
+        assert (Bundle(target).verify(), len(list(Bundle(target).events()))) == ((), events)
+    assert [path.name for path in tmp_path.iterdir()] == ["out"]
+
+
+def test_an_interrupt_between_the_renames_keeps_the_old_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """At that moment the old directory is inside the temporary one, which is about to be removed."""
+    write_file(tmp_path / "out" / "old", b"")
+    rename = Path.rename
+
+    def interrupted(self: Path, target: Path) -> Path:
+        if self.name == "new":
+            raise KeyboardInterrupt
+        return rename(self, target)
+
+    monkeypatch.setattr(Path, "rename", interrupted)
+    with pytest.raises(KeyboardInterrupt), write_directory(tmp_path / "out", lambda _: None):
+        pass
+    assert tree(tmp_path) == ["out", "out/old"]
+
+
+def test_a_writer_that_came_between_the_renames_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The second rename fails because the target has content again, and both are repeated."""
+    rename = Path.rename
+
+    def overtaken(self: Path, target: Path) -> Path:
+        if self.name == "new":
+            monkeypatch.undo()
+            write_file(target / "theirs", b"")
+        return rename(self, target)
+
+    monkeypatch.setattr(Path, "rename", overtaken)
+    with write_directory(tmp_path / "out", lambda _: None) as new:
+        new.joinpath("ours").touch()
+    assert tree(tmp_path) == ["out", "out/ours"]
+
+
+def test_files_that_appear_during_a_write_are_not_destroyed(tmp_path: Path) -> None:
+    """The target is checked again before the rename."""
+    with pytest.raises(InputError, match="something other"), write_directory(tmp_path / "out", check_bundle_output):
+        write_file(tmp_path / "out" / "notes", b"")
+    assert tree(tmp_path) == ["out", "out/notes"]
+
+
+def test_a_file_does_not_replace_a_directory(tmp_path: Path) -> None:
+    """The system refuses the rename, and the temporary directory is removed."""
+    tmp_path.joinpath("out").mkdir()
+    with pytest.raises(InputError, match="Is a directory"):
+        write_file(tmp_path / "out", b"")
+    assert tree(tmp_path) == ["out"]
+
+
+def test_new_parent_directories_are_removed_if_they_stay_empty(tmp_path: Path) -> None:
+    """A directory that existed before stays, and so does one that has got other files."""
+    tmp_path.joinpath("old").mkdir()
+    with temporary_directory(tmp_path / "old/a/b/x"), temporary_directory(tmp_path / "c/d/x"):
+        tmp_path.joinpath("c/notes").touch()
+    assert tree(tmp_path) == ["c", "c/notes", "old"]

@@ -168,13 +168,13 @@ os.kill(os.getpid(), signal.SIGKILL)
 
 
 def test_a_killed_run_leaves_no_bundle(tmp_path: Path) -> None:
-    """Ruling B9: a process that is killed leaves nothing under the final name; the next run clears what it left."""
+    """Ruling B9: a process that is killed leaves nothing under the final name; the next run is not disturbed."""
     final = tmp_path / "out"
     root = Path(__file__).parents[2]
     assert subprocess.run([sys.executable, "-c", KILLED, str(final)], cwd=root, check=False).returncode == -9
     assert [entry.name for entry in tmp_path.iterdir()] == [".out.0.partial"]
     assert tree(write(final, [event(1, 1)]))["events.ndjson"].count(b"\n") == 1
-    assert sorted(entry.name for entry in tmp_path.iterdir()) == ["out"]
+    assert sorted(entry.name for entry in tmp_path.iterdir()) == [".out.0.partial", "out"]
 
 
 def test_a_broken_run_is_abandoned(tmp_path: Path) -> None:
@@ -203,7 +203,7 @@ def test_the_judge_sees_the_hidden_bundle(tmp_path: Path) -> None:
     final, seen = tmp_path / "out", []
 
     def judge(bundle: Bundle) -> None:
-        seen.append((final.exists(), bundle.root.name, len(list(bundle.events()))))
+        seen.append((final.exists(), bundle.root.parent.name, len(list(bundle.events()))))
         bundle.put_verdicts(b"[]")
 
     write(final, [event(1, 1)], judge=judge)

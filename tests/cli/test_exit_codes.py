@@ -156,13 +156,14 @@ def test_check_counts_what_a_file_declares(simharness: Terminal) -> None:
     "argv", [(), ("run",), ("check",), ("replay",), ("diff", "a"), ("nonsense",), ("run", "x", "--nonsense")]
 )
 def test_a_wrong_command_line_exits_with_2(simharness: Terminal, argv: tuple[str, ...]) -> None:
-    """Usage goes to standard error; what is wrong is named in the three-line form where there is something to name."""
+    """The error has the three-line form, and points to the help if it is about no single argument."""
     said = simharness(*argv)
     assert said.code == 2
     assert said.out == ""
-    assert "usage: simharness" in said.err
-    field = "COMMAND" if argv == ("nonsense",) else "(arguments)"
-    assert not argv or said.err.startswith(f"file: (command line)\nfield: {field}\nrule: ")
+    field = {("nonsense",): "COMMAND", ("run",): "FILE"}.get(argv, "(arguments)")
+    assert said.err.startswith(f"file: (command line)\nfield: {field}\nrule: ")
+    assert len(said.err.splitlines()) == 3
+    assert field != "(arguments)" or said.err.endswith(" --help`\n")
 
 
 @pytest.mark.parametrize("value", ["-1", "18446744073709551616", "1.0", "x", ""])

@@ -166,7 +166,7 @@ def test_code_of_ours_that_cannot_be_loaded(simharness: Terminal, monkeypatch: p
     """While somebody edits a system, a command that imports it names file and line (ruling C8)."""
     simharness.directory.joinpath("half_written.py").write_text("x = 1\ndef f(:\n", encoding="utf-8")
     monkeypatch.syspath_prepend(simharness.directory)
-    monkeypatch.setattr("simharness.cli.parser.import_module", lambda _: __import__("half_written"))
+    monkeypatch.setattr("simharness.cli.main.import_module", lambda _: __import__("half_written"))
     said = simharness("bugs", "--json")
     (problem,) = said.json["problems"]
     assert said.code == 2

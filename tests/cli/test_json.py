@@ -7,10 +7,10 @@ from typing import Any
 
 import orjson
 
-from simharness.cli.main import parser
-from simharness.cli.parser import CommandParser
+from simharness.cli.main import COMMANDS, build_parser
 from simharness.cli.watch_command import Turn
 from simharness.properties.planted_bugs import BugRow
+from simharness.registry import names
 from tests.cli.support import BREAKS, HOLDS, SWIM, Terminal
 from tests.documents import ROOT, block, blocks
 from tests.shrink.test_causes import TWO_CUTS
@@ -44,22 +44,25 @@ def actions_of(sub: argparse.ArgumentParser) -> Iterator[argparse.Action]:
                 yield from actions_of(inner)
 
 
-def commands_of(above: CommandParser, prefix: str = "") -> Iterator[tuple[str, CommandParser]]:
-    """Yield each command with its full name, such as `swim render`."""
-    (commands,) = [action for action in above._actions if isinstance(action, argparse._SubParsersAction)]
-    for name, sub in commands.choices.items():
-        sub.load_options()
-        if sub.get_default("run") is None:
-            yield from commands_of(sub, f"{name} ")
+def commands() -> Iterator[tuple[str, argparse.ArgumentParser]]:
+    """Yield each command with its parser. Each action of `swim` has its own section, so it counts as a command."""
+
+    def below(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
+        return next(action for action in parser._actions if isinstance(action, argparse._SubParsersAction)).choices
+
+    for name in (*COMMANDS, *names("commands")):
+        parser = below(build_parser([name]))[name]
+        if name == "swim":
+            yield from ((f"swim {action}", sub) for action, sub in below(parser).items())
         else:
-            yield prefix + name, sub
+            yield name, parser
 
 
 def test_every_command_is_documented() -> None:
     """Each command has a section, which names each of its options, and a JSON sample."""
     _, *sections = ROOT.joinpath(DOCUMENT).read_text(encoding="utf-8").split("\n## ")
     samples = [item.name for item in blocks(DOCUMENT) if item.kind == "json"]
-    for name, sub in commands_of(parser()):
+    for name, sub in commands():
         found = [text for text in sections if name in text.partition("\n")[0].split(", ")]
         assert len(found) == 1, f"{name}: one section"
         options = {option for action in actions_of(sub) for option in action.option_strings if option.startswith("--")}

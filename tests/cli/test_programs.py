@@ -102,4 +102,4 @@ def test_an_argument_that_toml_must_escape() -> None:
 
 def test_a_time_for_the_debugger_needs_a_peer(simharness: Terminal) -> None:
     said = simharness("run", simharness.write("x.toml", HOLDS), "--at", "3")
-    assert (said.code, "--at goes with --debug" in said.err) == (2, True)
+    assert (said.code, "--at\nrule: needs --debug" in said.err) == (2, True)

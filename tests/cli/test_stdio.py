@@ -62,7 +62,7 @@ def test_closed_streams(simharness: Terminal) -> None:
 @pytest.mark.parametrize(
     ("argv", "field"),
     [
-        (("run", "--json"), "(arguments)"),
+        (("check", "--json"), "(arguments)"),
         (("diff", "a", "b", "--json", "--context", "9999999999999999999"), "--context"),
         (("sweep", "x", "--seeds", "0..9", "--json", "--jobs", "0"), "--jobs"),
         (("run", "x", "--max-dispatches", str(1 << 63), "--json"), "--max-dispatches"),
@@ -75,4 +75,3 @@ def test_refused_arguments_in_json(simharness: Terminal, argv: tuple[str, ...], 
     assert said.code == 2
     assert (problem["file"], problem["field"]) == ("(command line)", field)
     assert f"rule: {problem['rule']}\n" in said.err
-    assert "usage: simharness" in said.err

@@ -59,7 +59,7 @@ def test_driving_gives_what_the_file_gives(whole, pauses):
             run.inject(waiting.pop(0))
     run.advance(whole.duration_ns)
     played = run.finish("driven")
-    assert first_difference(played.records, again(played).records) is None
+    assert again(played).digest == played.digest
     assert played.scenario.mutations == whole.mutations
 
 
@@ -98,7 +98,7 @@ def test_snapshots_after_the_end_are_left_out():
     run.snapshot(900 * MS)
     played = run.finish("x")
     assert [snapshot.at_ns // MS for snapshot in played.scenario.snapshots] == [400, 800, 900]
-    assert first_difference(played.records, again(played).records) is None
+    assert again(played).digest == played.digest
 
 
 def test_the_quiet_phase():
@@ -115,7 +115,7 @@ def test_the_quiet_phase():
     assert played.scenario.assertions == (expected,)
     assert len(played.scenario.snapshots) == 20
     assert [verdict.outcome for verdict in played.verdicts] == ["Pass"]
-    assert first_difference(played.records, again(played).records) is None
+    assert again(played).digest == played.digest
 
 
 def test_a_base_with_mutations_is_refused():
@@ -155,7 +155,7 @@ def test_the_first_difference_is_shown():
     run.advance(NS_PER_S)
     records = run.finish("x").records
     assert first_divergence(event_lines(records), event_lines(records)) is None
-    shown = first_difference(records, records[:-1])
+    shown = str(first_divergence(event_lines(records), event_lines(records[:-1])))
     assert shown is not None
     assert f"events.ndjson:{len(records) - 1}" in shown
     assert "second run: (no such line)" in shown

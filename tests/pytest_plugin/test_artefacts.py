@@ -1,7 +1,6 @@
 """What a session leaves on disk: whole folders or nothing, complete enough to replay a failure."""
 
 import pytest
-from simharness.bundle.atomic_write import remove_leftovers
 
 from simharness import SimulationMachine, ints, meshes
 from simharness.bundle.files import write_file
@@ -81,7 +80,6 @@ def test_an_interrupted_write_leaves_nothing(tmp_path):
     with pytest.raises(KeyboardInterrupt):
         put_folder(tmp_path / "x", {"report.md": b"new"}, interrupted)
     assert (tmp_path / "x/report.md").read_bytes() == b"old"
-    remove_leftovers(tmp_path)
     assert [path.name for path in tmp_path.iterdir()] == ["x"]
 
 

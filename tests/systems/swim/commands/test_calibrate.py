@@ -106,7 +106,7 @@ def test_bad_input_exits_with_2(simharness: Terminal, corpus: Path, argv: tuple[
 @pytest.mark.parametrize(
     ("name", "rule"),
     [
-        ("notes", "c\nfield: out\nrule: holds something else than this command writes: notes"),
+        ("notes", "c\nfield: out\nrule: holds something other than a calibration"),
         ("calibration.json", "c/calibration.json\nfield: out\nrule: exists and was not written by this command"),
         ("report.html", "c/report.html\nfield: out\nrule: exists and was not written by this command"),
     ],

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.bundle import regular_file
+from simharness.bundle import files as bundle_files
 from simharness.model.errors import InputError
 from simharness.systems.swim.production_format import archive_files
 from simharness.systems.swim.production_format.export import export
@@ -313,7 +313,7 @@ def test_huge_members(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archive_files, "MAX_FILES", 5)
     assert refusal(archive)[1] == "(files)"
     monkeypatch.setattr(archive_files, "MAX_FILES", 500)
-    monkeypatch.setattr(regular_file, "MAX_FILE_BYTES", 2_000)
+    monkeypatch.setattr(bundle_files, "MAX_FILE_BYTES", 2_000)
     assert refusal(unpack(tmp_path / "tree", fixture_run.files()))[1] == "(io)"
 
 

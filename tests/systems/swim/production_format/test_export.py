@@ -389,11 +389,10 @@ def test_a_place_that_is_taken_stays_as_it_is(tmp_path: Path, taken: str) -> Non
 
 
 def test_nothing_half_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An export that breaks off leaves the older archive and nothing else; leftovers of a killed one are cleared away."""
+    """An export that breaks off leaves the older archive and nothing else."""
     bundle, place = write_bundle(tmp_path / "out", PIECES), tmp_path / "x.tar.gz"
     export(open_bundle(bundle), place)
     before = tree(tmp_path)
-    tmp_path.joinpath(".x.tar.gz.0.partial", "tree").mkdir(parents=True)
 
     def broken(*_args: object) -> str:
         raise KeyboardInterrupt
