@@ -77,7 +77,7 @@ def test_content_has_no_floats_and_no_bytes(value: Any, plain: Any) -> None:
 
 def test_a_host_that_crashes_during_a_message(simharness: Terminal) -> None:
     """The message was delivered; what the call would have sent was not sent."""
-    text = ROOT.joinpath("scenarios/raft/forgotten_vote.toml").read_text("utf-8").replace("vote_not_saved", "")
+    text = ROOT.joinpath("scenarios/raft/forgotten_vote.toml").read_text("utf-8").replace('"vote_not_saved"', "")
     crash = '\n[[mutations]]\nat_ns = 0\nkind = "disk_crash"\npeer = "b"\nnth = 1\nduration_ns = 900_000_000\n'
     simharness.directory.joinpath("x.toml").write_text(text + crash, "utf-8")
     loaded = load(simharness.directory / "x.toml", Kinds())

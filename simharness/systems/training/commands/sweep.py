@@ -14,7 +14,7 @@ from simharness.cli.exit_codes import INCONCLUSIVE
 from simharness.cli.seed_options import chosen_seeds
 from simharness.cli.sweep_command import exit_code, what_is_wrong
 from simharness.model.errors import UsageError, choose
-from simharness.model.records import EventRecord, MutationRecord
+from simharness.model.records import MutationRecord
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_S
 from simharness.registry import KINDS
@@ -118,7 +118,7 @@ def timeline(played: Run) -> Iterator[str]:
         if isinstance(record, MutationRecord):
             mutation = record.event["mutation"]
             yield _line(record.virtual_time_ns, "-", str(mutation["kind"]), mutation, ("kind", "at_ns"))
-        elif isinstance(record, EventRecord) and str(record.event["kind"]).startswith("Train"):
+        elif str(record.event["kind"]).startswith("Train"):
             yield _line(record.virtual_time_ns, record.host_id or "-", record.event["kind"], record.event, _LEFT_OUT)
     abort = stopped(played)
     if abort is not None:

@@ -9,7 +9,6 @@ import msgspec
 from simharness.model.assertions import Verdict
 from simharness.model.errors import InputError
 from simharness.model.host import KindRegistry
-from simharness.model.records import SnapshotRecord
 from simharness.model.scenario import Scenario
 from simharness.overrides import bugs_switched_on
 from simharness.properties.scenario_header import Header, header_of
@@ -75,7 +74,7 @@ def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None
     digest, abort = played.digest, stopped(played)
     evaluation = evaluate(scenario, played.ordered, played.termination)
     verdicts = [verdict for verdict in evaluation.verdicts() if verdict is not None]
-    events = [record for record in played.ordered.events if not isinstance(record, SnapshotRecord)]
+    events = played.ordered.events
     steps = steps_of(scenario, facts, events)
     marks = marks_of(events, steps)
     more = {"abort": sum(mark.kind == "abort" for mark in marks), "orphan": orphans_in(evaluation)}
