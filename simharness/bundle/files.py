@@ -86,7 +86,7 @@ def check_writable(target: Path) -> None:
         ancestor = next(parent for parent in target.parents if os.path.lexists(parent))
         if not ancestor.is_dir():
             raise InputError(file=str(target), field="(io)", rule=f"{ancestor} is not a directory")
-        with temporary_directory(ancestor / target.name):
+        with temporary_directory(ancestor.joinpath(target.name)):
             pass
 
 

@@ -118,7 +118,7 @@ def sha256_hex(data: bytes) -> str:
 def is_bundle(directory: Path) -> bool:
     """Tell whether a directory is a bundle without other files."""
     try:
-        content = parse(read_regular(directory / MANIFEST))
+        content = parse(read_regular(directory.joinpath(MANIFEST)))
     except (OSError, ValueError):
         return False
     is_ours = isinstance(content, dict) and "events_ndjson_sha256" in content and "simulator_version" in content
