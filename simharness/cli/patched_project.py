@@ -16,8 +16,8 @@ from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple
 
 from simharness.bundle.files import structured_io
+from simharness.child_process import run_module
 from simharness.cli import formatting, progress
-from simharness.cli.child_process import QUIET_PYTEST, run_module
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, FAILED, PASSED
 from simharness.model.errors import InputError, Problem, RefusedError, UsageError
 from simharness.model.units import NS_PER_S
@@ -220,9 +220,10 @@ def _check_shrunk(copy: Path, artefacts: Path, limit_s: int) -> str:
         environment = _environment(project) | ({"PYTHONHASHSEED": hash_seed} if hash_seed else {})
         scratch = str(project.parent)
         try:
-            return run_module(*words, scratch=scratch, directory=project, environment=environment, limit_s=limit_s).code
+            done = run_module(*words, scratch=scratch, directory=project, environment=environment, limit_s=limit_s)
         except subprocess.TimeoutExpired:
             return ABORTED
+        return done.returncode
 
     progress.step("replaying the shrunk file with the patch and without it")
     with _copy() as correct:
@@ -258,7 +259,6 @@ def _test(copy: Path, tests: Sequence[str], limit_s: int | None, place: Path | N
     try:
         done = run_module(
             "pytest",
-            *QUIET_PYTEST,
             *options,
             *tests,
             scratch=str(copy.parent),
@@ -269,13 +269,13 @@ def _test(copy: Path, tests: Sequence[str], limit_s: int | None, place: Path | N
     except subprocess.TimeoutExpired:
         return Tested(failed=True, detail=f"no end after {limit_s} s", seconds=limit_s or 0)
     seconds = (time.monotonic_ns() - started) // NS_PER_S
-    if done.code == 0:
+    if done.returncode == 0:
         return Tested(failed=False, detail="", seconds=seconds)
     output = (done.stdout + done.stderr).decode(errors="replace")
     first = _FAILED.search(output)
-    if done.code in _TESTS_FAILED and first is not None:
+    if done.returncode in _TESTS_FAILED and first is not None:
         return Tested(failed=True, detail=first[1], seconds=seconds)
-    last = (output.strip().splitlines() or [f"exit code {done.code}"])[-1]
+    last = (output.strip().splitlines() or [f"exit code {done.returncode}"])[-1]
     return Tested(failed=_NO_TEST.search(last) is None, detail=last, seconds=seconds, ran=False)
 
 

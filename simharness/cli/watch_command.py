@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from watchfiles import Change, DefaultFilter, watch
 
-from simharness.cli.child_process import QUIET_PYTEST, run_module
+from simharness.child_process import run_module
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.stdio import reader_is_gone
 from simharness.model import canonical_json
@@ -169,15 +169,15 @@ def _property_turn(target: str) -> Found:
     """
     before = _row_files()
     with TemporaryDirectory(prefix=_SCRATCH) as scratch:
-        done = run_module(
-            "pytest", target, *QUIET_PYTEST, "-q", "--tb=short", "-p", "no:cacheprovider", scratch=scratch
-        )
+        done = run_module("pytest", target, "-q", "--tb=short", "-p", "no:cacheprovider", scratch=scratch)
     files = [file for file, version in _row_files().items() if before.get(file) != version]
     rows = [canonical_json.parse(line) for file in files for line in file.read_bytes().splitlines()]
     text = (done.stdout + done.stderr).decode(errors="replace").strip()
-    if done.code not in (PASSED, FAILED) or not (files or done.code):  # it could not run, or was skipped
+    if done.returncode not in (PASSED, FAILED) or not (files or done.returncode):  # it could not run, or was skipped
         return Found({}, text)
-    return Found({**of_property(rows), "pytest": "Fail" if done.code else "Pass"}, text if done.code else "")
+    return Found(
+        {**of_property(rows), "pytest": "Fail" if done.returncode else "Pass"}, text if done.returncode else ""
+    )
 
 
 def _row_files() -> dict[Path, tuple[int, int]]:

@@ -11,16 +11,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from simharness.child_process import ChildProcess
 from simharness.live.channel import Done, Go, Ready, Report, Reports, Setup, packed, write
 
 _PACKAGE_ROOT: Final = str(Path(__file__).parents[2])
 _BOOT: Final = "import sys; sys.path.insert(0, sys.argv[1]); from simharness.live.process_entry import main; main()"
+_CLEANUP_S: Final = 5
+"""How long a process may take to remove the disks of the run, after the coordinator was killed."""
 _BLOCK: Final = 1 << 16
 _WORDS: Final = 500
 
 
 class Child:
-    """One child process. It has a separate process group, so that a signal from the terminal reaches only the coordinator.
+    """The coordinator's side of the process of one peer or relay.
 
     Args:
         loop: The coordinator's event loop.
@@ -39,13 +42,13 @@ class Child:
         self.subject, self.instance = setup.subject, setup.instance
         self.ready = self.done = self.expected_to_die = False
         self._loop, self._heard, self._reports = loop, heard, Reports()
-        self._process = subprocess.Popen(  # noqa: S603  # this very package
+        self._process = ChildProcess(
             [sys.executable, "-c", _BOOT, _PACKAGE_ROOT],
+            grace_s=_CLEANUP_S,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             pass_fds=(bound.fileno(),),
-            process_group=0,
         )
         assert self._process.stdin is not None
         assert self._process.stdout is not None
@@ -59,24 +62,19 @@ class Child:
 
     def signal(self, number: signal.Signals) -> None:
         """Send it a signal, if it still runs."""
-        if self._process.poll() is None:
-            self._process.send_signal(number)
+        self._process.send_signal(number)
 
     def kill(self) -> None:
         """End the process and all its children, and wait until it has ended."""
         self.expected_to_die = True
-        if self._process.poll() is None:
-            os.killpg(self._process.pid, signal.SIGKILL)
-            self._process.wait()
+        self._process.kill()
         self._drain()
 
     def close(self) -> None:
         """Kill the process if it still runs, and close its pipes."""
         self.kill()
         self._loop.remove_reader(self._out_fd)
-        for pipe in (self._process.stdin, self._process.stdout, self._process.stderr):
-            assert pipe is not None
-            pipe.close()
+        self._process.stop()
 
     def last_words(self) -> str:
         """Return how a process ended by itself."""

@@ -40,6 +40,8 @@ class TemplateSetup(msgspec.Struct, array_like=True, gc=False):
     """What the template may change while it imports modules."""
     paths_of_programs: tuple[str, ...]
     """Covers all that its programs may change. A forked process can only give up rights."""
+    process_group: int
+    """The engine's. Programs join it, because a debugger can read the terminal only in the foreground group."""
 
 
 class Import(msgspec.Struct, array_like=True, gc=False):

@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from simharness.child_process import ChildProcess
 from simharness.model.process import signals_blocked
 from simharness.programs.call_monitor import CallMonitor, EscapeError
 from simharness.programs.module_search import search_path
@@ -38,6 +39,8 @@ from simharness.programs.write_access import TERMINAL
 _BOOT: Final = """import sys; sys.path[:] = sys.argv[3:]
 from simharness.programs.python import object_hashes; object_hashes.install()
 from simharness.programs.python.bootstrap import main; main()"""
+_CLEANUP_S: Final = 30
+"""How long the fork server may take to remove the files of programs, after the engine has ended."""
 _TIMEVAL: Final = struct.Struct("@ll")
 _INSTALLATION_VARIABLES: Final = ("PYTHONHOME", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "DYLD_FALLBACK_LIBRARY_PATH")
 """Some installations of Python do not start without these. The fork server removes them after its start."""
@@ -77,7 +80,7 @@ class ForkServer:
         environment |= {"PYTHONUSERBASE": site.getuserbase()} if site.ENABLE_USER_SITE else {"PYTHONNOUSERSITE": "1"}
         self._control, theirs = socket.socketpair()
         with signals_blocked(), theirs:
-            process = subprocess.Popen(  # noqa: S603  # our own interpreter
+            process = ChildProcess(
                 [
                     sys.executable,
                     "-S",
@@ -90,6 +93,7 @@ class ForkServer:
                     self.directory,
                     *search_path(),
                 ],
+                grace_s=_CLEANUP_S,
                 stdin=subprocess.DEVNULL,
                 pass_fds=(theirs.fileno(),),
                 env={**environment, **BASE_ENVIRONMENT},
@@ -129,7 +133,7 @@ class Template:
         close = weakref.finalize(self, self._control.close)
         channel, own_paths = Channel(self._control.fileno()), (str(self._server.bytecode),)
         all_paths = (str(self.directory), TERMINAL, "/proc", *key.writable)
-        channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths))
+        channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths, os.getpgrp()))
         _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)
         self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, own_paths)
         for index, request in enumerate([*imports, Import("")]):
@@ -213,10 +217,10 @@ def _read_answer(control: socket.socket) -> int:
     return pid
 
 
-def _end(process: "subprocess.Popen[bytes]", control: socket.socket) -> None:
+def _end(process: ChildProcess, control: socket.socket) -> None:
     """End a fork server. Its templates and their programs end with it."""
     control.close()
-    process.wait()
+    process.stop()
 
 
 @lru_cache(maxsize=2)

@@ -13,6 +13,7 @@ from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
+from simharness.child_process import ChildProcess
 from simharness.model.errors import InputError
 from simharness.model.process import collect_rarely
 
@@ -21,11 +22,6 @@ ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
 HASH_SEED: Final = "PYTHONHASHSEED"
 
 _MAIN: Final = f"import sys; sys.path[:0] = sys.argv[1:]; from {__name__} import serve; serve()"
-_WATCHDOG: Final = ("/bin/sh", "-c", "read _; kill -s TERM 0")
-"""Ends its process group when its input is closed, also by the end of the parent. A thread could not: a run may hold the GIL.
-
-SIGTERM spares the template of programs, which first removes their files.
-"""
 _FIRST_PATH: Final = tuple(sys.path)
 
 
@@ -59,22 +55,18 @@ class WorkerProcess:
 
     def __init__(self, setup: WorkerSetup) -> None:
         output = subprocess.DEVNULL if sys.__stderr__ is None else 2  # standard output is the command's (ruling C9)
-        watchdog = subprocess.Popen(_WATCHDOG, stdin=subprocess.PIPE, stdout=output, process_group=0)  # noqa: S603  # fixed words
         self.pipe, theirs = Pipe()
-        processes = [watchdog]
-        self.end = weakref.finalize(self, _end, processes, self.pipe)
-        """Kills the process at once, and ends those that it has started."""
         with theirs:
-            self._process = subprocess.Popen(  # noqa: S603  # this interpreter
+            self._process = ChildProcess(
                 [sys.executable, *setup.arguments],
                 cwd=setup.folder,
                 env={**os.environ, HASH_SEED: setup.hash_seed},
                 stdin=theirs.fileno(),
                 stdout=output,
                 stderr=output,
-                process_group=watchdog.pid,
             )
-        processes.append(self._process)
+        self.end = weakref.finalize(self, _end, self._process, self.pipe)
+        """Kills the process at once, and those that it has started."""
         self.send(setup.functions)
 
     @property
@@ -113,12 +105,8 @@ def lost_worker_error(item: object, how: str) -> InputError:
     return InputError(file="(system)", field="(processes)", rule=f"a worker process ended by itself, {how}, in {run}")
 
 
-def _end(processes: Sequence[subprocess.Popen[bytes]], pipe: Connection) -> None:
-    watchdog, *workers = processes
-    for worker in workers:
-        worker.kill()
-        worker.wait()
-    watchdog.communicate()
+def _end(process: ChildProcess, pipe: Connection) -> None:
+    process.kill()
     pipe.close()
 
 

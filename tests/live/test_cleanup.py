@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reas
 
 @pytest.mark.parametrize(
     ("number", "processes", "after_s"),
-    [(signal.SIGINT, 6, 2), (signal.SIGTERM, 6, 2), (signal.SIGKILL, 6, 2), (signal.SIGKILL, 3, 0)],
+    [(signal.SIGINT, 11, 2), (signal.SIGTERM, 11, 2), (signal.SIGKILL, 11, 2), (signal.SIGKILL, 5, 0)],
 )
 def test_a_few_starts_and_ends(tmp_path: Path, number: signal.Signals, processes: int, after_s: float) -> None:
     """In the middle of a run, with one process stopped and one killed, or while processes are still being started."""
@@ -39,7 +39,7 @@ def test_a_process_that_dies_by_itself_ends_the_run(tmp_path: Path) -> None:
         stderr=subprocess.PIPE,
         text=True,
     )
-    assert wait_until(mark, 3, 3) == 3
+    assert wait_until(mark, 5, 5) == 5  # the command, and two peers with their watchdogs
     time.sleep(1)
     victim = max(pid for pid in marked(mark) if pid != process.pid)
     os.kill(victim, signal.SIGKILL)

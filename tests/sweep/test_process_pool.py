@@ -99,16 +99,15 @@ def test_what_stops_a_worker_is_told() -> None:
 def test_a_signal_while_a_worker_starts(monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> None:
     """Another thread receives the signal between the start of the process and its first input: it is killed and says nothing."""
     started: list[int] = []
-    spawn = subprocess.Popen
+    spawn = subprocess.Popen.__init__
 
-    def interrupted(*arguments: object, **options: object) -> "subprocess.Popen[bytes]":
-        process = spawn(*arguments, **options)
+    def interrupted(process: "subprocess.Popen[bytes]", *arguments: object, **options: object) -> None:
+        spawn(process, *arguments, **options)
         started.append(process.pid)
         os.kill(os.getpid(), signal.SIGTERM)
         time.sleep(0.05)  # until the other thread has received it
-        return process
 
-    monkeypatch.setattr(subprocess, "Popen", interrupted)
+    monkeypatch.setattr(subprocess.Popen, "__init__", interrupted)
     done = Event()
     Thread(target=done.wait).start()
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)

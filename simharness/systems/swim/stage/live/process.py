@@ -58,6 +58,7 @@ class StageProcess(PeerProcess):
 
     def _spawn(self) -> None:
         command = [sys.executable, "-I", "-S", str(_SCRIPT)]
+        # Not a `ChildProcess`: the worker must stay in the group of its stage, so that a kill of the stage includes it.
         self._worker = worker = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)  # noqa: S603  # our own script
         assert worker.stdout is not None
         self._loop.add_reader(

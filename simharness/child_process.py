@@ -1,0 +1,119 @@
+"""Child processes that never outlive this process, even if it ends by SIGKILL."""
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+_POLLS_PER_S: Final = 10
+_WATCHDOG: Final = """
+trap '' HUP
+read child; read _
+polls=$1
+while [ "$polls" -gt 0 ] && kill -0 "$child"; do command -p sleep 0.1; polls=$((polls - 1)); done
+kill -s KILL 0
+"""
+"""Waits for the end of its input, which the kernel closes when the parent ends. After the grace period it kills its group.
+
+A thread of the child could not do this: the child may hold the GIL, be stopped, or be no Python at all. `PR_SET_PDEATHSIG` exists
+only on Linux, and does not reach grandchildren. SIGHUP is ignored, because the kernel sends it to an orphaned group that has a
+stopped member.
+"""
+
+
+class ChildProcess(subprocess.Popen[bytes]):
+    """A `Popen` in a process group of its own, which is killed as a whole when this process ends.
+
+    Ctrl-C at the terminal does not reach the group, so the parent decides how its children end. A descendant that moves to another
+    group is not killed.
+
+    Example:
+        with ChildProcess(["sort"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+            output, _ = child.communicate(lines, timeout=10)
+
+    Args:
+        command: The program and its arguments.
+        grace_s: How long the child may clean up before it is killed, in `stop` and after the end of this process. It learns that it
+            must end from the end of its input.
+        options: Those of `subprocess.Popen`.
+
+    Raises:
+        OSError: If the process cannot be started.
+    """
+
+    def __init__(self, command: Sequence[str | Path], *, grace_s: int = 0, **options: Any) -> None:
+        self._grace_s, self._parent_pid = grace_s, os.getpid()
+        # The watchdog starts first, so the child is never without one. It leads the group: until we reap it, the id of the group
+        # cannot be reused, and `killpg` cannot hit an unrelated process.
+        self._watchdog = subprocess.Popen(  # noqa: S603  # a fixed script
+            ("/bin/sh", "-c", _WATCHDOG, "watchdog", str(grace_s * _POLLS_PER_S)),
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            process_group=0,
+        )
+        assert self._watchdog.stdin is not None
+        try:
+            super().__init__(command, process_group=self._watchdog.pid, **options)
+            self._watchdog.stdin.write(b"%d\n" % self.pid)
+        except BaseException:
+            self._kill_group()
+            raise
+
+    def kill(self) -> None:
+        """Kill the child and its group now, and wait for the child. Its pipes stay open, so its last output can be read."""
+        if os.getpid() == self._parent_pid:  # a forked copy of the parent runs the same finalizers
+            self._kill_group()
+            super().kill()  # it may have left the group
+            self.wait()
+
+    def stop(self) -> None:
+        """Close the child's input, wait for its end for at most `grace_s`, then kill its group and close its other pipes."""
+        try:
+            with suppress(BrokenPipeError, subprocess.TimeoutExpired):
+                if self.stdin is not None:
+                    self.stdin.close()
+                self.wait(self._grace_s)
+        finally:
+            self.kill()
+            for pipe in filter(None, (self.stdout, self.stderr)):
+                pipe.close()
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def _kill_group(self) -> None:
+        if self._watchdog.returncode is None:
+            with suppress(ProcessLookupError, PermissionError):  # macOS raises these if only zombies are left
+                os.killpg(self._watchdog.pid, signal.SIGKILL)
+            self._watchdog.communicate()
+
+
+def run_module(
+    module: str,
+    *arguments: str,
+    scratch: str,
+    directory: Path | None = None,
+    environment: Mapping[str, str] | None = None,
+    limit_s: int | None = None,
+) -> subprocess.CompletedProcess[bytes]:
+    """Run `python -m module arguments...` to its end, with `scratch` as its temporary directory, and capture its output.
+
+    Raises:
+        subprocess.TimeoutExpired: If it takes longer than `limit_s`.
+    """
+    with ChildProcess(
+        (sys.executable, "-m", module, *arguments),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        cwd=directory,
+        env={**os.environ, **(environment or {}), "TMPDIR": scratch},
+    ) as child:
+        stdout, stderr = child.communicate(timeout=limit_s)
+    return subprocess.CompletedProcess(child.args, child.returncode, stdout, stderr)
