@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.benchmarks.measuring import Row, Scale
 from tests.live.endings import SIGNALS, start_and_end
 
-_PROCESSES = 6
+_PROCESSES = 11
 _PAUSES = 5
 
 

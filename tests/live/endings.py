@@ -49,7 +49,7 @@ def wait_until(mark: str, low: int, high: int) -> int:
 
 
 def start_and_end(directory: Path, number: signal.Signals, *, processes: int, after_s: float) -> int:
-    """Start a live run of six processes, five watchdogs and a worker, end it some time after so many are there; return its exit code."""
+    """Start a live run of five children with their watchdogs, end it some time after so many are there; return its exit code."""
     scratch = directory.joinpath("scratch")
     scratch.mkdir()
     parts = (
