@@ -10,15 +10,15 @@ _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 def main() -> int:
     """Run a command. A signal that arrives while its modules are loaded ends the process at once: nothing is written yet."""
-    heard = [number for number in _ENDING if signal.getsignal(number) != signal.SIG_IGN]
-    for number in heard:
+    handled = [number for number in _ENDING if signal.getsignal(number) != signal.SIG_IGN]
+    for number in handled:
         signal.signal(number, _leave)
     collect_rarely()
     from simharness.cli.main import main as run  # noqa: PLC0415  # slow to import
 
     code = run()
     collect_no_more()
-    for number in heard:  # the command is over
+    for number in handled:  # the command is over
         signal.signal(number, signal.SIG_IGN)
     return code
 

@@ -91,11 +91,9 @@ def _our_systems() -> dict[str, str]:
 def _installed() -> dict[str, str]:
     """Return the entry points of the group. The first folder of `sys.path` wins, as for imports."""
     # The command line adds the working directory to `sys.path`. It may be a stranger's bundle, so it counts only on request.
-    here = os.getcwd()
-    is_requested = here in [
-        os.path.abspath(path) for path in os.environ.get("PYTHONPATH", "").split(os.pathsep) if path
-    ]
-    folders = [folder for folder in map(os.path.abspath, reversed(sys.path)) if is_requested or folder != here]
+    cwd = os.getcwd()
+    is_requested = cwd in [os.path.abspath(path) for path in os.environ.get("PYTHONPATH", "").split(os.pathsep) if path]
+    folders = [folder for folder in map(os.path.abspath, reversed(sys.path)) if is_requested or folder != cwd]
     return {name: reference for folder in folders for name, reference in _entry_points_in(folder).items()}
 
 
@@ -154,12 +152,12 @@ class Kinds:
     """Finds host kinds by name: first those registered at run time, then those of systems. `module:attribute` names any other."""
 
     def __init__(self) -> None:
-        self._found: dict[str, Kind] = {}
+        self._by_name: dict[str, Kind] = {}
 
     def register(self, kind: Kind) -> None:
         """Add a kind for this process only, such as one from a test module. It replaces a system's kind of the same name."""
         assert kind.kind_tag, "a kind has a non-empty tag"
-        self._found[kind.kind_tag] = kind
+        self._by_name[kind.kind_tag] = kind
 
     def get(self, name: str) -> Kind | None:
         """Return the kind called `name`, or None if nothing registers it.
@@ -167,12 +165,12 @@ class Kinds:
         Raises:
             InputError: If the registered object cannot be imported, or is not a host kind.
         """
-        kind = self._found.get(name)
+        kind = self._by_name.get(name)
         if kind is None:
             target = _reference_of_kind(name)
             if target is None:
                 return None
-            kind = self._found[name] = _loaded(name, target)
+            kind = self._by_name[name] = _load_kind(name, target)
         return kind
 
     def is_built_in(self, name: str) -> bool:
@@ -181,7 +179,7 @@ class Kinds:
 
     def names(self) -> tuple[str, ...]:
         """Return every known name, sorted."""
-        return tuple(sorted({PROGRAM_KIND, *self._found, *names("kinds")}))
+        return tuple(sorted({PROGRAM_KIND, *self._by_name, *names("kinds")}))
 
 
 KINDS: Final = Kinds()
@@ -197,11 +195,11 @@ def _reference_of_kind(name: str) -> str | None:
     return None if system is None else system.kinds[name]
 
 
-def _loaded(name: str, target: str) -> Kind:
+def _load_kind(name: str, target: str) -> Kind:
     """Import a kind and check its members. Any exception in its code becomes a structured error."""
     kind: Kind = load_reference(target, field=f"host kind {name}")
     # A built-in kind imports its codec on first use, which `simharness check` must not cause.
-    why = None if target.startswith(_OUR_MODULES) else why_no_kind(kind)
-    if why is not None:
-        raise InputError(file=target, field=f"host kind {name}", rule=f"is no host kind: {why}")
+    reason = None if target.startswith(_OUR_MODULES) else why_no_kind(kind)
+    if reason is not None:
+        raise InputError(file=target, field=f"host kind {name}", rule=f"is no host kind: {reason}")
     return kind

@@ -16,9 +16,8 @@ import msgspec
 from simharness.bundle.digest import bundle_digest, events_digest, in_time
 from simharness.bundle.event_encoding import snapshot_object
 from simharness.bundle.manifest import RunFacts
-from simharness.bundle.message_lines import message_lines
 from simharness.bundle.reader import Bundle
-from simharness.bundle.writer import BundleWriter
+from simharness.bundle.writer import BundleWriter, message_lines
 from simharness.checks.evaluation import Evaluation
 from simharness.checks.post_run import write_verdicts
 from simharness.checks.streaming import StreamingEvaluator
@@ -229,7 +228,7 @@ def engine_for(
     if evaluator is None and scenario.early_terminate_on_all_assertions_resolved:
         evaluator = StreamingEvaluator(scenario)
     if wanted_events is not None:
-        wanted_events |= {one.after.event for one in scenario.triggered}
+        wanted_events |= {fault.after.event for fault in scenario.triggered}
     engine: Callable[..., Engine] = Engine
     if trace is not None:
         engine = partial(CallTracingEngine if trace.max_messages is None else MessageTracingEngine, trace)
@@ -254,17 +253,17 @@ def kinds_of(scenario: Scenario, kinds: KindRegistry) -> dict[str, Kind]:
     Raises:
         InputError: If one of them is not known to `kinds`.
     """
-    found: dict[str, Kind] = {}
+    by_name: dict[str, Kind] = {}
     for index, peer in enumerate(scenario.peers):
         kind = kinds.get(peer.kind)
         if kind is None:
             rule = f"unknown host kind {peer.kind!r}; choose from {', '.join(kinds.names())}"
             raise InputError(file=scenario.name, field=f"peers[{index}].kind", rule=rule)
-        found[peer.kind] = kind
-    return found
+        by_name[peer.kind] = kind
+    return by_name
 
 
-class Result(msgspec.Struct, frozen=True, kw_only=True):
+class BundleResult(msgspec.Struct, frozen=True, kw_only=True):
     """A finished run: the path of its bundle, and its results."""
 
     bundle: Path
@@ -289,7 +288,7 @@ def run_to_bundle(
     limits: Limits = RUNAWAY,
     max_messages: int = 0,
     inspect: Callable[[Bundle, Sequence[Verdict]], object] | None = None,
-) -> Result:
+) -> BundleResult:
     """Run a loaded scenario, write its bundle at `out`, judge it.
 
     The bundle has the messages of the run if there are at most `max_messages` of them.
@@ -320,7 +319,7 @@ def run_to_bundle(
         with closing(engine_for(scenario, kinds, writer, observer=observer, limits=limits, trace=trace)) as engine:
             termination = drive(engine, scenario.duration_ns)
         writer.finish(termination, finalize_received=not engine.dead_peers(), judge=judge)
-    return Result(
+    return BundleResult(
         bundle=out,
         verdicts=tuple(verdicts),
         termination=termination,
@@ -363,6 +362,6 @@ def _checked_out_commit(clone: Path) -> str:
 
     command = ["git", "-C", str(clone), "rev-parse", "--short=12", "HEAD"]
     try:
-        return subprocess.run(command, capture_output=True, text=True, check=True, timeout=10).stdout.strip()  # noqa: S603
+        return subprocess.run(command, capture_output=True, text=True, check=True, timeout=10).stdout.strip()  # noqa: S603  # no shell
     except (OSError, subprocess.SubprocessError):
         return ""

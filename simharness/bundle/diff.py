@@ -13,7 +13,7 @@ from simharness.bundle.reader import Bundle
 class Divergence(NamedTuple):
     """The first difference between two files. A file that ended before it has no lines on its side."""
 
-    place: str
+    position: str
     """`<file>:<0-based line>`."""
     before: tuple[str, ...]
     """The last lines that both files share."""
@@ -24,7 +24,7 @@ class Divergence(NamedTuple):
     def __str__(self) -> str:
         """Return the position, and the differing line of each of two runs."""
         first, second = ((*lines, "(no such line)")[0] for lines in (self.left, self.right))
-        return f"{self.place}\n  first run:  {first}\n  second run: {second}"
+        return f"{self.position}\n  first run:  {first}\n  second run: {second}"
 
 
 def first_divergence(

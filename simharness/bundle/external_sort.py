@@ -34,13 +34,13 @@ class _Block:
         """Time and sequence of the first line, then those of the second, and so on."""
         self.lines = lines
 
-    def key(self, place: int) -> tuple[int, int]:
-        return self.keys[2 * place], self.keys[2 * place + 1]
+    def key(self, index: int) -> tuple[int, int]:
+        return self.keys[2 * index], self.keys[2 * index + 1]
 
     def insert(self, at_ns: int, sequence: int, line: bytes) -> None:
-        place = bisect_left(range(len(self.lines)), (at_ns, sequence), key=self.key)
-        self.keys[2 * place : 2 * place] = at_ns, sequence
-        self.lines.insert(place, line)
+        index = bisect_left(range(len(self.lines)), (at_ns, sequence), key=self.key)
+        self.keys[2 * index : 2 * index] = at_ns, sequence
+        self.lines.insert(index, line)
 
 
 class _SortedFile:
@@ -129,7 +129,7 @@ class LineFile:
             return
         number, late = len(self._runs), sorted(self._late)
         run = _SortedFile(self._scratch.joinpath(f"run-{number}"), self._scratch.joinpath(f"keys-{number}"))
-        run.write(_Block([part for one in late for part in one[:2]], [one[2] for one in late]))
+        run.write(_Block([part for entry in late for part in entry[:2]], [entry[2] for entry in late]))
         run.close()
         self._runs.append(run)
         self._late = []

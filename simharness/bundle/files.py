@@ -15,7 +15,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from io import BufferedReader
 from itertools import count
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, TypeVar
+
+import msgspec
 
 from simharness.model.errors import InputError
 
@@ -210,3 +212,33 @@ def temporary_directory(target: Path) -> Iterator[Path]:
 def is_temporary(path: str) -> bool:
     """Tell whether a path is that of a `temporary_directory`, or lies inside one."""
     return _TEMPORARY.search(path) is not None
+
+
+_T = TypeVar("_T")
+
+_MESSAGE: Final = r"(?s)(?P<rule>.*?)(?: - at `(?:key in )?\$(?P<field>.*)`)?"
+_MISSING: Final = r"Object missing required field `(.+)`"
+
+
+def convert(value: Any, form: type[_T], file: str) -> _T:
+    """Return plain data as a value of the type `form`.
+
+    Raises:
+        InputError: If it does not fit, with the field.
+    """
+    try:
+        return msgspec.convert(value, form)
+    except msgspec.ValidationError as error:
+        field, rule = fault_of(error)
+        raise InputError(file=file, field=field, rule=rule) from None
+
+
+def fault_of(error: msgspec.ValidationError) -> tuple[str, str]:
+    """Return the field that an error names, `(root)` for the whole value, and the rule that it breaks."""
+    parts = re.fullmatch(_MESSAGE, str(error))
+    assert parts is not None
+    field, rule = parts["field"] or "", parts["rule"]
+    missing = re.fullmatch(_MISSING, rule)
+    if missing is not None:
+        field, rule = f"{field}.{missing[1]}", "missing"
+    return field.removeprefix(".") or "(root)", rule

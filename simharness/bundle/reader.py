@@ -11,9 +11,8 @@ from typing import Annotated, Any, NamedTuple
 import msgspec
 
 from simharness.bundle.event_encoding import read_envelope
-from simharness.bundle.files import MAX_FILE_BYTES, open_regular, read_regular, structured_io, write_file
+from simharness.bundle.files import MAX_FILE_BYTES, convert, open_regular, read_regular, structured_io, write_file
 from simharness.bundle.manifest import EVENTS, MANIFEST, MESSAGES, SCENARIO, SNAPSHOTS, VERDICTS, Manifest, sha256_hex
-from simharness.bundle.type_conversion import convert
 from simharness.model.canonical_json import parse
 from simharness.model.errors import InputError, Problem, RefusedError
 from simharness.model.scenario import ID_RULE, is_valid_id
@@ -173,11 +172,11 @@ class Bundle:
         """Return the numbers of one host's snapshots: from 0 without a gap."""
         names = self._names(f"{SNAPSHOTS}/{host}")
         expected = {f"{number}.json": None for number in range(len(names))}
-        strange = [name for name in names if name not in expected]
-        if strange:
+        unexpected = [name for name in names if name not in expected]
+        if unexpected:
             present = dict.fromkeys(names)
             missing = next(name for name in expected if name not in present)
-            rule = f"{missing} is missing, and {strange[0]} is not expected"
+            rule = f"{missing} is missing, and {unexpected[0]} is not expected"
             raise self.malformed(
                 f"{SNAPSHOTS}/{host}", "(names)", f"{rule}: {len(names)} snapshots are named 0.json, 1.json and so on"
             )

@@ -1,13 +1,13 @@
 """The bundle writer: accepts records in any order, and writes a complete bundle or nothing (§3.2, §9, ruling B9)."""
 
 import hashlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
-from simharness.bundle.event_encoding import encode_line
+from simharness.bundle.event_encoding import encode_line, encode_snapshot
 from simharness.bundle.external_sort import DEFAULT_LIMIT, LineFile
 from simharness.bundle.files import replace_directory, structured_io, temporary_directory
 from simharness.bundle.manifest import (
@@ -22,10 +22,14 @@ from simharness.bundle.manifest import (
     sha256_hex,
 )
 from simharness.bundle.reader import Bundle
-from simharness.bundle.snapshots import SnapshotFiles
+from simharness.model import canonical_json
+from simharness.model.call_trace import UNDECODABLE, Message, decoded_content
 from simharness.model.canonical_json import pretty
 from simharness.model.execution import Termination
 from simharness.model.records import Record, SnapshotRecord
+from simharness.model.safe_repr import shown
+from simharness.model.scenario import is_valid_id
+from simharness.model.units import U64_MAX
 
 
 class BundleWriter:
@@ -158,3 +162,96 @@ class BundleWriter:
         finally:
             if self._open:
                 self.abandon()
+
+
+class _Written(NamedTuple):
+    """One file: its sort key, the number in its name, its SHA-256."""
+
+    at_ns: int
+    sequence: int
+    number: int
+    sha256: str
+
+
+class SnapshotFiles:
+    """Writes each snapshot on arrival; `finish` renumbers the files of hosts whose snapshots arrived out of order."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._hosts: dict[str, list[_Written]] = {}
+
+    def add(self, record: SnapshotRecord) -> None:
+        """Write one snapshot."""
+        host = record.host_id
+        written = self._hosts.get(host)
+        if written is None:
+            assert is_valid_id(host), host  # the id becomes a directory name (ruling L9)
+            self._root.joinpath("snapshots", host).mkdir()
+            written = self._hosts[host] = []
+        data = encode_snapshot(record)
+        self._file(host, len(written)).write_bytes(data)
+        sha256 = hashlib.sha256(data).hexdigest()
+        written.append(_Written(record.virtual_time_ns, record.sequence, len(written), sha256))
+
+    def finish(self) -> dict[str, str]:
+        """Return the SHA-256 of every snapshot by relative path, in path order."""
+        hashes: dict[str, str] = {}
+        for host, written in self._hosts.items():
+            ordered = sorted(written)
+            if ordered != written:
+                self._renumber(host, ordered)
+            hashes |= {f"snapshots/{host}/{number}.json": item.sha256 for number, item in enumerate(ordered)}
+        return dict(sorted(hashes.items()))
+
+    def _renumber(self, host: str, ordered: list[_Written]) -> None:
+        for item in ordered:
+            file = self._file(host, item.number)
+            file.rename(file.with_suffix(".moving"))
+        for number, item in enumerate(ordered):
+            self._file(host, item.number).with_suffix(".moving").rename(self._file(host, number))
+
+    def _file(self, host: str, number: int) -> Path:
+        return self._root.joinpath("snapshots", host, f"{number}.json")
+
+
+def message_lines(messages: Iterable[Message], peers: Sequence[str]) -> Iterator[bytes]:
+    """Yield one line for each message, in the order of sending. `peers` are the ids of all peers."""
+    for message in messages:
+        delivered = message.received_by is not None
+        line = {
+            "sent_at_ns": message.sent_at_ns,
+            "from": message.source,
+            "to": message.target,
+            "type_tag": message.wire.tag,
+            "byte_len": len(message.wire.payload),
+            "outcome": "delivered" if delivered else message.lost or "in_flight",
+            "at_ns": message.ended_at_ns if message.ended_at_ns <= U64_MAX else None,
+            "content": _content(message, peers),
+        }
+        yield canonical_json.compact(line) + b"\n"
+
+
+def _content(message: Message, peers: Sequence[str]) -> Any:
+    """Return the text of the codec's `describe`, or else the message as plain data; None if it cannot be decoded."""
+    if message.reading is not None:
+        return _plain(
+            {"source": message.reading.source, "target": message.reading.target, "text": message.reading.text}
+        )
+    content = decoded_content(message, peers)
+    try:
+        return None if content is UNDECODABLE else _plain(content)
+    except RecursionError:
+        return None
+
+
+def _plain(value: Any) -> Any:
+    """Return a value that a bundle can hold: no floats, no large integers, no bytes, and only text as keys (ruling B10)."""
+    if isinstance(value, str):
+        return value if value.isascii() else value.encode(errors="backslashreplace").decode()
+    if isinstance(value, Mapping):
+        return {_plain(str(key)): _plain(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_plain(item) for item in value]
+    if isinstance(value, bytes):
+        return value.decode("ascii") if value.isascii() and value.decode().isprintable() else value.hex()
+    return value if canonical_json.unwritable(value) is None else shown(value)

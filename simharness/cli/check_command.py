@@ -5,8 +5,8 @@ import argparse
 from simharness.cli.exit_codes import PASSED
 from simharness.model import canonical_json
 from simharness.model.errors import Problem, ScenarioError
+from simharness.model.safe_repr import printable
 from simharness.registry import Kinds
-from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 
 
@@ -32,10 +32,10 @@ def run(args: argparse.Namespace) -> int:
             "snapshots": len(scenario.snapshots),
             "assertions": len(scenario.assertions),
         }
-        shown = printable(file)
-        reports.append({"file": shown, "name": scenario.name, "seed": scenario.seed, **counts})
+        name = printable(file)
+        reports.append({"file": name, "name": scenario.name, "seed": scenario.seed, **counts})
         if not args.json:
-            print(f"ok  {shown}  " + "  ".join(f"{count} {what}" for what, count in counts.items()))
+            print(f"ok  {name}  " + "  ".join(f"{count} {what}" for what, count in counts.items()))
     if problems:
         raise ScenarioError(problems)
     if args.json:

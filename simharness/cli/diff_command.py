@@ -19,23 +19,25 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         type=arguments.small_count,
         default=3,
         metavar="N",
-        help="lines shown before the divergence (3)",
+        help="lines of context (default: %(default)s)",
     )
 
 
 def run(args: argparse.Namespace) -> int:
     """Compare two bundles; exit 1 if they differ."""
-    found = bundle_divergence(_described(args.first), _described(args.second), args.context)
+    divergence = bundle_divergence(_open_bundle(args.first), _open_bundle(args.second), args.context)
     if args.json:
-        formatting.print_json({"equal": found is None, "divergence": None if found is None else found._asdict()})
-    elif found is None:
+        formatting.print_json(
+            {"equal": divergence is None, "divergence": None if divergence is None else divergence._asdict()}
+        )
+    elif divergence is None:
         print("events, snapshots and verdicts are equal")
     else:
-        formatting.print_divergence(found, args.first, args.second)
-    return PASSED if found is None else FAILED
+        formatting.print_divergence(divergence, args.first, args.second)
+    return PASSED if divergence is None else FAILED
 
 
-def _described(path: str) -> Bundle:
+def _open_bundle(path: str) -> Bundle:
     """Return a bundle after checking that its manifest is readable and matches its scenario. Its events may have been edited."""
     bundle = Bundle(Path(path))
     if sha256_hex(bundle.scenario_text.encode()) != bundle.manifest["scenario_sha256"]:

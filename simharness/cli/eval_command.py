@@ -7,7 +7,7 @@ from simharness.bundle.reader import Bundle, open_checked
 from simharness.checks.post_run import write_verdicts
 from simharness.cli import formatting
 from simharness.model.errors import InputError
-from simharness.scenario.error_text import printable
+from simharness.model.safe_repr import printable
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -18,7 +18,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Check the bundle's hashes, evaluate its assertions, rewrite `verdicts.json`."""
     bundle = open_checked(args.bundle)
-    before, readable = _standing(bundle)
+    before, readable = _old_verdicts(bundle)
     verdicts = write_verdicts(bundle)
     changed = not readable or (before is not None and before != bundle.verdicts)
     if args.json:
@@ -34,11 +34,11 @@ def run(args: argparse.Namespace) -> int:
         if not readable:
             print("the verdicts replace a verdicts.json that could not be read")
         elif changed:
-            print("the verdicts differ from those that stood in the bundle")
+            print("the verdicts differ from the old ones in the bundle")
     return formatting.exit_code(verdicts)
 
 
-def _standing(bundle: Bundle) -> tuple[list[dict[str, Any]] | None, bool]:
+def _old_verdicts(bundle: Bundle) -> tuple[list[dict[str, Any]] | None, bool]:
     """Return the old verdicts of the bundle, if any, and whether they are readable. They are replaced in either case."""
     try:
         return bundle.verdicts, True

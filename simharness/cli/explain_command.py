@@ -9,8 +9,8 @@ from simharness.cli.exit_codes import PASSED
 from simharness.cli.progress import Pulse, tell
 from simharness.cli.view_files import page_path
 from simharness.model.errors import InputError
+from simharness.model.safe_repr import printable
 from simharness.registry import Kinds
-from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 from simharness.shrink.causes import explain
 from simharness.view.causes_section import certainty_of, needed_faults, seeds_of, unneeded_faults

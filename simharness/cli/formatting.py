@@ -19,17 +19,17 @@ from simharness.model.assertions import Verdict, worst_outcome
 from simharness.model.errors import EngineAbort, InputError
 from simharness.model.host import Kind
 from simharness.model.program_events import PROGRAM_FAILED, program_report
+from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_S
 from simharness.registry import Kinds
-from simharness.scenario.error_text import printable
 
 if TYPE_CHECKING:
     from simharness.bundle.diff import Divergence
 
 _COLOURS: Final = {"Fail": "31;1", "Abort": "31;1", "Inconclusive": "33;1", "Pass": "32"}
-_EVIDENCE_SHOWN: Final = 3
-_LONGEST_QUOTE: Final = 160
+_MAX_EVIDENCE: Final = 3
+_MAX_QUOTE_CHARS: Final = 160
 _EVENT_LINE: Final = "events.ndjson:"
 _ABSENT: Final = "absent:"
 _PROGRAMS: Final = "programs"
@@ -49,9 +49,9 @@ def seconds(at_ns: int) -> str:
     return f"{whole}{fraction} s"
 
 
-def count(number: int, one: str, many: str = "") -> str:
-    """Return a number with its noun: `one` for 1, else `many`, which defaults to `one` with an s."""
-    return f"{number} {one if number == 1 else many or f'{one}s'}"
+def count(number: int, singular: str, plural: str = "") -> str:
+    """Return a number with its noun: the singular for 1, else the plural, which defaults to the singular with an s."""
+    return f"{number} {singular if number == 1 else plural or f'{singular}s'}"
 
 
 def describe_size(scenario: Scenario) -> str:
@@ -97,11 +97,11 @@ def print_verdicts(verdicts: Sequence[Verdict], quotes: Mapping[str, str]) -> No
             if remark in quotes:
                 print(f"{_INDENT}{quotes[remark]}")
             continue
-        for evidence in verdict.evidence[:_EVIDENCE_SHOWN]:
+        for evidence in verdict.evidence[:_MAX_EVIDENCE]:
             reference = evidence.event_or_snapshot_ref
             print(f"{_INDENT}at {seconds(evidence.virtual_time_ns)}  {reference}{quotes.get(reference, '')}")
-        if len(verdict.evidence) > _EVIDENCE_SHOWN:
-            print(f"{_INDENT}and {len(verdict.evidence) - _EVIDENCE_SHOWN} more")
+        if len(verdict.evidence) > _MAX_EVIDENCE:
+            print(f"{_INDENT}and {len(verdict.evidence) - _MAX_EVIDENCE} more")
     counts = Counter[str](verdict.outcome for verdict in verdicts)
     if quotes.get(_PROGRAMS):
         print(quotes[_PROGRAMS])
@@ -114,26 +114,26 @@ def quotes(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:
     The key `absent:<kind>` has a remark if a Pass depends on an event kind that no host is known to record (ruling C10). Unless all
     verdicts pass, the key `programs` has the tracebacks of programs, and where they wait.
     """
-    wanted = sorted(
+    line_numbers = sorted(
         {
             int(evidence.event_or_snapshot_ref.removeprefix(_EVENT_LINE))
             for verdict in verdicts
             if verdict.outcome != "Pass"
-            for evidence in verdict.evidence[:_EVIDENCE_SHOWN]
+            for evidence in verdict.evidence[:_MAX_EVIDENCE]
             if evidence.event_or_snapshot_ref.startswith(_EVENT_LINE)
         }
     )
-    lines, found, reached = bundle.lines(), dict[str, str](), 0
-    for number in wanted:
+    lines, by_reference, reached = bundle.lines(), dict[str, str](), 0
+    for number in line_numbers:
         line = next(islice(lines, number - reached, None))
         reached = number + 1
-        found[f"{_EVENT_LINE}{number}"] = "  " + _quoted(canonical_json.parse(line))
+        by_reference[f"{_EVENT_LINE}{number}"] = "  " + _quoted(canonical_json.parse(line))
     if any(verdict.outcome != "Pass" for verdict in verdicts):
         records = [canonical_json.parse(line) for line in bundle.lines() if b'{"kind":"Program' in line]
         report = program_report((record["host_id"], record["event"]) for record in records)
-        found[_PROGRAMS] = "\n".join(f"{_INDENT}{printable(line)}" for line in report)
+        by_reference[_PROGRAMS] = "\n".join(f"{_INDENT}{printable(line)}" for line in report)
     named = dict.fromkeys(kind for verdict in verdicts if (kind := bounded_kind(verdict)) is not None)
-    return found | {f"{_ABSENT}{kind}": remark for kind, remark in _remarks(tuple(named), bundle).items()}
+    return by_reference | {f"{_ABSENT}{kind}": remark for kind, remark in _remarks(tuple(named), bundle).items()}
 
 
 def _remarks(names: Sequence[str], bundle: Bundle) -> dict[str, str]:
@@ -143,7 +143,7 @@ def _remarks(names: Sequence[str], bundle: Bundle) -> dict[str, str]:
     kinds, peers = Kinds(), tomllib.loads(bundle.scenario_text).get("peers", [])
     known, complete = recordable(_kind(kinds, name) for name in dict.fromkeys(peer["kind"] for peer in peers))
     doubtful = [name for name in names if name not in known]
-    occurred = _occurred(bundle) if doubtful else frozenset()
+    occurred = _recorded_kinds(bundle) if doubtful else frozenset()
     near = sorted({*known, *occurred})
     return {name: remark(name, near, complete=complete) for name in doubtful if name not in occurred}
 
@@ -158,9 +158,9 @@ def _kind(kinds: Kinds, name: str) -> Kind | None:
         return None
 
 
-def _occurred(bundle: Bundle) -> frozenset[str]:
-    found = {match[1] for match in map(re.compile(_EVENT_KIND).search, bundle.lines()) if match is not None}
-    return frozenset(canonical_json.parse(text) for text in found)
+def _recorded_kinds(bundle: Bundle) -> frozenset[str]:
+    encoded_kinds = {match[1] for match in map(re.compile(_EVENT_KIND).search, bundle.lines()) if match is not None}
+    return frozenset(canonical_json.parse(text) for text in encoded_kinds)
 
 
 def _quoted(record: dict[str, Any]) -> str:
@@ -170,15 +170,15 @@ def _quoted(record: dict[str, Any]) -> str:
         event = {"signature": event.get("signature")}
     words += [f"{name}={canonical_json.readable(value)}" for name, value in event.items() if name != "kind"]
     text = " ".join(words)
-    return printable(text if len(text) <= _LONGEST_QUOTE else text[:_LONGEST_QUOTE] + "...")
+    return printable(text if len(text) <= _MAX_QUOTE_CHARS else text[:_MAX_QUOTE_CHARS] + "...")
 
 
-def print_divergence(found: "Divergence", left: str, right: str) -> None:
+def print_divergence(divergence: "Divergence", left: str, right: str) -> None:
     """Print the first difference between two bundles: the shared lines before it, then the next lines of each side."""
-    print(f"first difference at {found.place}")
-    for line in found.before:
+    print(f"first difference at {divergence.position}")
+    for line in divergence.before:
         print(f"  {line}")
-    for mark, name, lines in (("-", left, found.left), ("+", right, found.right)):
+    for mark, name, lines in (("-", left, divergence.left), ("+", right, divergence.right)):
         print(f"{mark * 3} {name}")
         for line in lines or ("(ends here)",):
             print(f"{mark} {line}")

@@ -12,26 +12,26 @@ from simharness.cli.exit_codes import ABORTED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import print_error
 from simharness.live.run import LiveResult, refuse, run_live
 from simharness.model.errors import EngineAbort
+from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds
-from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 
 _RUNS: Final = Path(".simharness", "live")
-_UNBELIEVED: Final = (
-    "Inconclusive a tick came a whole period late: this machine was too busy, the run is not to be believed"
-)
+_TOO_LATE: Final = "Inconclusive a tick was a whole period late: this machine was too busy for a reliable run"
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
     parser.add_argument("file", metavar="SCENARIO", help="scenario file")
     parser.add_argument("--out", metavar="DIR", help="bundle directory")
-    parser.add_argument("--seed", type=arguments.unsigned, help="use this seed instead of the file's")
-    parser.add_argument("--address", default="127.0.0.1", metavar="IP", help="loopback address to bind to (127.0.0.1)")
-    parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of a run that was broken off")
+    parser.add_argument("--seed", type=arguments.unsigned, help="override the seed of the file")
+    parser.add_argument(
+        "--address", default="127.0.0.1", metavar="IP", help="loopback address to bind (default: %(default)s)"
+    )
+    parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of an aborted run")
     arguments.add_overrides(parser)
 
 
@@ -44,8 +44,8 @@ def run(args: argparse.Namespace) -> int:
     file, scenario = printable(args.file), loaded.scenario
     bugs = bugs_switched_on(scenario)
     report: dict[str, Any] = {"file": file, "seed": scenario.seed, "bugs": bugs}
-    place = Path(args.out) if args.out is not None else _RUNS.joinpath(default_name(args.file))
-    refuse(loaded, place, args.address, file=file)
+    out = Path(args.out) if args.out is not None else _RUNS.joinpath(default_name(args.file))
+    refuse(loaded, out, args.address, file=file)
     if not args.json:
         formatting.print_bugs(bugs)
         processes = formatting.count(len(scenario.peers) + len(scenario.relays), "process", "processes")
@@ -55,7 +55,7 @@ def run(args: argparse.Namespace) -> int:
         with progress.bar("live", scenario.duration_ns) as show:
             result = run_live(
                 loaded,
-                place,
+                out,
                 address=args.address,
                 keep_partial=args.keep_partial,
                 watch=lambda now_ns: show(
@@ -64,7 +64,7 @@ def run(args: argparse.Namespace) -> int:
             )
     except EngineAbort as abort:
         print_error(abort)
-        kept = printable(str(place)) if args.keep_partial else None
+        kept = printable(str(out)) if args.keep_partial else None
         if args.json:
             formatting.print_json(report | {"bundle": kept, "error": formatting.plain_abort(abort)})
         elif kept is not None:
@@ -81,18 +81,18 @@ def run(args: argparse.Namespace) -> int:
         if result.foreign_datagrams:
             print(f"dropped      {formatting.count(result.foreign_datagrams, 'datagram')} from outside of the run")
         if not result.believable:
-            print(_UNBELIEVED)
+            print(_TOO_LATE)
     code = formatting.exit_code(result.verdicts)
     return INCONCLUSIVE if code == PASSED and not result.believable else code
 
 
 def _view(result: LiveResult, scenario: Scenario, kinds: Kinds) -> str:
     from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here
-    from simharness.view.live_story import read_live_run  # noqa: PLC0415  # slow to import too
+    from simharness.view.live_story import read_live_run  # noqa: PLC0415  # as above
 
     bundle = result.bundle
-    again = shlex.join(("simharness", "live", printable(f"{bundle}/scenario.toml")))
-    return write_failure_page(Path(f"{bundle}.html"), lambda: read_live_run(Bundle(bundle), scenario, again), kinds)
+    command = shlex.join(("simharness", "live", printable(f"{bundle}/scenario.toml")))
+    return write_failure_page(Path(f"{bundle}.html"), lambda: read_live_run(Bundle(bundle), scenario, command), kinds)
 
 
 def _ms(time_ns: int) -> str:

@@ -12,7 +12,7 @@ from simharness.model.safe_repr import without_controls
 from simharness.model.units import NS_PER_S
 
 _STEPS: Final = 200
-_PATIENCE_NS: Final = NS_PER_S // 2
+_BAR_DELAY_NS: Final = NS_PER_S // 2
 _PULSE_NS: Final = 30 * NS_PER_S
 
 
@@ -24,7 +24,7 @@ def finish(engine: Engine, end_ns: int) -> Termination:
     reached = step
     while engine.termination is None and reached < end_ns:
         engine.run_until(reached)
-        if time.monotonic_ns() - started > _PATIENCE_NS:
+        if time.monotonic_ns() - started > _BAR_DELAY_NS:
             return _finish_with_bar(engine, reached, step, end_ns)
         reached += step
     return engine.finish(end_ns)
@@ -46,7 +46,7 @@ def bar(what: str, total: int | None = None, *, hidden: bool = False) -> Iterato
         yield lambda _done, _text: None
         return
     from rich.console import Console  # noqa: PLC0415  # slow to import, and short runs do not need it
-    from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn  # noqa: PLC0415
+    from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn  # noqa: PLC0415  # as above
 
     text_column = TextColumn("{task.fields[text]}", markup=False)
     columns = (TextColumn("{task.description}"), BarColumn(), text_column, TimeRemainingColumn())
@@ -74,12 +74,12 @@ class Pulse:
     """Shows the progress of many short steps: like `tell` on a terminal, else as one line every 30 seconds."""
 
     def __init__(self) -> None:
-        self._said_ns = time.monotonic_ns()
+        self._last_shown_ns = time.monotonic_ns()
 
     def tell(self, text: str) -> None:
         """Show the text, if the interval has passed."""
         if sys.stderr.isatty():
             tell(text)
-        elif time.monotonic_ns() - self._said_ns >= _PULSE_NS:
-            self._said_ns = time.monotonic_ns()
+        elif time.monotonic_ns() - self._last_shown_ns >= _PULSE_NS:
+            self._last_shown_ns = time.monotonic_ns()
             step(text)

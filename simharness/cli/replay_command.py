@@ -26,13 +26,10 @@ def run(args: argparse.Namespace) -> int:
     """Replay into a scratch directory; exit 1 if the digests differ, and show the first divergence."""
     original = open_checked(args.bundle)
     if original.manifest["termination"].get("source") == "live":
-        rule = (
-            "a live run has no second time; `simharness run` simulates its scenario. The two always differ, since no clock is "
-            "that exact, so compare their verdicts"
-        )
+        rule = "a live run cannot be replayed; simulate its scenario with `simharness run` and compare the verdicts"
         raise InputError(file=str(original.root.joinpath("manifest.json")), field="termination.source", rule=rule)
     if original.manifest["termination"]["reason"] == "aborted":
-        rule = "this bundle is partial: its run was broken off, and a replay would go on to the end; `simharness run` runs it"
+        rule = "this bundle is partial: its run was aborted; use `simharness run` on its scenario"
         raise InputError(file=str(original.root.joinpath("manifest.json")), field="termination.reason", rule=rule)
     recorded = bundle_digest(original.root)
     kinds = Kinds()
@@ -42,15 +39,15 @@ def run(args: argparse.Namespace) -> int:
     with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
         same = result.digest == recorded
-        found = None if same else bundle_divergence(original, Bundle(result.bundle), context=3)
+        difference = None if same else bundle_divergence(original, Bundle(result.bundle), context=3)
     if args.json:
-        divergence = None if found is None else found._asdict()
+        divergence = None if difference is None else difference._asdict()
         formatting.print_json(
             {"equal": same, "recorded": recorded, "replayed": result.digest, "divergence": divergence}
         )
     elif same:
         print(f"replayed to the same digest {recorded}")
     else:
-        assert found is not None, "digests differ only where some file does"
-        formatting.print_divergence(found, "recorded", "replayed")
+        assert difference is not None, "digests differ only where some file does"
+        formatting.print_divergence(difference, "recorded", "replayed")
     return PASSED if same else FAILED

@@ -14,21 +14,22 @@ from simharness.cli import arguments, formatting, progress
 from simharness.cli.default_paths import PICTURE_MARK, default_name, flat_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import print_error
-from simharness.cli.waiting_messages import LinkWaits
 from simharness.engine.engine import Engine
 from simharness.model import canonical_json
 from simharness.model.assertions import Verdict
 from simharness.model.disk import interrupted_call_note
 from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError, UsageError
 from simharness.model.execution import BUDGET_RULES, MAX_MESSAGES, RUNAWAY, Limits, Termination
+from simharness.model.links import Delay
 from simharness.model.program_events import PROGRAM_KIND, PROGRAM_WAITING, program_output
 from simharness.model.records import ENGINE_EVENTS
+from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
+from simharness.model.topology import Direct, Topology
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds
-from simharness.run import Result, run_to_bundle
-from simharness.scenario.error_text import printable
+from simharness.run import BundleResult, run_to_bundle
 from simharness.scenario.loader import Loaded, Source, load, loads
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
 
 _RUNS: Final = Path(".simharness", "runs")
 _PROGRAMS: Final = Path(".simharness", "programs")
-_MAX_DISPATCHES: Final = 10_000
+_MAX_PAGE_DISPATCHES: Final = 10_000
 """The longest run whose page `run` writes by itself. A page takes three times as long as its run: here about half a second."""
 _MAX_NOTES: Final = 3
 _WORST_FIRST: Final = (ABORTED, FAILED, INCONCLUSIVE, PASSED)
@@ -44,56 +45,50 @@ _WORST_FIRST: Final = (ABORTED, FAILED, INCONCLUSIVE, PASSED)
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
+    parser.add_argument("files", nargs="*", metavar="FILE", help="scenario file, or an argument of --program")
     parser.add_argument(
-        "files", nargs="*", metavar="FILE", help="scenario file; with --program: an argument of the program"
+        "--program", metavar="MODULE:FUNCTION", help="run this Python program on each peer, without a file"
     )
+    parser.add_argument("--peers", type=arguments.small_count, metavar="N", help="peers of --program (default: 3)")
     parser.add_argument(
-        "--program", metavar="MODULE:FUNCTION", help="instead of a file: run this Python program on each peer"
+        "--seconds", type=arguments.small_count, metavar="N", help="virtual seconds of --program (default: 60)"
     )
-    parser.add_argument("--peers", type=arguments.small_count, metavar="N", help="with --program: how many peers (3)")
-    parser.add_argument(
-        "--seconds", type=arguments.small_count, metavar="N", help="with --program: virtual seconds (60)"
-    )
-    parser.add_argument(
-        "--output", action="store_true", help="show what programs print and log; --program does so anyway"
-    )
+    parser.add_argument("--output", action="store_true", help="show the output of programs (implied by --program)")
     parser.add_argument("--debug", metavar="PEER", help="open a debugger in the program of this peer")
     parser.add_argument(
         "--at",
         type=arguments.small_count,
         metavar="SECONDS",
-        help="with --debug: at this virtual time (0)",
+        help="virtual time of --debug (default: 0)",
     )
-    parser.add_argument(
-        "--out", metavar="DIR", help="bundle directory (several files: one directory below it for each)"
-    )
-    parser.add_argument("--seed", type=arguments.unsigned, help="use this seed instead of the file's")
+    parser.add_argument("--out", metavar="DIR", help="bundle directory, or parent directory of several")
+    parser.add_argument("--seed", type=arguments.unsigned, help="override the seed of the file")
     parser.add_argument(
         "--max-dispatches",
         type=arguments.count,
         default=RUNAWAY.dispatches,
         metavar="N",
-        help=f"abort after N dispatches ({RUNAWAY.dispatches})",
+        help="abort after N dispatches (default: %(default)s)",
     )
     parser.add_argument(
         "--max-pending",
         type=arguments.count,
         default=RUNAWAY.pending,
         metavar="N",
-        help=f"abort with more than N queued entries ({RUNAWAY.pending})",
+        help="abort above N queue entries (default: %(default)s)",
     )
     parser.add_argument(
         "--messages",
         type=arguments.unsigned,
         default=MAX_MESSAGES,
         metavar="N",
-        help=f"write the messages into the bundle if there are at most N ({MAX_MESSAGES}); 0 for never",
+        help="record messages if at most N (default: %(default)s)",
     )
-    parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of a run that was aborted")
+    parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of an aborted run")
     parser.add_argument(
         "--page",
         action=argparse.BooleanOptionalAction,
-        help=f"after a failure, write its page, or only name the command for it (write it up to {_MAX_DISPATCHES} dispatches)",
+        help="write an HTML page of a failure (default: short runs)",
     )
     arguments.add_overrides(parser)
 
@@ -103,11 +98,11 @@ def run(args: argparse.Namespace) -> int:
     kinds = Kinds()
     program = _program_file(args)
     loaded = _load_all(args, program, kinds)
-    breakpoint = _set_breakpoint(args, loaded)  # noqa: A001  # the word for it
-    places = _places(args, loaded)
+    breakpoint = _set_breakpoint(args, loaded)  # noqa: A001  # the standard term
+    paths = _bundle_paths(args, loaded)
     codes, reports = [], []
-    for file, scenario, place in zip(args.files, loaded, places, strict=True):
-        code, report = _run_one(args, printable(file), scenario, place, kinds)
+    for file, scenario, path in zip(args.files, loaded, paths, strict=True):
+        code, report = _run_one(args, printable(file), scenario, path, kinds)
         codes.append(code)
         reports.append(report)
     for file, text in program.items():  # only now: a refused program leaves nothing behind
@@ -147,7 +142,7 @@ def _set_breakpoint(args: argparse.Namespace, loaded: list[Loaded]) -> "Breakpoi
             raise UsageError("--at", "needs --debug")
         return None
     from simharness.programs.host import Breakpoint  # noqa: PLC0415  # slow to import, and few runs have programs
-    from simharness.programs.kind import KIND  # noqa: PLC0415
+    from simharness.programs.kind import KIND  # noqa: PLC0415  # as above
 
     programs = [peer.id for item in loaded for peer in item.scenario.peers if peer.kind == KIND.kind_tag]
     if args.debug not in programs:
@@ -178,14 +173,14 @@ def _load_all(args: argparse.Namespace, program: Mapping[Path, str], kinds: Kind
     return loaded
 
 
-def _places(args: argparse.Namespace, loaded: list[Loaded]) -> list[Path]:
+def _bundle_paths(args: argparse.Namespace, loaded: list[Loaded]) -> list[Path]:
     """Return the path of each bundle: `--out` for a single file, else a directory named after the path of the scenario file.
 
     Raises:
         InputError: If two bundles would have the same path, or the path holds something other than a bundle.
     """
     if args.out is not None and len(loaded) == 1:
-        places = [Path(args.out)]
+        paths = [Path(args.out)]
     else:
         root = _RUNS if args.out is None else Path(args.out)
         if args.out is None:
@@ -197,13 +192,13 @@ def _places(args: argparse.Namespace, loaded: list[Loaded]) -> list[Path]:
                 earlier = printable(args.files[names.index(name)])
                 rule = f"this file and {earlier} would share the bundle directory {name}"
                 raise InputError(file=printable(args.files[index]), field="(arguments)", rule=rule)
-        places = [root.joinpath(name) for name in names]
-    for place in places:
-        check_bundle_output(place)
-    return places
+        paths = [root.joinpath(name) for name in names]
+    for path in paths:
+        check_bundle_output(path)
+    return paths
 
 
-class _Drive:
+class _CountingDriver:
     """Runs an engine to its end, and keeps the number of its dispatches."""
 
     dispatches = 0
@@ -217,7 +212,7 @@ class _Drive:
 
 
 def _run_one(
-    args: argparse.Namespace, file: str, loaded: Loaded, place: Path, kinds: Kinds
+    args: argparse.Namespace, file: str, loaded: Loaded, path: Path, kinds: Kinds
 ) -> tuple[int, dict[str, Any]]:
     """Run one scenario; after an abort, the other files still run."""
     scenario = loaded.scenario
@@ -229,7 +224,7 @@ def _run_one(
     quotes: dict[str, str] = {}
     waits = None if args.json else LinkWaits(scenario)
 
-    drive = _Drive()
+    drive = _CountingDriver()
 
     def inspect(bundle: Bundle, verdicts: Sequence[Verdict]) -> None:
         quotes.update(formatting.quotes(verdicts, bundle))
@@ -239,7 +234,7 @@ def _run_one(
     try:
         result = run_to_bundle(
             loaded,
-            place,
+            path,
             kinds,
             drive=drive,
             inspect=inspect,
@@ -250,17 +245,17 @@ def _run_one(
         )
     except EngineAbort as abort:
         print_error(abort)
-        kept = printable(str(place)) if args.keep_partial else None
+        kept = printable(str(path)) if args.keep_partial else None
         if kept is not None and not args.json:
             print(f"bundle       {kept} (partial)")
         if abort.rule not in BUDGET_RULES:
-            _show_page(args, place, ("run", file), drive.dispatches, scenario, kinds)
+            _show_page(args, path, ("run", file), drive.dispatches, scenario, kinds)
         return ABORTED, report | {"bundle": kept, "error": formatting.plain_abort(abort)}
     _remove_old_page(Path(f"{result.bundle}.html"))
     if waits is not None:
         _print_result(result, quotes, waits.note)
         if any(verdict.outcome == "Fail" for verdict in result.verdicts):
-            _show_page(args, place, ("replay", str(place)), drive.dispatches, scenario, kinds)
+            _show_page(args, path, ("replay", str(path)), drive.dispatches, scenario, kinds)
     return formatting.exit_code(result.verdicts), report | {
         "bundle": printable(str(result.bundle)),
         "digest": result.digest,
@@ -279,30 +274,30 @@ def _remove_old_page(page: Path) -> None:
 def _show_page(
     args: argparse.Namespace,
     bundle: Path,
-    again: tuple[str, str],
+    rerun: tuple[str, str],
     dispatches: int,
     scenario: Scenario,
     kinds: Kinds,
 ) -> None:
     """Write the page of a failed run, which takes two more runs, and print its path.
 
-    After a long run without `--page`, print the command for it. `again` is the command that repeats the run, and its file.
+    After a long run without `--page`, print the command for it. `rerun` is the command that repeats the run, and its file.
     """
     if args.json or args.debug is not None:
         return
-    if not (dispatches <= _MAX_DISPATCHES if args.page is None else args.page):
-        print(f"view         {shlex.join(('simharness', 'view', printable(again[1])))}")
+    if not (dispatches <= _MAX_PAGE_DISPATCHES if args.page is None else args.page):
+        print(f"view         {shlex.join(('simharness', 'view', printable(rerun[1])))}")
         return
     from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here
-    from simharness.view.run_story import record_run  # noqa: PLC0415
+    from simharness.view.run_story import record_run  # noqa: PLC0415  # as above
 
-    seed = () if again[0] == "replay" or args.seed is None else ("--seed", str(args.seed))
-    replay = shlex.join(("simharness", *again, *seed))
+    seed = () if rerun[0] == "replay" or args.seed is None else ("--seed", str(args.seed))
+    replay = shlex.join(("simharness", *rerun, *seed))
     page = write_failure_page(Path(f"{bundle}.html"), lambda: record_run(scenario, kinds, replay)[0], kinds)
     print(f"view         {page}")
 
 
-def _print_result(result: Result, quotes: Mapping[str, str], note: str | None) -> None:
+def _print_result(result: BundleResult, quotes: Mapping[str, str], note: str | None) -> None:
     for text in (*([] if note is None else [note]), *result.not_applied[:_MAX_NOTES]):
         print(f"note         {text}")
     if more := result.not_applied[_MAX_NOTES:]:
@@ -329,3 +324,55 @@ def _print_output(bundle: Bundle) -> None:
         seconds, rest_ns = divmod(line.virtual_time_ns, NS_PER_S)
         for text in (canonical_json.compact(line.event).decode() if output is None else output).split("\n"):
             print(f"{seconds:6}.{rest_ns // NS_PER_MS:03} {line.host_id or '(fault)'}  {text}")
+
+
+_MIN_WAITS: Final = 10
+"""Messages in a row that had to wait, and latencies that the last of them waited."""
+
+
+class LinkWaits:
+    """A `DeliveryObserver` that keeps the first long wait for a link with the occupancy `arrival`."""
+
+    def __init__(self, scenario: Scenario) -> None:
+        self._topology = Topology(scenario)
+        self._waiting: dict[tuple[str, str], int] = {}
+        self.note: str | None = None
+        """A note for the user, or None."""
+
+    def delivered(self, source: str, target: str, tag: str, sent_at_ns: int, at_ns: int, delay: Delay) -> None:  # noqa: ARG002  # the protocol's
+        """Count the messages of a pair that had to wait one after the other."""
+        if self.note is not None:
+            return
+        pair = source, target
+        if not delay.occupancy_wait:
+            self._waiting.pop(pair, None)
+            return
+        count = self._waiting[pair] = self._waiting.get(pair, 0) + 1
+        # A slow link delays messages under either occupancy, and so does one late message.
+        slow = delay.serialisation >= delay.base_latency
+        if (
+            count > _MIN_WAITS
+            and delay.occupancy_wait > _MIN_WAITS * delay.base_latency
+            and not slow
+            and self._is_arrival(*pair)
+        ):
+            self.note = (
+                f"a message from {source} to {target} waited {delay.occupancy_wait // NS_PER_MS} ms until the ones before it "
+                'had arrived. Real links do not wait: set occupancy = "wire" in [default_link]'
+            )
+
+    def _is_arrival(self, source: str, target: str) -> bool:
+        route = self._topology.route(source, target)
+        if route is None:
+            return False
+        legs = (route.policy,) if isinstance(route, Direct) else (route.inbound, route.outbound)
+        return any(leg.occupancy == "arrival" for leg in legs)
+
+    def duplicated(self, source: str, target: str, at_ns: int) -> None:
+        """A copy is a delivery like any other."""
+
+    def held(self, host_id: str, at_ns: int) -> None:
+        """Pauses of hosts are no delay of a link."""
+
+    def skewed(self, host_id: str, at_ns: int, shown_ns: int) -> None:
+        """Clocks of hosts do not matter to a link."""

@@ -12,10 +12,10 @@ from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
 from simharness.model.errors import InputError
+from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
-from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 from simharness.shrink.shrinker import Progress, Shrinker, Shrunk
 from simharness.view.run_story import record_run

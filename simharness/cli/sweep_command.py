@@ -15,13 +15,12 @@ from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.seed_options import add_seed_options, chosen_seeds
 from simharness.model.execution import BUDGET_RULES, RUNAWAY
-from simharness.model.safe_repr import describe_exception
+from simharness.model.safe_repr import describe_exception, printable
 from simharness.model.scenario import Scenario
 from simharness.properties.failures import run_command, with_hash_seed
 from simharness.properties.vacuity import missed_goals
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
-from simharness.scenario.error_text import printable
 from simharness.shrink.shrinker import Shrinker
 from simharness.sweep.process_comparison import Comparison, compare_processes
 from simharness.sweep.pytest_setup import goals_of_setup

@@ -16,9 +16,9 @@ from simharness.cli.exit_codes import PASSED
 from simharness.cli.formatting import print_json
 from simharness.cli.view_files import page_path
 from simharness.model.errors import InputError, UsageError
+from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
-from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 from simharness.shrink.causes import causes_of, with_only
 from simharness.view.causes_section import name_faults
@@ -29,7 +29,6 @@ from simharness.view.run_story import RunView, record_run
 from simharness.view.time_axis import seconds
 from simharness.view.trace_exports import chrome_trace, shiviz_log
 
-_OUT: Final = "page to write (.simharness/views/...); .svg: the picture alone, .json: for Perfetto, .log: for ShiViz"
 _EXPORTS: Final = {".json": chrome_trace, ".log": shiviz_log}
 """The formats of other tools, by the suffix of the file."""
 
@@ -37,27 +36,21 @@ _EXPORTS: Final = {".json": chrome_trace, ".log": shiviz_log}
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
     parser.add_argument("target", metavar="TARGET", help="scenario file or bundle directory")
-    parser.add_argument("other", metavar="OTHER", nargs="?", help="another one, to show both at their first difference")
-    parser.add_argument(
-        "--seed", type=arguments.unsigned, metavar="N", help="beside it, show the same run with this seed"
-    )
-    parser.add_argument(
-        "--without", metavar="TEXT", help="beside it, show the same run without the faults that `explain` calls so"
-    )
+    parser.add_argument("other", metavar="OTHER", nargs="?", help="a second run to compare with")
+    parser.add_argument("--seed", type=arguments.unsigned, metavar="N", help="compare with a run with this seed")
+    parser.add_argument("--without", metavar="TEXT", help="compare with a run without the matching faults")
     parser.add_argument("--open", action="store_true", help="open the page in the browser")
-    parser.add_argument("--out", metavar="FILE", help=_OUT)
+    parser.add_argument("--out", metavar="FILE", help="output: .html, .svg, .json (Perfetto), .log (ShiViz)")
     parser.add_argument(
         "--from", dest="start", type=arguments.seconds, metavar="S", help="show messages from this second on"
     )
     parser.add_argument("--to", dest="end", type=arguments.seconds, metavar="S", help="show messages up to this second")
     parser.add_argument(
-        "--peer", metavar="ID", action="append", default=[], help="only messages of this peer, repeatable"
+        "--peer", metavar="ID", action="append", default=[], help="show only messages of this peer (repeatable)"
     )
+    parser.add_argument("--segments", action="store_true", help="show all TCP segments of programs")
     parser.add_argument(
-        "--segments", action="store_true", help="of programs, also show TCP segments that complete no message"
-    )
-    parser.add_argument(
-        "--field", metavar="NAME", action="append", default=[], help="show this field of the snapshots, repeatable"
+        "--field", metavar="NAME", action="append", default=[], help="show this snapshot field (repeatable)"
     )
 
 
@@ -70,12 +63,12 @@ def run(args: argparse.Namespace) -> int:
     kinds = Kinds()
     changed = args.seed is not None or args.without is not None
     if changed and args.other is not None:
-        raise UsageError("OTHER", "--seed and --without make the second run")
-    two = changed or args.other is not None
-    if two and out.suffix in (".svg", *_EXPORTS):
-        raise UsageError("--out", "two runs have a page, and nothing else")
-    if args.field and (two or out.suffix in (".svg", *_EXPORTS)):
-        raise UsageError("--field", "only the page of one run has fields of snapshots")
+        raise UsageError("OTHER", "cannot be combined with --seed or --without")
+    is_comparison = changed or args.other is not None
+    if is_comparison and out.suffix in (".svg", *_EXPORTS):
+        raise UsageError("--out", "a comparison of two runs can only be written as .html")
+    if args.field and (is_comparison or out.suffix in (".svg", *_EXPORTS)):
+        raise UsageError("--field", "needs the .html page of a single run")
     stories = [_story(target, kinds) for target in (args.target, args.other) if target is not None]
     names = [args.target, args.other]
     if changed:
@@ -83,14 +76,14 @@ def run(args: argparse.Namespace) -> int:
         stories.append(record_run(scenario, kinds, "")[0])
     _check_peers(args.peer, stories)
     start_ns, end_ns = _within(args.start, args.end, max(story.end_ns for story in stories))
-    shown = {"only": args.peer, "start_ns": start_ns, "end_ns": end_ns, "segments": args.segments}
-    if two:
-        drawn = compare_runs(names, stories, kinds, **shown)
+    selection = {"only": args.peer, "start_ns": start_ns, "end_ns": end_ns, "segments": args.segments}
+    if is_comparison:
+        content = compare_runs(names, stories, kinds, **selection)
     elif out.suffix in _EXPORTS:
-        drawn = _EXPORTS[out.suffix](stories[0])
+        content = _EXPORTS[out.suffix](stories[0])
     else:
-        drawn = draw_run(stories[0], kinds, fields=args.field, alone=out.suffix == ".svg", **shown)
-    write_file(out, drawn.encode())
+        content = draw_run(stories[0], kinds, fields=args.field, alone=out.suffix == ".svg", **selection)
+    write_file(out, content.encode())
     if args.open:
         webbrowser.open(out.resolve().as_uri())
     if args.json:
@@ -104,21 +97,21 @@ def _changed(scenario: Scenario, seed: int | None, text: str | None) -> tuple[st
     """Return a scenario with another seed, or without the faults whose description contains a text, and a name for it.
 
     Raises:
-        InputError: If there is no such fault.
+        UsageError: If there is no such fault.
     """
-    said = []
+    changes = []
     if text is not None:
         names = {cause: name_faults([cause])[0] for cause in causes_of(scenario)}
         left_out = [cause for cause, name in names.items() if text in name]
         if not left_out:
             rule = f"{text!r} is in none of its faults: {'; '.join(names.values()) or 'there are none'}"
             raise UsageError("--without", rule)
-        said.append(f"without {'; '.join(name_faults(left_out))}")
+        changes.append(f"without {'; '.join(name_faults(left_out))}")
         scenario = with_only(scenario, frozenset(names).difference(left_out))
     if seed is not None:
-        said.append(f"with seed {seed}")
+        changes.append(f"with seed {seed}")
         scenario = replace(scenario, seed=seed)
-    return ", ".join(said), scenario
+    return ", ".join(changes), scenario
 
 
 def _within(start_ns: int | None, end_ns: int | None, last_ns: int) -> tuple[int | None, int | None]:
@@ -133,9 +126,9 @@ def _within(start_ns: int | None, end_ns: int | None, last_ns: int) -> tuple[int
     return start_ns, None if end_ns is None else min(end_ns, last_ns)
 
 
-def _check_peers(wanted: Sequence[str], stories: Sequence[RunView]) -> None:
+def _check_peers(peers: Sequence[str], stories: Sequence[RunView]) -> None:
     known = dict.fromkeys(peer.id for story in stories for peer in story.trace.scenario.peers)
-    for peer in wanted:
+    for peer in peers:
         if peer not in known:
             rule = f"{peer!r} is unknown; choose from {', '.join(known)}"
             raise UsageError("--peer", rule)
@@ -157,10 +150,10 @@ def _story(target: str, kinds: Kinds) -> RunView:
     story, digest = record_run(scenario, kinds, shlex.join(("simharness", "replay", target)))
     if digest != bundle.manifest["events_ndjson_sha256"]:
         if bundle.manifest["termination"]["reason"] == "aborted":
-            whole = shlex.join(("simharness", "view", f"{target}/scenario.toml"))
-            rule = f"this bundle is partial: its run was broken off. `{whole}` shows the whole run"
+            view_command = shlex.join(("simharness", "view", f"{target}/scenario.toml"))
+            rule = f"this bundle is partial: its run was aborted. `{view_command}` shows the whole run"
             raise InputError(file=target, field="termination.reason", rule=rule)
-        again = shlex.join(("simharness", "replay", target))
-        rule = f"its scenario now gives other events: code has changed, or the bundle was edited. `{again}` shows where"
+        replay_command = shlex.join(("simharness", "replay", target))
+        rule = f"its scenario now gives other events: code has changed, or the bundle was edited. `{replay_command}` shows where"
         raise InputError(file=target, field="events_ndjson_sha256", rule=rule)
     return story

@@ -7,9 +7,8 @@ from typing import Final
 from simharness.bundle.files import check_output_file, write_file
 from simharness.cli.default_paths import PICTURE_MARK, default_name
 from simharness.model.errors import EngineAbort, RefusedError, UsageError
-from simharness.model.safe_repr import shown
+from simharness.model.safe_repr import printable, shown
 from simharness.registry import Kinds
-from simharness.scenario.error_text import printable
 from simharness.view.run_page import draw_run
 from simharness.view.run_story import RunView
 from simharness.view.trace_exports import SHIVIZ_PATTERN
@@ -23,23 +22,23 @@ def page_path(out: str | None, target: str, *others: str) -> Path:
     """Return the path `out`, or else the default path for the page of a scenario file or bundle.
 
     Raises:
-        UsageError: If the path holds something other than a page or a picture, or if its ending is neither .html nor one of the
+        UsageError: If the path holds something other than a page or a picture, or if its suffix is neither .html nor one of the
             `others`.
     """
     path = Path(out) if out else _VIEWS / f"{default_name(target)}.html"
     _check_page(path)
-    endings = (".html", *others)
-    if path.suffix not in ("", *endings):
-        rule = f"unknown ending {shown(path.suffix)}; choose from {', '.join(endings)}"
+    suffixes = (".html", *others)
+    if path.suffix not in ("", *suffixes):
+        rule = f"unknown suffix {shown(path.suffix)}; choose from {', '.join(suffixes)}"
         raise UsageError("--out", rule)
     return path
 
 
-def write_failure_page(path: Path, tell: Callable[[], RunView], kinds: Kinds) -> str:
-    """Write the page of a failed run, which `tell` returns. Return the path, or why the page was not written."""
+def write_failure_page(path: Path, record: Callable[[], RunView], kinds: Kinds) -> str:
+    """Write the page of a failed run, which `record` returns. Return the path, or why the page was not written."""
     try:
         _check_page(path)
-        write_file(path, draw_run(tell(), kinds).encode())
+        write_file(path, draw_run(record(), kinds).encode())
     except RefusedError as error:
         return f"not written: {error.problems[0].file}: {error.problems[0].rule}"
     except EngineAbort as abort:  # a host recorded what no file can hold

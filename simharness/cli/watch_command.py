@@ -17,7 +17,7 @@ from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.stdio import reader_is_gone
 from simharness.model import canonical_json
 from simharness.model.errors import InputError
-from simharness.scenario.error_text import printable
+from simharness.model.safe_repr import printable
 
 _SETTLE_MS: Final = 50
 """How long to wait for further changes: an editor writes a file in several steps."""

@@ -9,8 +9,7 @@ import msgspec
 
 from simharness.bundle.digest import bundle_digest
 from simharness.bundle.manifest import RunFacts, check_bundle_output
-from simharness.bundle.message_lines import message_lines
-from simharness.bundle.writer import BundleWriter
+from simharness.bundle.writer import BundleWriter, message_lines
 from simharness.checks.post_run import write_verdicts
 from simharness.live.channel import Seen
 from simharness.live.check import check, check_address

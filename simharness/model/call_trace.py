@@ -80,9 +80,9 @@ def read_messages(messages: Sequence[Message], scenario: Scenario) -> Sequence[M
     configs = {peer.id: peer.kind_config for peer in scenario.peers}
     for tag, kind in {message.kind.kind_tag: message.kind for message in messages}.items():
         if hasattr(kind.codec, "read_messages"):
-            own = [message for message in messages if message.kind.kind_tag == tag]
-            error = _guarded(kind.codec.read_messages, own, configs)
-            for message in own if isinstance(error, str) else ():
+            of_kind = [message for message in messages if message.kind.kind_tag == tag]
+            error = _guarded(kind.codec.read_messages, of_kind, configs)
+            for message in of_kind if isinstance(error, str) else ():
                 message.reading = message.reading or Reading(message.source, message.target, error)
     return messages
 

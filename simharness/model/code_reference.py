@@ -26,19 +26,19 @@ def load_reference(reference: str, *, field: str = "(code)", installed_only: boo
         InputError: If the module cannot be imported or has no such name.
     """
     module, name = _parts(reference)
-    here = os.getcwd()  # noqa: PTH109  # `simharness check` does not import pathlib, which is slow
-    if not installed_only and here not in sys.path:
-        sys.path.insert(0, here)
+    cwd = os.getcwd()
+    if not installed_only and cwd not in sys.path:
+        sys.path.insert(0, cwd)
     try:
         with side_effects_limited():
-            found: Any = _load_file(module) if module.endswith(".py") else import_module(module)
+            value: Any = _load_file(module) if module.endswith(".py") else import_module(module)
         for part in name.split("."):
-            found = getattr(found, part)
+            value = getattr(value, part)
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # a module may raise anything while it is imported, `SystemExit` included
         raise InputError(file=reference, field=field, rule=f"cannot be loaded: {describe_exception(error)}") from error
-    return found
+    return value
 
 
 def _parts(reference: str) -> tuple[str, str]:
@@ -49,17 +49,17 @@ def _parts(reference: str) -> tuple[str, str]:
 
 def may_run_code_in(folder: str, reference: str) -> bool:
     """Tell whether `load_reference` could run a file below a folder: the module, one of its packages, or another module."""
-    root, here = os.path.realpath(folder), os.getcwd()  # noqa: PTH109  # see above
+    root, cwd = os.path.realpath(folder), os.getcwd()
     module = _parts(reference)[0]
-    places = [here, module]  # `load_reference` adds the working directory to the search path
+    paths = [cwd, module]  # `load_reference` adds the working directory to the search path
     if not module.endswith(".py"):
         parts = module.split(".")
-        places += [
-            os.path.join(entry or here, *parts[:length])  # noqa: PTH118
-            for entry in (here, *sys.path)
+        paths += [
+            os.path.join(entry or cwd, *parts[:length])
+            for entry in (cwd, *sys.path)
             for length in range(1, len(parts) + 1)
         ]
-    return any(os.path.commonpath([os.path.realpath(place), root]) == root for place in places)
+    return any(os.path.commonpath([os.path.realpath(path), root]) == root for path in paths)
 
 
 def reference_of(function: Callable[..., Any]) -> str:

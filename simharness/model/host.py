@@ -457,8 +457,8 @@ class JsonKind(Kind):
             host.tick = _no_tick
         if not hasattr(host, "snapshot"):
             host.snapshot = lambda: _state(host)
-        made: Host = host
-        return made
+        complete_host: Host = host
+        return complete_host
 
 
 def _no_tick(_now_ns: int) -> Sequence[Action]:

@@ -199,8 +199,8 @@ class Restart(_Mutation, frozen=True, kw_only=True, tag="restart"):
     def steps(self) -> tuple["PeerKill | PeerResurrect", ...]:
         """Return the kills and resurrections, in order."""
         steps: list[PeerKill | PeerResurrect] = []
-        for place, peer in enumerate(self.peers):
-            at_ns = self.at_ns + place * (self.down_ns + self.gap_ns)
+        for index, peer in enumerate(self.peers):
+            at_ns = self.at_ns + index * (self.down_ns + self.gap_ns)
             steps += [
                 PeerKill(at_ns=at_ns, peer=peer, keep_in_flight=True),
                 PeerResurrect(at_ns=at_ns + self.down_ns, peer=peer),
@@ -298,7 +298,7 @@ AimedMutation = (
 """A mutation that is aimed at one peer."""
 
 AIMED_KINDS: Final = tuple(
-    [str(of.__struct_config__.tag) for of in get_args(AimedMutation) if of not in (ProcessExit, ProcessSignal)]
+    [str(cls.__struct_config__.tag) for cls in get_args(AimedMutation) if cls not in (ProcessExit, ProcessSignal)]
 )
 """The kinds of `AimedMutation`, without `process_exit` and `process_signal`: only a kind that runs processes accepts those."""
 
@@ -311,10 +311,10 @@ def kind_of(value: msgspec.Struct) -> str:
 
 def as_table(value: msgspec.Struct) -> dict[str, Any]:
     """Return a mutation or an assertion as plain data: `at_ns` (if any), `kind`, then its parameters; None is omitted."""
-    plain: dict[str, Any] = {key: item for key, item in msgspec.to_builtins(value).items() if item is not None}
-    head = {key: plain.pop(key) for key in ("at_ns", "kind") if key in plain}
-    parameters = {} if value.__struct_config__.tag else plain.pop("parameters", {})  # a check has them in a table
-    return head | plain | parameters
+    table: dict[str, Any] = {key: item for key, item in msgspec.to_builtins(value).items() if item is not None}
+    head = {key: table.pop(key) for key in ("at_ns", "kind") if key in table}
+    parameters = {} if value.__struct_config__.tag else table.pop("parameters", {})  # a check has them in a table
+    return head | table | parameters
 
 
 RECORDER: Final = "@recorder"
@@ -347,9 +347,9 @@ class Triggered(msgspec.Struct, frozen=True, kw_only=True):
     mutation: Mutation
 
 
-def mutation_of(one: Mutation | Triggered) -> Mutation:
+def mutation_of(fault: Mutation | Triggered) -> Mutation:
     """Return the mutation of a fault, whether it follows an event or not."""
-    return one.mutation if isinstance(one, Triggered) else one
+    return fault.mutation if isinstance(fault, Triggered) else fault
 
 
 def aimed(mutation: Mutation, at_ns: int, recorder: str, kinds: Mapping[str, str]) -> tuple[Mutation, ...]:
@@ -362,13 +362,13 @@ def aimed(mutation: Mutation, at_ns: int, recorder: str, kinds: Mapping[str, str
         kinds: The host kind of every declared peer.
     """
     others = tuple([peer for peer in kinds if peer != recorder])
-    alike = tuple([peer for peer in others if kinds[peer] == kinds[recorder]])
-    ids = {RECORDER: (recorder,), OTHERS: others, SAME_KIND: alike}
+    same_kind = tuple([peer for peer in others if kinds[peer] == kinds[recorder]])
+    ids = {RECORDER: (recorder,), OTHERS: others, SAME_KIND: same_kind}
     changed: dict[str, Any] = {"at_ns": at_ns}
     for name in mutation.__struct_fields__:
         value = getattr(mutation, name)
         if isinstance(value, tuple):
-            changed[name] = tuple(dict.fromkeys(one for item in value for one in _meant(item, ids)))
+            changed[name] = tuple(dict.fromkeys(target for item in value for target in _expand(item, ids)))
     if () in changed.values():
         return ()
     if "peers_b" in changed and not (apart := tuple([p for p in changed["peers_b"] if p not in changed["peers_a"]])):
@@ -380,10 +380,10 @@ def aimed(mutation: Mutation, at_ns: int, recorder: str, kinds: Mapping[str, str
     peer = getattr(mutation, "peer", None)
     if peer is None:
         return (msgspec.structs.replace(mutation, **changed),)
-    return tuple([msgspec.structs.replace(mutation, **changed, peer=one) for one in ids.get(peer, (peer,))])
+    return tuple([msgspec.structs.replace(mutation, **changed, peer=target) for target in ids.get(peer, (peer,))])
 
 
-def _meant(item: str | LinkRef, ids: dict[str, tuple[str, ...]]) -> Iterable[str | LinkRef]:
+def _expand(item: str | LinkRef, ids: dict[str, tuple[str, ...]]) -> Iterable[str | LinkRef]:
     """Return the concrete ids or links for a peer id or link of a triggered mutation."""
     if isinstance(item, str):
         return ids.get(item, (item,))

@@ -23,8 +23,8 @@ def ended_by_signals() -> Iterator[None]:
         yield
         return
     before = {number: signal.getsignal(number) for number in _ENDING}
-    heard = [number for number in _ENDING if before[number] != signal.SIG_IGN]
-    for number in heard:
+    handled = [number for number in _ENDING if before[number] != signal.SIG_IGN]
+    for number in handled:
         signal.signal(number, _interrupt)
     hook = sys.unraisablehook
     sys.unraisablehook = partial(_keep_interrupt, hook)
@@ -32,7 +32,7 @@ def ended_by_signals() -> Iterator[None]:
         yield
     finally:
         sys.unraisablehook = hook
-        for number in heard:
+        for number in handled:
             signal.signal(number, before[number])
 
 
@@ -62,21 +62,21 @@ def signals_blocked() -> Iterator[None]:
 
     Blocking is not enough: another thread may receive the signal, and Python calls the handler in the main thread all the same.
     """
-    late: list[int] = []
+    deferred: list[int] = []
     is_main = threading.current_thread() is threading.main_thread()
     handlers = {number: signal.getsignal(number) for number in _ENDING if is_main}
     handlers = {number: handler for number, handler in handlers.items() if callable(handler)}
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _ENDING)
     for number in handlers:
-        signal.signal(number, lambda number, _: late.append(number))
+        signal.signal(number, lambda number, _: deferred.append(number))
     try:
         yield
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
         for number, handler in handlers.items():
             signal.signal(number, handler)
-        if late:
-            signal.raise_signal(late[0])
+        if deferred:
+            signal.raise_signal(deferred[0])
 
 
 @contextmanager

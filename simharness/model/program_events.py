@@ -98,7 +98,7 @@ def program_output(event: Mapping[str, Any]) -> str | None:
         case {"kind": "ProgramErrorTolerated", "signature": signature, "error": error}:
             return f"(tolerated: {signature}) {error}"
         case {"kind": "ProgramWaiting", "places": list(places)}:
-            return "\n".join(f"(waits at the end) {place}" for place in places)
+            return "\n".join(f"(waits at the end) {location}" for location in places)
         case {"kind": "ProgramEnded", "status": status}:
             return f"(ended with status {status})"
         case {"kind": "ProgramEnded", "signal": signal}:

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from traceback import FrameSummary
 
-_LONGEST: Final = 200
+_MAX_CHARS: Final = 200
 _MAX_ITEMS: Final = 8
-_DEEPEST: Final = 4
-_LARGEST_BITS: Final = 256
+_MAX_DEPTH: Final = 4
+_MAX_BITS: Final = 256
 _HARNESS: Final = __file__.removesuffix("model/safe_repr.py")
 _SYSTEMS: Final = f"{_HARNESS}systems/"
 _STANDARD: Final = (os.__file__.removesuffix("os.py"), "<frozen ")
@@ -35,13 +35,13 @@ _BRACKETS: Final[dict[Any, tuple[str, str]]] = {
 def shown(value: Any, *, deep: int = 0) -> str:
     """Return the `repr` of plain data; for other values, the name of the type."""
     kind = type(value)
-    if kind is int and value.bit_length() > _LARGEST_BITS:
+    if kind is int and value.bit_length() > _MAX_BITS:
         return f"<int of {value.bit_length()} bits>"
     if value is None or isinstance(value, float) or kind in (bool, int, str, bytes):
-        return _cut(repr(value if kind not in (str, bytes) else value[: _LONGEST + 1]))
+        return _cut(repr(value if kind not in (str, bytes) else value[: _MAX_CHARS + 1]))
     if isinstance(value, type):
         return f"<class '{value.__module__}.{value.__qualname__}'>" if value.__module__ != "builtins" else repr(value)
-    if deep < _DEEPEST and (kind is dict or kind in _BRACKETS):
+    if deep < _MAX_DEPTH and (kind is dict or kind in _BRACKETS):
         return _cut(_contents(value, deep + 1))
     return f"<{kind.__name__}>"
 
@@ -50,8 +50,8 @@ def _contents(value: Any, deep: int) -> str:
     if isinstance(value, dict):
         pairs = [
             f"{shown(key, deep=deep)}: {shown(item, deep=deep)}"
-            for place, (key, item) in enumerate(value.items())
-            if place < _MAX_ITEMS
+            for index, (key, item) in enumerate(value.items())
+            if index < _MAX_ITEMS
         ]
         return "{" + ", ".join(pairs) + (", ..." if len(value) > _MAX_ITEMS else "") + "}"
     if isinstance(value, set | frozenset):
@@ -86,7 +86,7 @@ def without_controls(text: str) -> str:
     """
     if text.replace("\n", "").isprintable():  # saves a millisecond at the start, for compiling the pattern
         return text
-    return re.sub(_CONTROL, lambda found: found[0] if len(found[0]) > 1 else f"\\u{ord(found[0]):04x}", text)
+    return re.sub(_CONTROL, lambda match: match[0] if len(match[0]) > 1 else f"\\u{ord(match[0]):04x}", text)
 
 
 def responsible_frame(error: BaseException) -> "FrameSummary | None":
@@ -128,11 +128,11 @@ def describe_exception(error: BaseException) -> str:
     """Return the type and text of an exception, and the responsible line. Paths are left out: they differ between machines."""
     where, text = "", text_of(error)
     if isinstance(error, SyntaxError):  # its message names file and line
-        whole = _in_package(error.filename or "")
-        own = whole.rpartition("/")[2]
-        text = text.replace(f"({own}, line ", f"({whole}, line ")
-    elif place := file_and_line(error):
-        where = f" ({place})"
+        path = _in_package(error.filename or "")
+        file_name = path.rpartition("/")[2]
+        text = text.replace(f"({file_name}, line ", f"({path}, line ")
+    elif location := file_and_line(error):
+        where = f" ({location})"
     return f"{type(error).__name__}{': ' if text else ''}{text}{where}"
 
 
@@ -149,4 +149,4 @@ def _in_package(file: str) -> str:
 
 
 def _cut(text: str) -> str:
-    return text if len(text) <= _LONGEST else text[:_LONGEST] + "..."
+    return text if len(text) <= _MAX_CHARS else text[:_MAX_CHARS] + "..."

@@ -90,7 +90,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     def dials_can_fail(self) -> bool:
         """Whether the dials of any link can fail (ruling N27)."""
         overrides = [*[mesh.overrides for mesh in self.meshes], *[link.overrides for link in self.links]]
-        return self.default_link.dials_can_fail or any(one.over(self.default_link).dials_can_fail for one in overrides)
+        return self.default_link.dials_can_fail or any(
+            override.over(self.default_link).dials_can_fail for override in overrides
+        )
 
     def tick_period_ns(self, peer: PeerDecl) -> int:
         """Return the tick period of one declared peer."""

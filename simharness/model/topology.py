@@ -32,14 +32,14 @@ class _Mesh:
 
     def __init__(self, mesh: MeshDecl, peers: tuple[str, ...], default: LinkPolicy) -> None:
         members = peers if mesh.peers is None else mesh.peers
-        self._place = {peer: place for place, peer in enumerate(members)}
+        self._index = {peer: index for index, peer in enumerate(members)}
         self._size = len(members)
         self._shape = mesh.shape
         self.policy = mesh.overrides.over(default)
 
     def holds(self, source: str, target: str) -> bool:
         """Tell whether the mesh has a link from `source` to `target`."""
-        a, b = self._place.get(source), self._place.get(target)
+        a, b = self._index.get(source), self._index.get(target)
         if a is None or b is None or a == b:
             return False
         match self._shape:
@@ -54,22 +54,22 @@ class _Mesh:
 
     def members(self) -> Iterable[str]:
         """Return the peers of the mesh, in order."""
-        return self._place
+        return self._index
 
     def pairs(self) -> Iterator[tuple[str, str]]:
         """Yield every ordered pair of the mesh, in member order."""
-        members = tuple(self._place)
+        members = tuple(self._index)
         for a, source in enumerate(members):
             match self._shape:
                 case "full":
-                    places: Iterator[int] | list[int] = iter(range(self._size))
+                    indices: Iterator[int] | list[int] = iter(range(self._size))
                 case "star":
-                    places = iter(range(self._size)) if a == 0 else [0]
+                    indices = iter(range(self._size)) if a == 0 else [0]
                 case "chain":
-                    places = [a - 1, a + 1]
+                    indices = [a - 1, a + 1]
                 case "ring":
-                    places = sorted({(a - 1) % self._size, (a + 1) % self._size})
-            for b in places:
+                    indices = sorted({(a - 1) % self._size, (a + 1) % self._size})
+            for b in indices:
                 if 0 <= b < self._size and b != a:
                     yield source, members[b]
 
@@ -113,8 +113,8 @@ class Topology:
                 self._direct[pair] = link.overrides.over(self._mesh_policy(*pair) or scenario.default_link)
 
     def _mesh_policy(self, source: str, target: str) -> LinkPolicy | None:
-        one, other = self._meshes_of.get(source, []), self._meshes_of.get(target, [])
-        for mesh in reversed(one if len(one) < len(other) else other):
+        of_source, of_target = self._meshes_of.get(source, []), self._meshes_of.get(target, [])
+        for mesh in reversed(of_source if len(of_source) < len(of_target) else of_target):
             if mesh.holds(source, target):
                 return mesh.policy
         return None
@@ -127,8 +127,10 @@ class Topology:
         """Return every relay that gives this host pair a route, sorted; the loader refuses more than one (ruling R13)."""
         via = self._via.get((source, target))
         candidates = min(self._into.get(source, ()), self._out_of.get(target, ()), key=len)
-        found = {one for one in candidates if (source, one) in self._relay_legs and (one, target) in self._relay_legs}
-        return sorted(found if via is None else found | {via})
+        relays = {
+            relay for relay in candidates if (source, relay) in self._relay_legs and (relay, target) in self._relay_legs
+        }
+        return sorted(relays if via is None else relays | {via})
 
     def leg(self, source: str, target: str) -> LinkPolicy | None:
         """Return the policy of a leg (host to host, host to relay or relay to host), or None if there is none."""
@@ -158,6 +160,6 @@ class Topology:
             return ((ref.source, route.relay), (route.relay, ref.target))
         return ()
 
-    def mesh_pairs(self, place: int) -> Iterator[tuple[str, str]]:
+    def mesh_pairs(self, index: int) -> Iterator[tuple[str, str]]:
         """Yield every ordered pair of one mesh."""
-        return self._meshes[place].pairs()
+        return self._meshes[index].pairs()

@@ -86,15 +86,15 @@ class Stream:
         """
         a, b = self._a, self._b
         c, d = self._c ^ a, self._d ^ b
-        one = _upper_half(b) if first else 0
+        draw1 = _upper_half(b) if first else 0
         a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
         c, d = c ^ a, (((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)) ^ b
-        two = _upper_half(b)
+        draw2 = _upper_half(b)
         a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
         c, d = c ^ a, (((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)) ^ b
         self._a, self._b, self._c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
         self._d = ((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)
-        return one, two, _upper_half(b) if third else 0
+        return draw1, draw2, _upper_half(b) if third else 0
 
     def below(self, bound: int) -> int:
         """Draw an unbiased integer in [0, bound), 1 <= bound <= 2**32 (Lemire 2019: multiply, reject the short tail)."""

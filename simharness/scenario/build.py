@@ -39,15 +39,8 @@ from simharness.scenario.default_assertions import default_assertions
 from simharness.scenario.error_text import shown, type_word, unknown
 from simharness.scenario.host_ids import Names, PeerIds
 from simharness.scenario.merged_tables import SCALARS, Document
-from simharness.scenario.peer_groups import Groups, ask, find
+from simharness.scenario.peer_groups import Groups, find_kind, validate_peer
 from simharness.scenario.routes import Routes, mesh_size
-from simharness.scenario.rules import (
-    check_change,
-    check_clock,
-    check_instant,
-    check_partition,
-    check_window,
-)
 from simharness.scenario.schema import HEAD, SHRINK, TICK, Complain, Spec, by_reference, read, spec_of, split_overrides
 
 Reconfigure = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
@@ -62,7 +55,7 @@ _TICK_NS: Final = 100_000_000
 _Entry = TypeVar("_Entry", bound=msgspec.Struct)
 
 
-_MUTATIONS: Final[Mapping[str, type[Mutation]]] = {str(of.__struct_config__.tag): of for of in MUTATION_TYPES}
+_MUTATIONS: Final[Mapping[str, type[Mutation]]] = {str(cls.__struct_config__.tag): cls for cls in MUTATION_TYPES}
 
 
 class _Head(NamedTuple):
@@ -90,7 +83,7 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
     peers, peer_kinds = _peers(document, kinds, names, head.tick_ns, reconfigure)
     relays = tuple(_relays(document))
     routes = _routes(document, names, head.link)
-    found = tuple(_mutations(document, names, routes, peer_kinds, head.duration_ns))
+    faults = tuple(_mutations(document, names, routes, peer_kinds, head.duration_ns))
     snapshots = tuple(_snapshots(document, head.duration_ns))
     assertions = tuple(_assertions(document, names, head.duration_ns))
     shrink, _ = _named_table(document, "shrink", SHRINK, {})
@@ -105,8 +98,8 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
         relays=relays,
         meshes=tuple(routes.meshes),
         links=tuple(routes.links),
-        mutations=tuple([one for one in found if not isinstance(one, Triggered)]),
-        triggered=tuple([one for one in found if isinstance(one, Triggered)]),
+        mutations=tuple([fault for fault in faults if not isinstance(fault, Triggered)]),
+        triggered=tuple([fault for fault in faults if isinstance(fault, Triggered)]),
         snapshots=snapshots,
         assertions=(*assertions, *default_assertions(peers, assertions)),
         shrink=ShrinkLimits(**shrink),
@@ -119,10 +112,10 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
 def _check_limits(document: Document) -> None:
     """Refuse documents that are too large, before building anything from them (ruling L18)."""
     before = len(document.problems)
-    for key, most in _LIMITS.items():
+    for key, limit in _LIMITS.items():
         count = len(document.entries(key))
-        if count > most:
-            document.at_entry(key, most, "", f"a scenario has at most {most} {key}; this one has {count}")
+        if count > limit:
+            document.at_entry(key, limit, "", f"a scenario has at most {limit} {key}; this one has {count}")
     count = len(document.entries("links"))
     for index, entry in enumerate(document.entries("meshes")):
         if isinstance(entry, dict):
@@ -142,19 +135,19 @@ def _check_limits(document: Document) -> None:
 def _head(document: Document) -> _Head:
     scalars: dict[str, Any] = {key: document.values[key] for key in SCALARS if key in document.values}
     values, _ = _table(document, "", scalars, HEAD)
-    tick, tick_sound = _named_table(document, "default_tick", TICK, {"period_ns": 0})
+    tick, tick_valid = _named_table(document, "default_tick", TICK, {"period_ns": 0})
     # A file without the table has no reason to know of `occupancy`; one with the table keeps the rule of §5.4.
-    link, link_sound = _named_table(document, "default_link", spec_of(LinkPolicy), {"occupancy": "wire"})
+    link, link_valid = _named_table(document, "default_link", spec_of(LinkPolicy), {"occupancy": "wire"})
     early = "early_terminate_on_all_assertions_resolved"
     if values.get(early) and not document.entries("assertions") and "assertions" not in document.doubtful:
         document.at_leaf(early, "needs at least one assertion to resolve")  # else the run ends at once (ruling L19)
     if not document.entries("peers") and "peers" not in document.doubtful:
         document.at_leaf("peers", "missing; a scenario has at least one peer")
-    return _Head(values, tick["period_ns"] if tick_sound else None, LinkPolicy(**link) if link_sound else None)
+    return _Head(values, tick["period_ns"] if tick_valid else None, LinkPolicy(**link) if link_valid else None)
 
 
 def _named_table(document: Document, key: str, spec: Spec, absent: dict[str, Any]) -> tuple[dict[str, Any], bool]:
-    """Return the values of a top-level table, `absent` if there is none, and whether they are sound."""
+    """Return the values of a top-level table, `absent` if there is none, and whether they are valid."""
     if key in document.values:
         return _table(document, f"{key}.", document.values[key], spec)
     return absent, key not in document.doubtful
@@ -188,13 +181,13 @@ def _peers(
     spec, peer_ids = spec_of(PeerDecl), PeerIds(names.peers)
     peers: list[PeerDecl] = []
     kind_of: dict[str, Kind] = {}
-    found = cache(partial(find, kinds))
+    lookup = cache(partial(find_kind, kinds))
     broken: dict[str, None] = {}
     groups, before = Groups(document), len(document.problems)
     for _, entry, complain in _rows(document, "peers"):
-        values, sound = read(spec, _with_initial_state(entry, found), complain)
+        values, valid = read(spec, _with_initial_state(entry, lookup), complain)
         kind = None
-        if "kind" in values and (kind := found(values["kind"])) is None:
+        if "kind" in values and (kind := lookup(values["kind"])) is None:
             name = values["kind"]
             complain("kind", unknown(f"host kind {shown(name)}", name, kinds.names()))
         elif isinstance(kind, InputError):
@@ -206,7 +199,7 @@ def _peers(
             continue
         kind_of.setdefault(values["id"], kind)
         period_ns = values.get("tick_period_ns_override", _TICK_NS if tick_ns == 0 and kind.ticks else tick_ns)
-        if not sound or period_ns is None or not groups.readable(kind):
+        if not valid or period_ns is None or not groups.readable(kind):
             continue
         own = values.get("kind_config", {})
         config = groups.config(kind, own)
@@ -215,7 +208,7 @@ def _peers(
         facts = PeerFacts(
             id=values["id"], initial_state=values["initial_state"], tick_period_ns=period_ns, peer_ids=peer_ids
         )
-        config, complaints = ask(kind, config, facts)
+        config, complaints = validate_peer(kind, config, facts)
         peers.append(PeerDecl(**{**values, "kind_config": config}))
         groups.add(peers[-1], kind, own, complain)
         for complaint in complaints:
@@ -225,11 +218,11 @@ def _peers(
     return tuple(peers), kind_of
 
 
-def _with_initial_state(entry: dict[str, Any], found: Callable[[str], Kind | InputError | None]) -> dict[str, Any]:
+def _with_initial_state(entry: dict[str, Any], lookup: Callable[[str], Kind | InputError | None]) -> dict[str, Any]:
     """Return a peer's table with the `initial_state` of its kind, if the table has none."""
     if "initial_state" in entry:
         return entry
-    kind = found(entry["kind"]) if type(entry.get("kind")) is str else None
+    kind = lookup(entry["kind"]) if type(entry.get("kind")) is str else None
     return entry | {"initial_state": (kind if isinstance(kind, Kind) else Kind).initial_state}
 
 
@@ -242,8 +235,8 @@ def _missing_tick_ns(peers: tuple[PeerDecl, ...], kind_of: Mapping[str, Kind]) -
 def _relays(document: Document) -> Iterator[RelayDecl]:
     spec = spec_of(RelayDecl)
     for _, entry, complain in _rows(document, "relays"):
-        values, sound = read(spec, entry, complain)
-        if sound:
+        values, valid = read(spec, entry, complain)
+        if valid:
             yield RelayDecl(**values)
 
 
@@ -251,13 +244,13 @@ def _routes(document: Document, names: Names, default_link: LinkPolicy | None) -
     routes = Routes(document, names, default_link)
     spec = spec_of(MeshDecl)
     for index, entry, complain in _rows(document, "meshes"):
-        values, sound = read(spec, entry, complain)
-        if names.check_references(values, complain) and sound:
+        values, valid = read(spec, entry, complain)
+        if names.check_references(values, complain) and valid:
             routes.add_mesh(split_overrides(MeshDecl, values), index)
     spec = spec_of(LinkDecl)
     for index, entry, complain in _rows(document, "links"):
-        values, sound = read(spec, entry, complain)
-        if routes.check_ends(values, index) and sound:
+        values, valid = read(spec, entry, complain)
+        if routes.check_ends(values, index) and valid:
             routes.links.append(split_overrides(LinkDecl, values))
     routes.check_together()
     return routes
@@ -276,13 +269,13 @@ def _type_of(
         complain("kind", "missing; this field is required" if kind is None else _not_text(kind))
         return None
     try:
-        of = find_type(kind)
+        cls = find_type(kind)
     except InputError as error:
         complain("kind", error.problem.rule)
         return None
-    if of is None:
+    if cls is None:
         complain("kind", unknown(f"{what} kind {shown(kind)}", kind, tuple(known())))
-    return of
+    return cls
 
 
 def _after(entry: dict[str, Any], names: Names, complain: Complain) -> tuple[After, bool]:
@@ -298,9 +291,9 @@ def _after(entry: dict[str, Any], names: Names, complain: Complain) -> tuple[Aft
     def complain_after(field: str, rule: str) -> None:
         complain(f"after.{field}", rule)
 
-    values, sound = read(spec_of(After), table, complain_after)
-    sound &= names.check_references(values, complain_after)
-    return (After(**values), True) if sound else (unknown_event, False)
+    values, valid = read(spec_of(After), table, complain_after)
+    valid &= names.check_references(values, complain_after)
+    return (After(**values), True) if valid else (unknown_event, False)
 
 
 def _not_text(value: Any) -> str:
@@ -310,49 +303,49 @@ def _not_text(value: Any) -> str:
 def _mutations(
     document: Document, names: Names, routes: Routes, kind_of: dict[str, Kind], duration_ns: int | None
 ) -> Iterator[Mutation | Triggered]:
-    alike = _by_tag(kind_of)
+    peers_by_kind = _by_tag(kind_of)
     for _, entry, complain in _rows(document, "mutations"):
-        after, sound_after = _after(entry, names, complain) if "after" in entry else (None, True)
+        after, after_valid = _after(entry, names, complain) if "after" in entry else (None, True)
         timed = (
             {**{key: value for key, value in entry.items() if key != "after"}, "at_ns": 0}
             if "after" in entry
             else entry
         )
-        of: type[Mutation] | None = _type_of(timed, complain, "mutation", _MUTATIONS.get, _MUTATIONS.keys)
-        if of is None:
+        cls: type[Mutation] | None = _type_of(timed, complain, "mutation", _MUTATIONS.get, _MUTATIONS.keys)
+        if cls is None:
             continue
-        values, sound = read(spec_of(of), timed, complain)
+        values, valid = read(spec_of(cls), timed, complain)
         del values["kind"]
-        sound, written = sound and sound_after, dict(values)
-        if of in (Partition, OneWayCut):
-            check_partition(values, complain)
+        valid, written = valid and after_valid, dict(values)
+        if cls in (Partition, OneWayCut):
+            _check_partition(values, complain)
         if after is not None:
             named = {peer: kind_of[peer].kind_tag for peer in after.peers or () if peer in kind_of}
-            values = _with_peers(of, values, _sample(values, kind_of, alike) | named, named, complain)
-        check_instant(values, duration_ns, complain)
+            values = _with_peers(cls, values, _sample(values, kind_of, peers_by_kind) | named, named, complain)
+        _check_instant(values, duration_ns, complain)
         declared = names.check_references(values, complain)
-        _check_aim(str(of.__struct_config__.tag), values, kind_of, complain)
-        if of is ClockOffset and after is None:
-            check_clock(values, complain)
-        elif of is RelayCapacityChange and sound:
-            check_change(values, complain)
-        elif of is RelayPeerConnDown and sound and declared:
+        _check_aim(str(cls.__struct_config__.tag), values, kind_of, complain)
+        if cls is ClockOffset and after is None:
+            _check_clock(values, complain)
+        elif cls is RelayCapacityChange and valid:
+            _check_change(values, complain)
+        elif cls is RelayPeerConnDown and valid and declared:
             routes.check_through(values["relay"], values["source"], values["target"], complain)
         elif declared and "links" in values:
             routes.check_named(written["links"], complain)
-        if sound:
-            yield of(**values) if after is None else Triggered(after=after, mutation=of(**written))
+        if valid:
+            yield cls(**values) if after is None else Triggered(after=after, mutation=cls(**written))
 
 
 def _by_tag(kind_of: dict[str, Kind]) -> dict[str, list[str]]:
     """Return the peers of each kind."""
-    alike: dict[str, list[str]] = {}
+    peers_by_kind: dict[str, list[str]] = {}
     for peer, kind in kind_of.items():
-        alike.setdefault(kind.kind_tag, []).append(peer)
-    return alike
+        peers_by_kind.setdefault(kind.kind_tag, []).append(peer)
+    return peers_by_kind
 
 
-def _sample(values: dict[str, Any], kind_of: dict[str, Kind], alike: dict[str, list[str]]) -> dict[str, str]:
+def _sample(values: dict[str, Any], kind_of: dict[str, Kind], peers_by_kind: dict[str, list[str]]) -> dict[str, str]:
     """Return a few peers with their kinds: enough to tell whether a triggered mutation can hit any peer or link.
 
     These are the peers that it names, and three others of each kind: the recorder, and both ends of a link between other peers.
@@ -360,12 +353,12 @@ def _sample(values: dict[str, Any], kind_of: dict[str, Kind], alike: dict[str, l
     listed = [item for value in values.values() if isinstance(value, tuple) for item in value]
     ends = [end for item in listed if isinstance(item, LinkRef) for end in (item.source, item.target)]
     named = dict.fromkeys((values.get("peer"), *ends, *[item for item in listed if isinstance(item, str)]))
-    others = [islice((peer for peer in peers if peer not in named), 3) for peers in alike.values()]
+    others = [islice((peer for peer in peers if peer not in named), 3) for peers in peers_by_kind.values()]
     return {peer: kind_of[peer].kind_tag for peer in chain(*others, named) if peer in kind_of}
 
 
 def _with_peers(
-    of: type[Mutation],
+    cls: type[Mutation],
     values: dict[str, Any],
     kinds: Mapping[str, str],
     recorders: Collection[str],
@@ -376,13 +369,13 @@ def _with_peers(
     They are those of the first peer that can record the event and has a target. Without `recorders`, any peer can.
     """
     try:
-        meant = next(filter(None, (aimed(of(**values), 0, peer, kinds) for peer in recorders or kinds)), ())
+        concrete = next(filter(None, (aimed(cls(**values), 0, peer, kinds) for peer in recorders or kinds)), ())
     except TypeError:  # a field is missing: already reported
         return values
     if not kinds:  # already reported
         return values
-    if meant:
-        return msgspec.structs.asdict(meant[0])
+    if concrete:
+        return msgspec.structs.asdict(concrete[0])
     if not set(values.get("peers_a", ())) & set(values.get("peers_b", ())):  # else already reported
         others = f"{OTHERS} are all other peers, {SAME_KIND} those of its kind"
         complain("", f"hits nothing: {RECORDER} is the peer that records the event, {others}")
@@ -392,7 +385,7 @@ def _with_peers(
 def _check_aim(mutation: str, values: dict[str, Any], kind_of: dict[str, Kind], complain: Complain) -> None:
     """Report a mutation that the kind of its peer does not accept (§6A.3, ruling M1)."""
     fields = {"peer": values["peer"]} if "peer" in values else {}
-    fields |= {f"peers[{place}]": peer for place, peer in enumerate(values.get("peers", ()))}
+    fields |= {f"peers[{index}]": peer for index, peer in enumerate(values.get("peers", ()))}
     for field, peer in fields.items():
         kind = kind_of.get(peer)
         if kind is not None and mutation not in accepted(kind):
@@ -402,35 +395,93 @@ def _check_aim(mutation: str, values: dict[str, Any], kind_of: dict[str, Kind], 
 def _snapshots(document: Document, duration_ns: int | None) -> Iterator[SnapshotDecl]:
     spec = spec_of(SnapshotDecl)
     for _, entry, complain in _rows(document, "snapshots"):
-        values, sound = read(spec, entry, complain)
-        check_instant(values, duration_ns, complain)
-        if sound:
+        values, valid = read(spec, entry, complain)
+        _check_instant(values, duration_ns, complain)
+        if valid:
             yield SnapshotDecl(**values)
 
 
 def _assertions(document: Document, names: Names, duration_ns: int | None) -> Iterator[Assertion]:
     for _, entry, complain in _rows(document, "assertions"):
-        of = _type_of(entry, complain, "assertion", assertion_class, assertion_table)
-        if of is not None and of.__struct_config__.tag is None:  # a reference to a user's code
+        cls = _type_of(entry, complain, "assertion", assertion_class, assertion_table)
+        if cls is not None and cls.__struct_config__.tag is None:  # a reference to a user's code
             from simharness.scenario.named_check import loaded_check  # noqa: PLC0415  # slow to import, and few files name checks
 
             code = loaded_check(entry, complain)
             if code is not None and not isinstance(code, type):
-                yield by_reference(of, entry)
-            of = code if isinstance(code, type) else None
-        if of is None:
+                yield by_reference(cls, entry)
+            cls = code if isinstance(code, type) else None
+        if cls is None:
             continue
         try:
-            spec = spec_of(of)
+            spec = spec_of(cls)
         except TypeError as error:
             complain("kind", f"{error}; a parameter is an int, a str, a bool or a tuple[str, ...]")
             continue
-        values, sound = read(spec, entry, complain)
+        values, valid = read(spec, entry, complain)
         del values["kind"]
-        check_instant(values, duration_ns, complain)
-        check_window(values, duration_ns, complain)
+        _check_instant(values, duration_ns, complain)
+        _check_window(values, duration_ns, complain)
         names.check_references(values, complain)
-        for field, rule in of.mistakes(values, complete=sound):
+        for field, rule in cls.mistakes(values, complete=valid):
             complain(field, rule)
-        if sound:
-            yield of(**values)
+        if valid:
+            yield cls(**values)
+
+
+# --- rules between the fields of one mutation or assertion -------------------------------------------------------------
+
+_CHANGES: Final = ("ingress_capacity_bps", "egress_capacity_bps_per_link", "queue_depth_bytes")
+
+
+def _check_instant(values: dict[str, Any], duration_ns: int | None, complain: Complain) -> None:
+    """Report an `at_ns` after the end of the run."""
+    at_ns = values.get("at_ns")
+    if duration_ns is not None and at_ns is not None and at_ns > duration_ns:
+        complain("at_ns", _late("at_ns", at_ns, duration_ns))
+
+
+def _check_window(values: dict[str, Any], duration_ns: int | None, complain: Complain) -> None:
+    """Report a window or a deadline that is reversed or ends after the run, once for each window."""
+    start, end = values.get("window_start_ns"), values.get("window_end_ns")
+    if start is not None and end is not None and start > end:
+        complain("window_start_ns", f"window_start_ns {start} lies after window_end_ns {end}")
+        return
+    if duration_ns is None:
+        return
+    for field, at_ns in (("window_end_ns", end), ("window_start_ns", start)):
+        if at_ns is not None and at_ns > duration_ns:
+            complain(field, _late(field, at_ns, duration_ns))
+            return
+    within_ns = values.get("within_ns")
+    for field in ("after_ns", "from_ns"):
+        since_ns = values.get(field)
+        if since_ns is not None and within_ns is not None and since_ns + within_ns > duration_ns:
+            complain("within_ns", _late(f"{field} + within_ns", since_ns + within_ns, duration_ns))
+
+
+def _check_partition(values: dict[str, Any], complain: Complain) -> None:
+    """Report a peer on both sides of a partition (ruling N13)."""
+    side = dict.fromkeys(values.get("peers_a", ()))
+    for index, name in enumerate(values.get("peers_b", ())):
+        if name in side:
+            complain(f"peers_b[{index}]", f"peer {shown(name)} is in both groups")
+
+
+def _check_clock(values: dict[str, Any], complain: Complain) -> None:
+    """Report a clock that is set to a time before 0 (ruling M3)."""
+    at_ns, offset_ns = values.get("at_ns"), values.get("offset_ns")
+    if at_ns is not None and offset_ns is not None and at_ns + offset_ns < 0:
+        complain(
+            "offset_ns", f"{offset_ns} sets the clock to a time before 0; at at_ns {at_ns} it is at least {-at_ns}"
+        )
+
+
+def _check_change(values: dict[str, Any], complain: Complain) -> None:
+    """Report a capacity change that changes nothing. The values must be valid."""
+    if not any(name in values for name in _CHANGES):
+        complain("", f"changes nothing; give at least one of {', '.join(_CHANGES)}")
+
+
+def _late(what: str, at_ns: int, duration_ns: int) -> str:
+    return f"{what} {at_ns} lies after duration_ns {duration_ns}"

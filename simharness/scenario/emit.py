@@ -68,10 +68,10 @@ def _as_document(scenario: Scenario) -> dict[str, Any]:
 
 
 @cache
-def _defaults(of: type[msgspec.Struct]) -> dict[str, Any]:
+def _defaults(cls: type[msgspec.Struct]) -> dict[str, Any]:
     return {
         field.encode_name: field.default
-        for field in msgspec.structs.fields(of)
+        for field in msgspec.structs.fields(cls)
         if field.default is not msgspec.NODEFAULT and field.name not in _EXPLICIT
     }
 
@@ -106,14 +106,14 @@ def _sorted(value: Any) -> Any:
 
 
 def _mesh(mesh: MeshDecl) -> dict[str, Any]:
-    own: dict[str, Any] = {} if mesh.peers is None else {"peers": mesh.peers}
+    table: dict[str, Any] = {} if mesh.peers is None else {"peers": mesh.peers}
     if mesh.shape != "full":
-        own["shape"] = mesh.shape
-    return own | mesh.overrides.given()
+        table["shape"] = mesh.shape
+    return table | mesh.overrides.given()
 
 
 def _link(link: LinkDecl) -> dict[str, Any]:
-    own: dict[str, Any] = {"from": link.source, "to": link.target}
+    table: dict[str, Any] = {"from": link.source, "to": link.target}
     if link.via is not None:
-        own["via"] = link.via
-    return own | link.overrides.given()
+        table["via"] = link.via
+    return table | link.overrides.given()

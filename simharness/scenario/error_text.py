@@ -4,15 +4,13 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from simharness.model import safe_repr
+from simharness.model.safe_repr import printable
 
-printable: Final = safe_repr.printable
-
-_LONGEST: Final = 60
-_CLOSE: Final = 0.75
+_MAX_CHARS: Final = 60
+_MIN_SIMILARITY: Final = 0.75
 """The least similarity of a name with a typing error, from 0 to 1."""
 _BARE_KEY: Final = re.compile(r"[A-Za-z0-9_-]{1,60}")
-_HUMP: Final = r"(?<=[a-z0-9])(?=[A-Z])"
+_CAMEL_CASE_BOUNDARY: Final = r"(?<=[a-z0-9])(?=[A-Z])"
 _UNIT: Final = r"_(?:ms|us|s|secs?|seconds|millis|micros)$"
 _TYPE_WORDS: Final = {
     "bool": "a boolean",
@@ -31,7 +29,7 @@ def type_word(value: Any) -> str:
 
 def shown(text: str) -> str:
     """Return a string from the file, quoted, printable and shortened to one line."""
-    return repr(text if len(text) <= _LONGEST else text[:_LONGEST] + "...")
+    return repr(text if len(text) <= _MAX_CHARS else text[:_MAX_CHARS] + "...")
 
 
 def key_shown(key: str) -> str:
@@ -46,9 +44,9 @@ def first_line(text: str) -> str:
 
 def suggestion(name: str, known: Sequence[str]) -> str | None:
     """Return the known name that was probably meant: it differs in unit, case, number or suffix, or by a typing error."""
-    if len(name) > _LONGEST:
+    if len(name) > _MAX_CHARS:
         return None
-    snake = re.sub(_HUMP, "_", name).replace("-", "_").lower()
+    snake = re.sub(_CAMEL_CASE_BOUNDARY, "_", name).replace("-", "_").lower()
     bare = re.sub(_UNIT, "", snake)
     for guess in (snake, f"{bare}_ns", f"{snake}s", snake.removesuffix("s")):
         if guess in known:
@@ -58,7 +56,7 @@ def suggestion(name: str, known: Sequence[str]) -> str | None:
         return longer[0]
     from difflib import get_close_matches  # noqa: PLC0415  # slow to import, and needed only for a wrong name
 
-    return next(iter(get_close_matches(snake, known, n=1, cutoff=_CLOSE)), None)
+    return next(iter(get_close_matches(snake, known, n=1, cutoff=_MIN_SIMILARITY)), None)
 
 
 def unknown(what: str, name: str, known: Sequence[str]) -> str:

@@ -34,13 +34,13 @@ class Names:
         self.complete = not {"peers", "relays"} & document.doubtful.keys()
         """Whether every entry has an id. If not, unknown names are not reported, because they may belong to such an entry."""
         folded: dict[str, tuple[str, int]] = {}
-        for key, into in (("peers", self.peers), ("relays", self.relays)):
+        for key, indices in (("peers", self.peers), ("relays", self.relays)):
             for index, entry in enumerate(document.entries(key)):
                 name = entry.get("id") if isinstance(entry, dict) else None
                 if not isinstance(name, str):
                     self.complete = False
                     continue
-                into.setdefault(name, index)
+                indices.setdefault(name, index)
                 if not is_valid_id(name):
                     document.at_entry(key, index, "id", ID_RULE)
                     continue
@@ -69,28 +69,28 @@ class Names:
 
     def check_references(self, values: dict[str, Any], complain: Complain) -> bool:
         """Check every id that a mutation, an assertion or a mesh names."""
-        sound = True
+        valid = True
         for attr, field in _PEER_NAMES.items():
             if attr in values and values[attr] is not None:
-                sound &= self.check(values[attr], field, complain)
+                valid &= self.check(values[attr], field, complain)
         for attr in _PEER_LISTS:
-            for place, name in enumerate(values.get(attr) or ()):
-                sound &= self.check(name, f"{attr}[{place}]", complain)
+            for index, name in enumerate(values.get(attr) or ()):
+                valid &= self.check(name, f"{attr}[{index}]", complain)
         if "relay" in values:
-            sound &= self.check(values["relay"], "relay", complain, "relay")
-        return sound & self._check_links(values.get("links", ()), complain)
+            valid &= self.check(values["relay"], "relay", complain, "relay")
+        return valid & self._check_links(values.get("links", ()), complain)
 
     def _check_links(self, links: Iterable[LinkRef], complain: Complain) -> bool:
-        sound = True
-        for place, ref in enumerate(links):
-            sound &= self.check_vertex(ref.source, f"links[{place}].from", complain)
-            sound &= self.check_vertex(ref.target, f"links[{place}].to", complain)
-        return sound
+        valid = True
+        for index, ref in enumerate(links):
+            valid &= self.check_vertex(ref.source, f"links[{index}].from", complain)
+            valid &= self.check_vertex(ref.target, f"links[{index}].to", complain)
+        return valid
 
 
 def _complain_twice(document: Document, name: str, first: tuple[str, int], second: tuple[str, int]) -> None:
     earlier = document.entries(first[0])[first[1]]["id"]
-    where = document.place_from(*first, reader=second)
+    where = document.describe_entry(*first, reader=second)
     if earlier == name:
         rule = f"duplicate id {shown(name)}; first declared at {where}"
     else:

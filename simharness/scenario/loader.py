@@ -10,10 +10,18 @@ from simharness.model.host import KindRegistry
 from simharness.model.process import side_effects_limited
 from simharness.model.scenario import Scenario
 from simharness.scenario.build import Reconfigure, build
-from simharness.scenario.extends import FIELD, extends_of, read_chain, relative_to_tree, tree_of
 from simharness.scenario.merged_tables import merge
 from simharness.scenario.peer_groups import tables_in
-from simharness.scenario.toml_file import SourceFile, parse, refuse
+from simharness.scenario.source_files import (
+    EXTENDS,
+    SourceFile,
+    extends_of,
+    parse,
+    read_chain,
+    refuse,
+    relative_to_tree,
+    tree_of,
+)
 
 _MISSING: Final = r"(?:No module named|there is no module) '(?P<package>\w+)"
 
@@ -88,9 +96,9 @@ def loads(
     Raises:
         ScenarioError: With every independent mistake.
     """
-    file = SourceFile(shown=name, real="", content=b"", table=parse(text, name))
+    file = SourceFile(name=name, real="", content=b"", table=parse(text, name))
     if extends_of(file) is not None:
-        raise refuse(name, FIELD, "a scenario that is not a file cannot extend one")
+        raise refuse(name, EXTENDS, "a scenario that is not a file cannot extend one")
     return _validated((file,), kinds, seed, reconfigure)
 
 
@@ -104,7 +112,7 @@ def _validated(
                 document.override("seed", seed, "(option)")
             return build(document, kinds, reconfigure)
     except RecursionError:
-        raise refuse(chain[0].shown, "(root)", "nested too deeply") from None
+        raise refuse(chain[0].name, "(root)", "nested too deeply") from None
 
 
 def _with_module_folder(problem: Problem, file: str) -> Problem:

@@ -10,9 +10,10 @@ from functools import partial
 from typing import Any, Final
 
 from simharness.model.errors import Problem, ScenarioError
-from simharness.scenario.error_text import key_shown, printable, suggestion, type_word, unknown
+from simharness.model.safe_repr import printable
+from simharness.scenario.error_text import key_shown, suggestion, type_word, unknown
 from simharness.scenario.schema import Complain
-from simharness.scenario.toml_file import SourceFile
+from simharness.scenario.source_files import SourceFile
 
 ARRAYS: Final = ("peers", "relays", "meshes", "links", "mutations", "snapshots", "assertions")
 TABLES: Final = ("default_tick", "default_link", "shrink", "base")
@@ -40,21 +41,21 @@ class Document:
 
     def add_file(self, file: SourceFile) -> None:
         """Merge one file over the earlier ones. Call it for the base first, and for the child last."""
-        sound: dict[str, Any] = {}
+        accepted: dict[str, Any] = {}
         for key, value in file.table.items():
             if key not in self._known:
                 self._unknown_key(file, key)
             elif rule := self._wrong_shape(key, value):
-                self.complain(file.shown, key, rule)
+                self.complain(file.name, key, rule)
                 self.doubtful[key] = True
             elif key != "base":
-                sound[key] = value
-        self._merge(self.values, sound, "", file.shown)
+                accepted[key] = value
+        self._merge(self.values, accepted, "", file.name)
 
     def _unknown_key(self, file: SourceFile, key: str) -> None:
-        self.complain(file.shown, key_shown(key), unknown("field", key, self._known))
-        if (meant := suggestion(key, self._known)) is not None:
-            self.doubtful[meant] = True
+        self.complain(file.name, key_shown(key), unknown("field", key, self._known))
+        if (intended := suggestion(key, self._known)) is not None:
+            self.doubtful[intended] = True
 
     def _wrong_shape(self, key: str, value: Any) -> str | None:
         if key in ARRAYS:
@@ -63,23 +64,23 @@ class Document:
             return None if isinstance(value, dict) else f"must be a table, not {type_word(value)}"
         return None
 
-    def _merge(self, into: dict[str, Any], table: dict[str, Any], path: str, file: str) -> None:
+    def _merge(self, merged: dict[str, Any], table: dict[str, Any], path: str, file: str) -> None:
         for key, value in table.items():
             name = f"{path}{key}"
-            old = into.get(key)
+            old = merged.get(key)
             if old is not None and _shape(old) != _shape(value):
-                was = self._leaf_file.get(name, "its base")
-                self.complain(file, name, f"is {type_word(value)} here and {type_word(old)} in {was}")
+                old_file = self._leaf_file.get(name, "its base")
+                self.complain(file, name, f"is {type_word(value)} here and {type_word(old)} in {old_file}")
             elif isinstance(value, dict):
                 self._leaf_file.setdefault(name, file)
-                self._merge(into.setdefault(key, {}), value, f"{name}.", file)
+                self._merge(merged.setdefault(key, {}), value, f"{name}.", file)
             elif isinstance(value, list):
-                entries = into.setdefault(key, [])
+                entries = merged.setdefault(key, [])
                 self._spans.setdefault(name, []).append((len(entries), file))
                 entries.extend(value)
             else:
                 self._leaf_file[name] = file
-                into[key] = value
+                merged[key] = value
 
     def override(self, key: str, value: Any, origin: str) -> None:
         """Replace a top-level scalar with a value from the caller, such as a command-line option."""
@@ -90,21 +91,21 @@ class Document:
 
     def entries(self, key: str) -> list[Any]:
         """Return the merged entries of a top-level array."""
-        found: list[Any] = self.values.get(key, [])
-        return found
+        entries: list[Any] = self.values.get(key, [])
+        return entries
 
-    def place(self, key: str, index: int) -> tuple[str, str]:
+    def locate(self, key: str, index: int) -> tuple[str, str]:
         """Return the file of a merged list entry and its name there, such as `links[2]`."""
         spans = self._spans[key]
         start, file = spans[bisect_right(spans, index, key=lambda span: span[0]) - 1]
         return file, f"{key}[{index - start}]"
 
-    def place_from(self, key: str, index: int, reader: tuple[str, int]) -> str:
+    def describe_entry(self, key: str, index: int, reader: tuple[str, int]) -> str:
         """Return the name of an entry for a message about another entry, with its file if the files differ."""
-        file, name = self.place(key, index)
-        return name if file == self.place(*reader)[0] else f"{name} of {file}"
+        file, name = self.locate(key, index)
+        return name if file == self.locate(*reader)[0] else f"{name} of {file}"
 
-    # --- complaining -----------------------------------------------------------------------------------------------
+    # --- reporting -------------------------------------------------------------------------------------------------
 
     def complain(self, file: str, field: str, rule: str) -> None:
         """Report a mistake at a given file and field."""
@@ -131,20 +132,20 @@ class Document:
         spans = self._spans.get(path)
         if spans and bracket and rest.partition("]")[0].isdecimal():
             number, _, rest = rest.partition("]")
-            file, name = self.place(path, int(number))
+            file, name = self.locate(path, int(number))
             problem = Problem(file, name + rest, printable(rule))
         else:
-            own = (
+            origin = (
                 spans[-1][1]
                 if spans
                 else self._leaf_file.get(path, self._leaf_file.get(path.partition(".")[0], self.entry))
             )
-            problem = Problem(own, field, printable(rule))
+            problem = Problem(origin, field, printable(rule))
         self._add(problem)
 
     def at_entry(self, key: str, index: int, field: str, rule: str) -> None:
         """Report a mistake in a list entry; `field` may be empty for the entry itself."""
-        file, name = self.place(key, index)
+        file, name = self.locate(key, index)
         self.complain(file, f"{name}.{field}" if field else name, rule)
 
     def entry_complaints(self, key: str, index: int) -> Complain:
@@ -163,7 +164,7 @@ class Document:
 
 def merge(chain: Sequence[SourceFile], kind_tables: Sequence[str] = ()) -> Document:
     """Merge a chain of files, which starts with the child. `kind_tables` are the top-level tables that its host kinds read."""
-    document = Document(chain[0].shown, kind_tables)
+    document = Document(chain[0].name, kind_tables)
     for file in reversed(chain):
         document.add_file(file)
     return document

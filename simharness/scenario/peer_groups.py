@@ -12,11 +12,11 @@ from simharness.scenario.error_text import first_line
 from simharness.scenario.kind_config import resolve_config
 from simharness.scenario.merged_tables import ARRAYS, SCALARS, TABLES, Document
 from simharness.scenario.schema import Complain
-from simharness.scenario.toml_file import SourceFile
+from simharness.scenario.source_files import SourceFile
 
 _LEAVES: Final = (str, int, bool)
 _OWN: Final = "kind_config."
-_JOINT: Final = r"[.\[]"
+_SEPARATOR: Final = r"[.\[]"
 
 
 def table_of(kind: Kind) -> str | None:
@@ -28,7 +28,7 @@ def table_of(kind: Kind) -> str | None:
     return name
 
 
-def find(kinds: KindRegistry, name: str) -> Kind | InputError | None:
+def find_kind(kinds: KindRegistry, name: str) -> Kind | InputError | None:
     """Return the kind of that name, None if there is none, or the error if its code cannot be loaded."""
     try:
         return kinds.get(name)
@@ -36,7 +36,7 @@ def find(kinds: KindRegistry, name: str) -> Kind | InputError | None:
         return error
 
 
-def ask(kind: Kind, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
+def validate_peer(kind: Kind, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
     """Return the kind's validation of a peer's configuration. An exception in its code becomes a reported mistake."""
     try:
         answer: object = resolve_config(kind, config, facts)
@@ -48,22 +48,22 @@ def ask(kind: Kind, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         return _failed(
             f"cannot be checked: {kind.kind_tag}'s validate returned {shown(answer)}, not Validated(table, complaints)"
         )
-    odd = None if answer[1] else _no_toml(answer[0])
-    if odd is not None:
+    invalid = None if answer[1] else _not_toml(answer[0])
+    if invalid is not None:
         return _failed(
-            f"cannot be written down: {kind.kind_tag}'s validate put in {odd}, which a scenario file cannot hold"
+            f"cannot be written down: {kind.kind_tag}'s validate put in {invalid}, which a scenario file cannot hold"
         )
     return Validated(*answer)
 
 
-def _no_toml(value: Any) -> str | None:
+def _not_toml(value: Any) -> str | None:
     """Return the part of a resolved `kind_config` that TOML cannot express, or None."""
     if type(value) in _LEAVES:
         return None
     if isinstance(value, dict) and all(type(key) is str for key in value):
-        return next((odd for item in value.values() if (odd := _no_toml(item)) is not None), None)
+        return next((invalid for item in value.values() if (invalid := _not_toml(item)) is not None), None)
     if isinstance(value, list | tuple):
-        return next((odd for item in value if (odd := _no_toml(item)) is not None), None)
+        return next((invalid for item in value if (invalid := _not_toml(item)) is not None), None)
     return shown(value)
 
 
@@ -79,17 +79,17 @@ def tables_in(chain: Sequence[SourceFile], kinds: KindRegistry) -> tuple[str, ..
         for entry in entries if isinstance(entries, list) else ():
             if isinstance(entry, dict) and isinstance(entry.get("kind"), str):
                 names[entry["kind"]] = None
-    found = [find(kinds, name) for name in names]
-    known = [kind for kind in found if kind is not None and not isinstance(kind, InputError)]
+    results = [find_kind(kinds, name) for name in names]
+    known = [kind for kind in results if kind is not None and not isinstance(kind, InputError)]
     return tuple(sorted({table for kind in known if (table := table_of(kind)) is not None}))
 
 
-def under(table: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
+def merge_config(table: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
     """Merge a table under a peer's own `kind_config`: the peer's own values win, including lists."""
     merged = {**table, **own}
     for key in table:
         if isinstance(table[key], dict) and isinstance(merged[key], dict):
-            merged[key] = under(table[key], merged[key])
+            merged[key] = merge_config(table[key], merged[key])
     return merged
 
 
@@ -99,7 +99,7 @@ class Groups:
     def __init__(self, document: Document) -> None:
         self._document = document
         self._members: dict[str, list[tuple[Kind, PeerDecl]]] = {}
-        self._places: dict[str, tuple[Kind, Mapping[str, Any], Complain]] = {}
+        self._sources: dict[str, tuple[Kind, Mapping[str, Any], Complain]] = {}
 
     def readable(self, kind: Kind) -> bool:
         """Tell whether the value under the kind's table name is a table, if the kind has one."""
@@ -107,19 +107,19 @@ class Groups:
 
     def config(self, kind: Kind, own: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the configuration of a peer: its own `kind_config`, merged over its kind's table."""
-        return under(self._document.values.get(table_of(kind) or "", {}), own)
+        return merge_config(self._document.values.get(table_of(kind) or "", {}), own)
 
     def add(self, peer: PeerDecl, kind: Kind, own: Mapping[str, Any], complain: Complain) -> None:
         """Add a peer that its kind has validated, with its own raw `kind_config`."""
         table = table_of(kind)
         self._members.setdefault(f"kind {peer.kind}" if table is None else f"table {table}", []).append((kind, peer))
-        self._places[peer.id] = kind, own, complain
+        self._sources[peer.id] = kind, own, complain
 
     def complain(self, peer_id: str, field: str, rule: str) -> None:
         """Report a mistake where it was made: in the peer's entry, or in the kind's table if the value comes from there."""
-        kind, own, complain = self._places[peer_id]
+        kind, own, complain = self._sources[peer_id]
         field, rule, table = first_line(field), first_line(rule), table_of(kind)
-        if table in self._document.values and field.startswith(_OWN) and not _says(own, field.removeprefix(_OWN)):
+        if table in self._document.values and field.startswith(_OWN) and not _contains(own, field.removeprefix(_OWN)):
             self._document.at_table(f"{table}.{field.removeprefix(_OWN)}", rule)
         else:
             complain(field, rule)
@@ -128,29 +128,29 @@ class Groups:
         """Let the kinds check their rules across peers."""
         disturbed = bool(self._document.entries("mutations"))
         for members in self._members.values():
-            for complaint in _ask_group(members, disturbed=disturbed):
+            for complaint in _validate_group(members, disturbed=disturbed):
                 self.complain(complaint.peer, complaint.field, complaint.rule)
 
 
-def _ask_group(members: Sequence[tuple[Kind, PeerDecl]], *, disturbed: bool) -> Sequence[GroupConfigError]:
+def _validate_group(members: Sequence[tuple[Kind, PeerDecl]], *, disturbed: bool) -> Sequence[GroupConfigError]:
     kind, first = members[0]
     try:
         complaints = kind.validate_group(tuple(peer for _, peer in members), disturbed=disturbed)
         return tuple(GroupConfigError(*complaint) for complaint in complaints)
     except KeyboardInterrupt:
         raise
-    except BaseException as error:  # noqa: BLE001
+    except BaseException as error:  # noqa: BLE001  # as in `validate_peer`
         rule = f"cannot be checked: {kind.kind_tag}'s validate_group failed: {describe_exception(error)}"
         return (GroupConfigError(first.id, "kind_config", rule),)
 
 
-def _says(own: Mapping[str, Any], path: str) -> bool:
+def _contains(own: Mapping[str, Any], path: str) -> bool:
     """Tell whether a `kind_config` itself contains a path such as `data.rows[2]`, or the list of that path."""
-    here: Any = own
-    for part in re.split(_JOINT, path):
-        if not isinstance(here, dict):
+    value: Any = own
+    for part in re.split(_SEPARATOR, path):
+        if not isinstance(value, dict):
             return True
-        if part not in here:
+        if part not in value:
             return False
-        here = here[part]
+        value = value[part]
     return True

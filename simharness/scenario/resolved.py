@@ -74,12 +74,12 @@ def read_assertion(table: dict[str, Any]) -> Assertion:
     """
     kind = table.get("kind")
     try:
-        of = assertion_class(kind) if isinstance(kind, str) else None
+        cls = assertion_class(kind) if isinstance(kind, str) else None
     except InputError as error:
         raise ValueError(f"assertions: {error.problem.rule}") from None
-    if of is None:
+    if cls is None:
         raise ValueError(f"assertions: unknown kind {shown(kind)}; install the package that defines it")
-    assertion = msgspec.convert(table, of) if of.__struct_config__.tag else by_reference(of, table)
+    assertion = msgspec.convert(table, cls) if cls.__struct_config__.tag else by_reference(cls, table)
     if (reason := unwritable(table)) is not None:
         raise ValueError(f"assertions: {reason}")
     return assertion
@@ -91,9 +91,9 @@ def _triggered(table: dict[str, Any]) -> Triggered:
     return Triggered(after=msgspec.convert(table["after"], After), mutation=msgspec.convert(rest, Mutation))
 
 
-def _with_overrides(of: type[MeshDecl | LinkDecl], table: dict[str, Any]) -> Any:
+def _with_overrides(cls: type[MeshDecl | LinkDecl], table: dict[str, Any]) -> Any:
     """Read a link or a mesh, whose table also contains its overrides."""
     names = {"from": "source", "to": "target", "via": "via", "peers": "peers", "shape": "shape"}
     own = {names[key]: value for key, value in table.items() if key in names}
     overrides = {key: value for key, value in table.items() if key not in names}
-    return msgspec.convert(own | {"overrides": msgspec.convert(overrides, LinkOverrides)}, of)
+    return msgspec.convert(own | {"overrides": msgspec.convert(overrides, LinkOverrides)}, cls)

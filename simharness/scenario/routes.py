@@ -34,8 +34,8 @@ class Routes:
         self._default_link = default_link
         self.links: list[LinkDecl] = []
         self.meshes: list[MeshDecl] = []
-        self._link_place: dict[Pair, int] = {}
-        self._blamed: dict[int, bool] = {}
+        self._link_index: dict[Pair, int] = {}
+        self._reported: dict[int, bool] = {}
 
     # --- one entry at a time -----------------------------------------------------------------------------------------
 
@@ -65,12 +65,12 @@ class Routes:
         return self._names.check(via, "via", complain, "relay")
 
     def _check_new(self, source: str, target: str, index: int) -> bool:
-        first = self._link_place.setdefault((source, target), index)
+        first = self._link_index.setdefault((source, target), index)
         if first == index:
             return True
         entries = self._document.entries("links")
         old, new = entries[first].get("via"), entries[index].get("via")
-        where = self._document.place_from("links", first, reader=("links", index))
+        where = self._document.describe_entry("links", first, reader=("links", index))
         if old == new:
             rule = f"duplicate link; {source} -> {target} is declared at {where}"
         elif old is None or new is None:
@@ -89,9 +89,9 @@ class Routes:
                 complain("peers", "a mesh joins at least two peers")
                 return
             seen: dict[str, int] = {}
-            for place, name in enumerate(members):
-                if seen.setdefault(name, place) != place:
-                    complain(f"peers[{place}]", f"duplicate peer {shown(name)}; see peers[{seen[name]}]")
+            for position, name in enumerate(members):
+                if seen.setdefault(name, position) != position:
+                    complain(f"peers[{position}]", f"duplicate peer {shown(name)}; see peers[{seen[name]}]")
         self.meshes.append(mesh)
 
     # --- all together ------------------------------------------------------------------------------------------------
@@ -132,50 +132,54 @@ class Routes:
             if link.via is not None or (legs and link.source in hosts and link.target in hosts):
                 self._check_pair(link)
         if legs:
-            for place in range(len(self.meshes)):
-                self._check_mesh(place)
+            for index in range(len(self.meshes)):
+                self._check_mesh(index)
         self._check_two_relays(legs)
         if self._default_link is not None:
             self._check_leg_policies(self._default_link)
 
     def _relay_legs(self) -> dict[str, list[str]]:
         """Return the relays that each host has a declared leg to."""
-        into: dict[str, list[str]] = {}
+        relays_of: dict[str, list[str]] = {}
         for link in self.links:
             if link.target in self._names.relays:
-                into.setdefault(link.source, []).append(link.target)
-        return into
+                relays_of.setdefault(link.source, []).append(link.target)
+        return relays_of
 
-    def _blame(self, rule: str, *legs: Pair) -> None:
+    def _report(self, rule: str, *legs: Pair) -> None:
         """Report a contradiction at the link that was declared last, and only once for each link."""
-        place = max(self._link_place[leg] for leg in legs if leg in self._link_place)
-        if place not in self._blamed:
-            self._blamed[place] = True
-            self._document.at_entry("links", place, "from", rule)
+        index = max(self._link_index[leg] for leg in legs if leg in self._link_index)
+        if index not in self._reported:
+            self._reported[index] = True
+            self._document.at_entry("links", index, "from", rule)
 
     def _check_pair(self, link: LinkDecl) -> None:
         source, target = pair = link.source, link.target
         topology = self.topology
         if link.via is not None and topology.direct(source, target) is not None:
-            self._blame(_both(source, target, link.via), pair)
+            self._report(_direct_and_relayed(source, target, link.via), pair)
             return
         others = [relay for relay in topology.relays_joining(source, target) if relay != link.via]
         if others:
             relay = others[0]
-            two = _both(source, target, relay) if link.via is None else _two(source, target, link.via, relay)
-            self._blame(two, pair, (source, relay), (relay, target))
+            rule = (
+                _direct_and_relayed(source, target, relay)
+                if link.via is None
+                else _two_relays(source, target, link.via, relay)
+            )
+            self._report(rule, pair, (source, relay), (relay, target))
 
-    def _check_mesh(self, place: int) -> None:
+    def _check_mesh(self, index: int) -> None:
         """Report the first pair of a mesh that declared legs also connect. Pairs with `via` were already checked link by link."""
         topology = self.topology
-        for source, target in topology.mesh_pairs(place):
+        for source, target in topology.mesh_pairs(index):
             for relay in topology.relays_joining(source, target):
                 legs = (source, relay), (relay, target)
-                if all(leg in self._link_place for leg in legs):
-                    self._blame(f"{_both(source, target, relay)} (meshes[{place}])", *legs)
+                if all(leg in self._link_index for leg in legs):
+                    self._report(f"{_direct_and_relayed(source, target, relay)} (meshes[{index}])", *legs)
                     return
 
-    def _check_two_relays(self, into: dict[str, list[str]]) -> None:
+    def _check_two_relays(self, relays_of: dict[str, list[str]]) -> None:
         """Report host pairs that declared legs connect through two relays.
 
         Sources with the same relays share one search. Each source and each target is reported only once. So the cost is linear in
@@ -186,21 +190,21 @@ class Routes:
             if link.source in self._names.relays:
                 out.setdefault(link.source, []).append(link.target)
         groups: dict[tuple[str, ...], list[str]] = {}
-        for source, relays in into.items():
+        for source, relays in relays_of.items():
             if len(relays) > 1:
                 groups.setdefault(tuple(sorted(relays)), []).append(source)
         for key, sources in groups.items():
             reached = _reached_twice(key, out)
             for source in sources:
-                self._blame_two(next(((source, *one) for one in reached if one[0] != source), None))
-            for one in reached:
-                self._blame_two(next(((source, *one) for source in sources if source != one[0]), None))
+                self._report_two_relays(next(((source, *route) for route in reached if route[0] != source), None))
+            for route in reached:
+                self._report_two_relays(next(((source, *route) for source in sources if source != route[0]), None))
 
-    def _blame_two(self, found: tuple[str, str, str, str] | None) -> None:
-        if found is not None:
-            source, target, one, other = found
-            legs = (source, one), (one, target), (source, other), (other, target)
-            self._blame(_two(source, target, one, other), *legs)
+    def _report_two_relays(self, route: tuple[str, str, str, str] | None) -> None:
+        if route is not None:
+            source, target, relay, other = route
+            legs = (source, relay), (relay, target), (source, other), (other, target)
+            self._report(_two_relays(source, target, relay, other), *legs)
 
     def _check_leg_policies(self, default: LinkPolicy) -> None:
         """Report `via` links that give one leg different policies, or another policy than the declared leg (ruling R14)."""
@@ -213,18 +217,18 @@ class Routes:
         for link in self.links:
             if link.via is None:
                 continue
-            place, policy = self._link_place[link.source, link.target], link.overrides.over(default)
-            seen_at, seen = first.setdefault(link.via, (place, policy))
+            index, policy = self._link_index[link.source, link.target], link.overrides.over(default)
+            seen_at, seen = first.setdefault(link.via, (index, policy))
             if seen != policy:
-                self._complain_policy(place, seen_at, link.via, _first_difference(seen, policy))
+                self._complain_policy(index, seen_at, link.via, _differing_field(seen, policy))
             for leg in (link.source, link.via), (link.via, link.target):
                 if leg in declared and declared[leg] != policy:
-                    early, late = sorted((place, self._link_place[leg]))
-                    self._complain_policy(late, early, link.via, _first_difference(declared[leg], policy))
+                    early, late = sorted((index, self._link_index[leg]))
+                    self._complain_policy(late, early, link.via, _differing_field(declared[leg], policy))
 
-    def _complain_policy(self, place: int, other: int, relay: str, field: str) -> None:
-        where = self._document.place_from("links", other, reader=("links", place))
-        self._document.at_entry("links", place, field, f"legs made by via through {relay} must agree with {where}")
+    def _complain_policy(self, index: int, other: int, relay: str, field: str) -> None:
+        where = self._document.describe_entry("links", other, reader=("links", index))
+        self._document.at_entry("links", index, field, f"legs made by via through {relay} must agree with {where}")
 
     # --- mutations ---------------------------------------------------------------------------------------------------
 
@@ -235,10 +239,10 @@ class Routes:
         """
         if not self._complete():
             return
-        for place, ref in enumerate(refs):
+        for index, ref in enumerate(refs):
             is_named = not ref.source.startswith("@") and not ref.target.startswith("@")
             if is_named and not self.topology.legs_named(ref):
-                complain(f"links[{place}]", f"no link or relayed route {ref.source} -> {ref.target}")
+                complain(f"links[{index}]", f"no link or relayed route {ref.source} -> {ref.target}")
 
     def check_through(self, relay: str, source: str, target: str, complain: Complain) -> None:
         """Report a host pair that is not routed through the relay (ruling L14)."""
@@ -246,16 +250,16 @@ class Routes:
             complain("relay", f"{source} -> {target} is not routed through {relay}")
 
 
-def _both(source: str, target: str, relay: str) -> str:
+def _direct_and_relayed(source: str, target: str, relay: str) -> str:
     return f"{source} -> {target} has both a direct link and a relayed route through {relay}"
 
 
-def _two(source: str, target: str, one: str, other: str) -> str:
-    return f"{source} -> {target} is routed through two relays, {one} and {other}"
+def _two_relays(source: str, target: str, relay: str, other: str) -> str:
+    return f"{source} -> {target} is routed through two relays, {relay} and {other}"
 
 
-def _first_difference(one: LinkPolicy, other: LinkPolicy) -> str:
-    return next(name for name in one.__struct_fields__ if getattr(one, name) != getattr(other, name))
+def _differing_field(policy: LinkPolicy, other: LinkPolicy) -> str:
+    return next(name for name in policy.__struct_fields__ if getattr(policy, name) != getattr(other, name))
 
 
 def _reached_twice(relays: tuple[str, ...], out: dict[str, list[str]]) -> list[tuple[str, str, str]]:
@@ -264,7 +268,7 @@ def _reached_twice(relays: tuple[str, ...], out: dict[str, list[str]]) -> list[t
     twice: list[tuple[str, str, str]] = []
     for relay in relays:
         for target in out.get(relay, ()):
-            one = first.setdefault(target, relay)
-            if one != relay:
-                twice.append((target, one, relay))
+            earlier = first.setdefault(target, relay)
+            if earlier != relay:
+                twice.append((target, earlier, relay))
     return twice

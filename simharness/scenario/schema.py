@@ -113,7 +113,7 @@ def _text(value: Any) -> _Mistakes | None:
     return [("", "must not be empty")] if value == "" else _string(value)
 
 
-def array(of: Check, *, may_be_empty: bool = False) -> Check:
+def array(check_item: Check, *, may_be_empty: bool = False) -> Check:
     """Check a list. An empty one is refused by default, because a fault or an assertion without a subject is a mistake."""
 
     def check(value: Any) -> _Mistakes | None:
@@ -121,8 +121,10 @@ def array(of: Check, *, may_be_empty: bool = False) -> Check:
             return [("", f"must be an array, not {type_word(value)}")]
         if not (value or may_be_empty):
             return [("", "must not be empty")]
-        wrong = [(f"[{place}]{suffix}", rule) for place, item in enumerate(value) for suffix, rule in of(item) or ()]
-        return wrong or None
+        mistakes = [
+            (f"[{index}]{suffix}", rule) for index, item in enumerate(value) for suffix, rule in check_item(item) or ()
+        ]
+        return mistakes or None
 
     return check
 
@@ -130,9 +132,9 @@ def array(of: Check, *, may_be_empty: bool = False) -> Check:
 def _link_ref(value: Any) -> _Mistakes | None:
     if type(value) is not dict:
         return [("", f"must be a table {{ from, to }}, not {type_word(value)}")]
-    wrong: list[tuple[str, str]] = []
-    read(spec_of(LinkRef), value, lambda field, rule: wrong.append((f".{field}", rule)))
-    return wrong or None
+    mistakes: list[tuple[str, str]] = []
+    read(spec_of(LinkRef), value, lambda field, rule: mistakes.append((f".{field}", rule)))
+    return mistakes or None
 
 
 def _link_refs(value: Iterable[Any]) -> tuple[LinkRef, ...]:
@@ -197,7 +199,7 @@ SHRINK: Final = Spec(
     {
         "faults": Field(
             "faults",
-            array(choice([str(of.__struct_config__.tag) for of in MUTATION_TYPES], {}), may_be_empty=True),
+            array(choice([str(cls.__struct_config__.tag) for cls in MUTATION_TYPES], {}), may_be_empty=True),
             tuple,
         ),
         "min_peers": Field("min_peers", integer(1, U64_MAX)),
@@ -213,29 +215,29 @@ def read(spec: Spec, table: Mapping[str, Any], complain: Complain) -> tuple[dict
     """
     fields = spec.fields
     values: dict[str, Any] = {}
-    strange: list[str] = []
-    sound = True
+    unknown_keys: list[str] = []
+    valid = True
     for key, value in table.items():
         field = fields.get(key)
         if field is None:
-            strange.append(key)
+            unknown_keys.append(key)
             continue
         mistakes = field.check(value)
         if mistakes is None:
             values[field.attr] = value if field.convert is None else field.convert(value)
             continue
-        sound = False
+        valid = False
         for suffix, rule in mistakes:
             complain(key + suffix, rule)
     missing = [key for key in spec.required if key not in table]
-    if strange or missing:
-        _complain_keys(strange, missing, tuple(fields), complain)
+    if unknown_keys or missing:
+        _complain_keys(unknown_keys, missing, tuple(fields), complain)
         return values, False
-    return values, sound
+    return values, valid
 
 
-def _complain_keys(strange: list[str], missing: list[str], known: tuple[str, ...], complain: Complain) -> None:
-    rules = {key: unknown("field", key, known) for key in strange}
+def _complain_keys(unknown_keys: list[str], missing: list[str], known: tuple[str, ...], complain: Complain) -> None:
+    rules = {key: unknown("field", key, known) for key in unknown_keys}
     for key, rule in rules.items():
         complain(key_shown(key), rule)
     for key in missing:
@@ -243,9 +245,9 @@ def _complain_keys(strange: list[str], missing: list[str], known: tuple[str, ...
             complain(key, "missing; this field is required")
 
 
-def by_reference(of: Callable[..., Assertion], table: Mapping[str, Any]) -> Assertion:
+def by_reference(cls: Callable[..., Assertion], table: Mapping[str, Any]) -> Assertion:
     """Build the assertion of a table whose `kind` is a reference to a user's code. All other keys are its parameters."""
-    return of(kind=table["kind"], parameters={key: value for key, value in table.items() if key != "kind"})
+    return cls(kind=table["kind"], parameters={key: value for key, value in table.items() if key != "kind"})
 
 
 def split_overrides(kind: type[LinkDecl | MeshDecl], values: dict[str, Any]) -> Any:

@@ -66,7 +66,7 @@ def swim_text(peers: int, duration_ns: int, *, snapshots: bool = True) -> str:
     """Return a healthy SWIM mesh, as a rule with a snapshot a second: no impairment at all."""
     config = (
         "probe_interval_ns = 1_000_000_000, probe_timeout_ns = 500_000_000, suspicion_timeout_ns = 3_000_000_000, "
-        "indirect_probes = 2, max_message_bytes = 1400, retransmit_mult = 4"
+        "indirect_ping_fanout = 2, max_message_bytes = 1400, gossip_lambda = 4"
     )
     link = _link(latency_ns=20_000_000, jitter_stddev_ns=0, loss_prob_ppm=0, bandwidth_bps=10_000_000_000_000)
     instants = ", ".join(f"{{ at_ns = {at} }}" for at in range(10**9, duration_ns, 10**9) if snapshots)

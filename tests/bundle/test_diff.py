@@ -20,7 +20,7 @@ def test_first_differing_line_with_context(tmp_path: Path) -> None:
     found = bundle_divergence(left, right, context=2)
     assert found is not None
     lines = [line.decode().rstrip("\n") for line in left.lines()]
-    assert found.place == "events.ndjson:5"
+    assert found.position == "events.ndjson:5"
     assert found.before == tuple(lines[3:5])
     assert found.left == tuple(lines[5:8])
     assert found.right == (lines[5].replace(":5}", ":15}"), lines[6])
@@ -32,7 +32,7 @@ def test_one_side_ends(tmp_path: Path) -> None:
     right = Bundle(write(tmp_path / "b", [event(1, 1), event(2, 2)]))
     found = bundle_divergence(left, right)
     assert isinstance(found, Divergence)
-    assert (found.place, found.left, len(found.right)) == ("events.ndjson:1", (), 1)
+    assert (found.position, found.left, len(found.right)) == ("events.ndjson:1", (), 1)
 
 
 def test_snapshots_and_verdicts_are_compared_too(tmp_path: Path) -> None:
@@ -41,14 +41,14 @@ def test_snapshots_and_verdicts_are_compared_too(tmp_path: Path) -> None:
     right = Bundle(write(tmp_path / "b", [event(1, 1), snapshot(2, 2, x=2), snapshot(3, 3, "c")]))
     found = bundle_divergence(left, right)
     assert found is not None
-    assert found.place == "snapshots/a/0.json:5"
+    assert found.position == "snapshots/a/0.json:5"
     assert (found.left[0], found.right[0]) == ('    "x": 1', '    "x": 2')
     other = Bundle(write(tmp_path / "c", [event(1, 1), snapshot(2, 2, x=1)]))
     found = bundle_divergence(left, other)
     assert found is not None
-    assert (found.place, found.right) == ("snapshots/b/0.json:0", ())
+    assert (found.position, found.right) == ("snapshots/b/0.json:0", ())
     same = Bundle(write(tmp_path / "d", [event(1, 1), snapshot(2, 2, x=1), snapshot(3, 3, "b")]))
     same.put_verdicts(b"[]")
     found = bundle_divergence(left, same)
     assert found is not None
-    assert found.place == "verdicts.json:0"
+    assert found.position == "verdicts.json:0"

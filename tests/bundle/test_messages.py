@@ -5,7 +5,7 @@ from typing import Any
 import orjson
 import pytest
 
-from simharness.bundle.message_lines import _plain
+from simharness.bundle.writer import _plain
 from simharness.registry import Kinds
 from simharness.run import run_to_bundle
 from simharness.scenario.loader import load

@@ -67,7 +67,7 @@ def test_diff_shows_the_bundle_divergence_with_context(simharness: Terminal) -> 
     lines = (simharness.tree()["one/events.ndjson"] or b"").decode().splitlines()
     for context in (1, 3):
         found = simharness("diff", one, two, "--context", str(context), "--json").json["divergence"]
-        number = int(found["place"].removeprefix("events.ndjson:"))
+        number = int(found["position"].removeprefix("events.ndjson:"))
         assert '"number":2' in lines[number]
         assert found["before"] == lines[number - context : number]
         assert found["left"] == lines[number : number + 1 + context]

@@ -93,7 +93,7 @@ def scenario(simharness: Terminal, monkeypatch: pytest.MonkeyPatch, request: pyt
     monkeypatch.syspath_prepend(simharness.directory)
     monkeypatch.delitem(sys.modules, "foreign_x", raising=False)
     install(simharness.directory, monkeypatch, foreign='System(kinds={"foreign": "foreign_x:KIND"})')
-    monkeypatch.setattr(KINDS, "_found", {})  # an earlier test may have loaded a kind of this name
+    monkeypatch.setattr(KINDS, "_by_name", {})  # an earlier test may have loaded a kind of this name
     return simharness.write("x.toml", _PEER, HOLDS)
 
 

@@ -15,7 +15,7 @@ from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.scenario.merged_tables import ARRAYS, merge
 from simharness.scenario.resolved import read_resolved
-from simharness.scenario.toml_file import SourceFile
+from simharness.scenario.source_files import SourceFile
 from tests.scenario.strategies import PEERS, RELAYS, scenarios
 from tests.scenario.support import BASE, KINDS, LINK, TOP, assertion, link, mutation, peer, relay, via
 

@@ -41,7 +41,7 @@ def site(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> Path:
     metadata.joinpath("entry_points.txt").write_text(entries, encoding="utf-8")
     monkeypatch.syspath_prepend(FOREIGN)
     monkeypatch.syspath_prepend(metadata.parent)
-    monkeypatch.setattr(registry.KINDS, "_found", {})
+    monkeypatch.setattr(registry.KINDS, "_by_name", {})
     return metadata.parent
 
 

@@ -127,7 +127,7 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
     probe_interval: int
     probe_timeout: int
     suspicion_timeout: int
-    indirect_probes: int = 3
+    indirect_ping_fanout: int = 3
     dead_reprobe_interval: int = 0
     gossip_lambda: int = 3
     max_piggyback: int = 6
@@ -159,7 +159,7 @@ def config_from(resolved: Mapping[str, Any], tick_period_ns: int) -> SwimConfig:
         probe_interval=resolved["probe_interval_ns"] // tick_period_ns,
         probe_timeout=resolved["probe_timeout_ns"] // tick_period_ns,
         suspicion_timeout=resolved["suspicion_timeout_ns"] // tick_period_ns,
-        indirect_probes=resolved["indirect_ping_fanout"],
+        indirect_ping_fanout=resolved["indirect_ping_fanout"],
         dead_reprobe_interval=resolved["dead_reprobe_interval_ns"] // tick_period_ns,
         gossip_lambda=resolved["gossip_lambda"],
         max_piggyback=resolved["max_piggyback"],

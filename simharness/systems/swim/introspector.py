@@ -156,7 +156,7 @@ def _config_json(config: SwimConfig) -> bytes:
             "probe_interval_ticks": config.probe_interval,
             "probe_timeout_ticks": config.probe_timeout,
             "suspicion_timeout_ticks": config.suspicion_timeout,
-            "indirect_probes_k": config.indirect_probes,
+            "indirect_probes_k": config.indirect_ping_fanout,
             "dead_reprobe_interval_ticks": config.dead_reprobe_interval,
             "gossip_fanout_lambda": config.gossip_lambda,
             "max_piggyback": config.max_piggyback,

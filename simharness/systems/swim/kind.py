@@ -25,7 +25,6 @@ EVENT_KINDS: Final = (
     *("Error", "GossipReceived", "MessageReceived", "MessageSent", "SwimIncarnationBumped", "SwimProbeAcked"),
     *("SwimProbeSent", "SwimProbeTimedOut", "SwimTransition"),
 )
-_ALIASES: Final = {"indirect_probes": "indirect_ping_fanout", "retransmit_mult": "gossip_lambda"}
 _TEXT_RULE: Final = f"must be a non-empty string of at most {MAX_TEXT_BYTES} bytes as JSON text"
 _ORDERED: Final = (
     ("probe_interval_ns", "suspicion_timeout_ns"),
@@ -59,11 +58,7 @@ class SwimTable(msgspec.Struct):
     join_at_ns: _Natural | None = None
     leave_at_ns: _Positive | None = None
     indirect_ping_fanout: _Positive | None = None
-    indirect_probes: _Positive | None = None
-    """Another spelling of `indirect_ping_fanout`."""
     gossip_lambda: _Positive | None = None
-    retransmit_mult: _Positive | None = None
-    """Another spelling of `gossip_lambda`."""
     max_piggyback: _Positive | None = None
     max_message_bytes: _Natural | None = None
     initial_incarnation: Annotated[int, msgspec.Meta(ge=0, le=MAX_INCARNATION)] = 0
@@ -124,14 +119,9 @@ class SwimKind(Kind):
 
 
 def resolve_node(config: Mapping[str, Any], facts: PeerFacts) -> tuple[dict[str, Any], list[Mistake]]:
-    """Return a `SwimTable` with all defaults and without aliases, and its mistakes. Resolving it again changes nothing."""
+    """Return a `SwimTable` with all defaults, and its mistakes. Resolving it again changes nothing."""
     table = _with_defaults(config, facts.tick_period_ns)
-    mistakes = [
-        (alias, f"{field} and {alias} are two spellings of one field; write one")
-        for alias, field in _ALIASES.items()
-        if alias in config and field in config
-    ]
-    mistakes += _duration_mistakes(table, config, facts.tick_period_ns)
+    mistakes = list(_duration_mistakes(table, config, facts.tick_period_ns))
     mistakes += _list_mistakes(config, facts)
     mistakes += [(f"metadata.{key}", _TEXT_RULE) for key, text in table.get("metadata", {}).items() if not fits(text)]
     # With Lifeguard, an update also names its accuser.
@@ -149,7 +139,7 @@ def fits(text: str) -> bool:
 def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
     profile = PROFILES[config["profile"]]
     table: dict[str, Any] = {field: ticks * tick_ns for field, ticks in profile.ticks.items()} | dict(profile.counts)
-    table |= {_ALIASES.get(field, field): value for field, value in config.items()}
+    table |= config
     if interval_ns := table.get("probe_interval_ns"):
         table.setdefault("probe_timeout_ns", max(1, interval_ns // 3 // tick_ns) * tick_ns)
         table.setdefault("dead_reprobe_interval_ns", 5 * interval_ns)

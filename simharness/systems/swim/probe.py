@@ -329,7 +329,7 @@ class ProbeCycle:
         """Return the members that are asked to ping `target`."""
         relays = [peer for peer in self._members.alive_members() if peer != target]
         count = len(relays)
-        return [relays[(self._tick + step) % count] for step in range(min(self._config.indirect_probes, count))]
+        return [relays[(self._tick + step) % count] for step in range(min(self._config.indirect_ping_fanout, count))]
 
     def _fail(self, actions: list[Action]) -> None:
         """End the indirect phase, and suspect the target at the incarnation that was probed."""

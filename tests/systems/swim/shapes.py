@@ -52,7 +52,7 @@ def r1(count: int, seed: int, bugs: list[str]) -> Document:
         tick_ns=tick,
         duration_ns=20 * SECOND,
         link={"latency_ns": 60 * MS, "jitter_stddev_ns": 12 * MS},
-        swim=knobs(tick, 10, 30, 600, indirect_probes=2, max_piggyback=8, max_message_bytes=0, bugs=bugs),
+        swim=knobs(tick, 10, 30, 600, indirect_ping_fanout=2, max_piggyback=8, max_message_bytes=0, bugs=bugs),
         seed=seed,
     )
     told = with_claims(document, [Claim(40 * tick, "p00", "p01", "Suspect", 0)])
@@ -66,7 +66,7 @@ def r2(profile: str, seed: int) -> Document:
     Both profiles have the deployed order of probes: in it all peers dial the same one first, and suspect it alone.
     """
     tick = 50 * MS
-    more = {"indirect_probes": 3, "dead_reprobe_interval_ns": 0, "max_piggyback": 8, "profile": profile}
+    more = {"indirect_ping_fanout": 3, "dead_reprobe_interval_ns": 0, "max_piggyback": 8, "profile": profile}
     more["bugs"] = ["CHANGE_RESTARTS_ROUND"]
     return shape(
         ["orchestrator", "worker_a", "worker_b"],
@@ -97,7 +97,14 @@ def r4(profile: str, seed: int, duration_ns: int = 60 * SECOND) -> Document:
         duration_ns=duration_ns,
         link={"latency_ns": 90 * MS, "jitter_stddev_ns": 75 * MS, "cold_dial_penalty_ns": 200 * MS},
         swim=knobs(
-            tick, 10, 15, 60, indirect_probes=2, dead_reprobe_interval_ns=100 * tick, max_piggyback=8, profile=profile
+            tick,
+            10,
+            15,
+            60,
+            indirect_ping_fanout=2,
+            dead_reprobe_interval_ns=100 * tick,
+            max_piggyback=8,
+            profile=profile,
         ),
         seed=seed,
     )

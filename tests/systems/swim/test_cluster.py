@@ -23,7 +23,7 @@ BASE: dict[str, Any] = {
     "probe_interval": 10,
     "probe_timeout": 5,
     "suspicion_timeout": 30,
-    "indirect_probes": 2,
+    "indirect_ping_fanout": 2,
     "gossip_lambda": 4,
     "max_message_bytes": 1_400,
     "dead_reprobe_interval": 50,
@@ -80,7 +80,7 @@ def forced_suspicion(count: int, seed: int, bugs: frozenset[Bug]) -> int:
     knobs = {
         "probe_timeout": 30,
         "suspicion_timeout": 600,
-        "indirect_probes": 2,
+        "indirect_ping_fanout": 2,
         "max_piggyback": 8,
         "max_message_bytes": 0,
     }
@@ -135,7 +135,7 @@ def wide_area(seed: int) -> Delay:
 
 
 def r4s(seed: int, profile: str) -> Cluster:
-    knobs = {"probe_timeout": 15, "suspicion_timeout": 60, "dead_reprobe_interval": 100, "indirect_probes": 2}
+    knobs = {"probe_timeout": 15, "suspicion_timeout": 60, "dead_reprobe_interval": 100, "indirect_ping_fanout": 2}
     more = {"max_piggyback": 8, "max_message_bytes": 0 if profile == "deployed" else 4_096}
     cluster = Cluster(ORCHESTRATED, wide_area(seed), profile=profile, tick_period_ns=20 * MS, **knobs, **more)
     cluster.run(60 * S)
@@ -204,7 +204,7 @@ def test_a09_the_relay_is_never_target_asker_or_twice_the_same() -> None:
     """Case A09 in a cluster: each failed direct phase of a-b asks exactly `c`, for every k."""
     for fanout in (1, 2, 3):
         cut: Delay = lambda source, target, _: None if {source, target} == {"a", "b"} else 20 * MS  # noqa: E731
-        cluster = Cluster("abc", cut, **{**BASE, "indirect_probes": fanout})
+        cluster = Cluster("abc", cut, **{**BASE, "indirect_ping_fanout": fanout})
         cluster.run(60 * S)
         for host, other in (("a", "b"), ("b", "a")):
             direct = [e for _, _, e in cluster.of(ProbeTimedOut, host) if e.probe_kind == "direct"]

@@ -1,4 +1,4 @@
-"""Configuration: defaults, profiles, aliases, refusals (rulings B5, L15, L17, S3)."""
+"""Configuration: defaults, profiles, refusals (rulings B5, L15, L17, S3)."""
 
 import subprocess
 import sys
@@ -77,7 +77,7 @@ def test_the_deployed_profile_brings_bugs_and_defaults() -> None:
     assert resolved is not None
     config = config_from(resolved, TICK)
     assert (config.probe_interval, config.probe_timeout, config.suspicion_timeout) == (10, 2, 60)
-    assert (config.indirect_probes, config.dead_reprobe_interval) == (2, 100)
+    assert (config.indirect_ping_fanout, config.dead_reprobe_interval) == (2, 100)
     assert (config.max_piggyback, config.max_message_bytes) == (8, 0)
     assert config.bugs == PROFILES["deployed"].bugs | {Bug.UNORDERED_MEMBERS}
     assert resolved["bugs"] == [bug.value for bug in Bug if bug in config.bugs]
@@ -91,8 +91,8 @@ def test_every_field_reaches_the_node() -> None:
         "dead_reprobe_interval_ns": 0,
         "join_at_ns": 5 * TICK,
         "leave_at_ns": 50 * TICK,
-        "indirect_probes": 1,
-        "retransmit_mult": 4,
+        "indirect_ping_fanout": 1,
+        "gossip_lambda": 4,
         "max_piggyback": 2,
         "max_message_bytes": 1_400,
         "names": ["x", "y"],
@@ -103,7 +103,7 @@ def test_every_field_reaches_the_node() -> None:
     assert complaints == []
     assert resolved is not None
     config = config_from(resolved, TICK)
-    assert (config.probe_timeout, config.dead_reprobe_interval, config.indirect_probes) == (4, 0, 1)
+    assert (config.probe_timeout, config.dead_reprobe_interval, config.indirect_ping_fanout) == (4, 0, 1)
     assert (config.gossip_lambda, config.max_piggyback, config.max_message_bytes) == (4, 2, 1_400)
     assert (config.join_at_ns, config.leave_at_ns) == (5 * TICK, 50 * TICK)
     assert (config.names, config.relay_url, config.node_name) == (("x", "y"), "u", "n")
@@ -128,9 +128,7 @@ WRONG: list[tuple[dict[str, Any], str]] = [
     ({"leave_at_ns": 0}, "leave_at_ns"),
     ({"join_at_ns": 5 * TICK, "leave_at_ns": 5 * TICK}, "join_at_ns"),
     ({"indirect_ping_fanout": 0}, "indirect_ping_fanout"),
-    ({"indirect_ping_fanout": 2, "indirect_probes": 2}, "indirect_probes"),
-    ({"gossip_lambda": 2, "retransmit_mult": 2}, "retransmit_mult"),
-    ({"retransmit_mult": False}, "retransmit_mult"),
+    ({"gossip_lambda": False}, "gossip_lambda"),
     ({"max_piggyback": 0}, "max_piggyback"),
     ({"max_message_bytes": 999}, "max_message_bytes"),
     ({"max_message_bytes": -1}, "max_message_bytes"),
@@ -210,7 +208,7 @@ TABLES = st.fixed_dictionaries(
         "probe_timeout_ns": TICKS.map(lambda ticks: ticks * TICK),
         "suspicion_timeout_ns": TICKS.map(lambda ticks: ticks * TICK),
         "dead_reprobe_interval_ns": st.integers(0, 3).map(lambda ticks: ticks * TICK),
-        "indirect_probes": st.integers(1, 5),
+        "indirect_ping_fanout": st.integers(1, 5),
         "gossip_lambda": st.integers(1, 5),
         "max_message_bytes": st.sampled_from([0, 1_000, 2_000]),
         "initial_incarnation": st.integers(0, MAX_INCARNATION),

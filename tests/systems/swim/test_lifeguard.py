@@ -92,14 +92,14 @@ def failing(node: SwimNode, start: int = 0, nacks: int = 0, limit: int = 60) -> 
 @pytest.mark.parametrize(("others", "nacks", "score"), [("bcde", 0, 3), ("bcde", 1, 2), ("bcde", 3, 0), ("b", 0, 1)])
 def test_a_failed_probe_counts_by_the_nacks_that_it_misses(others: str, nacks: int, score: int) -> None:
     """F1: each of the three relays that says nothing counts one; if all speak the target is to blame; without relays it is one."""
-    node = alone(others=others, lifeguard=ON, indirect_probes=3)
+    node = alone(others=others, lifeguard=ON, indirect_ping_fanout=3)
     failing(node, nacks=nacks)
     assert health(node) == score
 
 
 def test_a_nack_that_answers_nothing_is_ignored() -> None:
     """F1: of another probe, of somebody who was not asked, or in the direct phase."""
-    node = alone(others="bcde", lifeguard=ON, indirect_probes=3)
+    node = alone(others="bcde", lifeguard=ON, indirect_ping_fanout=3)
     step, ping = next_ping(node)
     relays = [other for other in (B, C, D, E) if other != ping.to]
     for nack in (
@@ -130,7 +130,7 @@ def test_health_scales_interval_and_timeout() -> None:
     """F1: at score 3 each phase lasts four times as long, and so does the wait for the next probe."""
     plain, _ = failing(alone(others="bcde"))
     assert plain == 10 + 2 * 3
-    node = alone(others="bcde", lifeguard=ON, indirect_probes=3)
+    node = alone(others="bcde", lifeguard=ON, indirect_ping_fanout=3)
     first, earlier = failing(node)
     assert first == plain  # it was well when it began
     assert health(node) == 3
@@ -221,7 +221,7 @@ def test_an_accusation_is_news_once_while_it_is_current_and_few_have_come() -> N
 def test_the_own_suspicion_names_its_accuser_and_waits_for_others() -> None:
     """F2: alone it becomes a death after six timeouts; each confirmation that comes brings that forward, at once."""
     for confirming, lasts in (("", 180), ("d", 105), ("def", 30)):
-        node = alone(others="bcdefgh", lifeguard=ON, indirect_probes=1)
+        node = alone(others="bcdefgh", lifeguard=ON, indirect_ping_fanout=1)
         end, out = failing(node, nacks=1)
         [change] = events(out, Transition)
         peer = next(name for name in "bcdefgh" if node_id(name) == change.peer)

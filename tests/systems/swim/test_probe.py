@@ -72,7 +72,7 @@ def test_phases_take_exactly_one_budget_each() -> None:
 
     Another member answers, so the node is not cut off.
     """
-    node = alone(others="bcde", probe_interval=10, probe_timeout=3, suspicion_timeout=12, indirect_probes=2)
+    node = alone(others="bcde", probe_interval=10, probe_timeout=3, suspicion_timeout=12, indirect_ping_fanout=2)
     now, ping = next_ping(node)
     assert now == 10
     assert sent(run_ticks(node, 2, 10)) == []
@@ -124,10 +124,10 @@ def test_a_node_that_heard_nothing_asks_again(silent_until: int) -> None:
     assert deaths == []
 
 
-@pytest.mark.parametrize("indirect_probes", [1, 2, 3])
-def test_a09_the_only_relay_is_always_asked(indirect_probes: int) -> None:
+@pytest.mark.parametrize("indirect_ping_fanout", [1, 2, 3])
+def test_a09_the_only_relay_is_always_asked(indirect_ping_fanout: int) -> None:
     """Case A09: with three nodes every failed direct phase asks the one eligible relay, once."""
-    node = alone(indirect_probes=indirect_probes, dead_reprobe_interval=0)
+    node = alone(indirect_ping_fanout=indirect_ping_fanout, dead_reprobe_interval=0)
     pings, asked, now = [], [], 0
     for _ in range(100):
         now, ping = next_ping(node, now)

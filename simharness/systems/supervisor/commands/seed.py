@@ -12,9 +12,9 @@ from simharness.cli import formatting
 from simharness.cli.arguments import refuse_with
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.model.errors import InputError, UsageError, choose_bugs
+from simharness.model.safe_repr import printable
 from simharness.model.units import NS_PER_S
 from simharness.registry import Kinds
-from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 from simharness.systems.supervisor.world.batch import BUG_NAMES, Task
 from simharness.systems.supervisor.world.causes import CauseLog

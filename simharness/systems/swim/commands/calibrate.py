@@ -21,10 +21,10 @@ from simharness.cli import arguments, formatting, progress
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.model import canonical_json
 from simharness.model.errors import InputError, UsageError
+from simharness.model.safe_repr import printable
 from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.units import NS_PER_MS
 from simharness.registry import Kinds
-from simharness.scenario.error_text import printable
 from simharness.scenario.loader import load
 from simharness.systems.swim.calibration import corpus, live, report
 from simharness.systems.swim.calibration.compare import JUDGED, Comparison, Verdict

@@ -15,8 +15,7 @@ from typing import Any, Final, NoReturn, Self, TypeVar
 
 import msgspec
 
-from simharness.bundle.files import MAX_FILE_BYTES, read_regular, structured_io
-from simharness.bundle.type_conversion import fault_of
+from simharness.bundle.files import MAX_FILE_BYTES, fault_of, read_regular, structured_io
 from simharness.model import canonical_json
 from simharness.model.errors import InputError
 

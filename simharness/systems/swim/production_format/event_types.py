@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, get_args
 
 import msgspec
 
-from simharness.bundle import type_conversion
+from simharness.bundle import files
 from simharness.model.units import U32_MAX, U63_MAX
 from simharness.systems.swim.ids import ID_BYTES
 
@@ -131,5 +131,5 @@ def _fault(value: Any, form: type[msgspec.Struct]) -> tuple[str, str] | None:
     try:
         msgspec.convert(value, form)
     except msgspec.ValidationError as error:
-        return type_conversion.fault_of(error)
+        return files.fault_of(error)
     return None

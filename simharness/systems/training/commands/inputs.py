@@ -9,11 +9,10 @@ import msgspec
 
 from simharness.bundle.files import read_named, structured_io
 from simharness.model.errors import InputError, Problem, RefusedError, ScenarioError, UsageError
-from simharness.model.safe_repr import text_of
+from simharness.model.safe_repr import printable, text_of
 from simharness.properties.planted_bugs import BugRow
 from simharness.registry import Kinds
 from simharness.scenario.build import Reconfigure
-from simharness.scenario.error_text import printable
 from simharness.scenario.loader import Loaded, load
 from simharness.sweep.row_file import read_rows
 from simharness.systems.training.kind import NO_NUMPY, has_numpy

@@ -14,9 +14,9 @@ from simharness.cli.arguments import add_actions, refuse_with, small_count
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.seed_options import add_seed_options
 from simharness.model.errors import InputError, UsageError, choose_bugs
+from simharness.model.safe_repr import printable
 from simharness.registry import Kinds
 from simharness.run import simulator_version
-from simharness.scenario.error_text import printable
 from simharness.systems.training.commands import sweep
 from simharness.systems.training.commands.inputs import (
     bug_rows,

@@ -32,9 +32,9 @@ SWIM: Final[Mapping[str, Any]] = {
     "probe_interval_ns": SECOND,
     "probe_timeout_ns": 500 * MS,
     "suspicion_timeout_ns": 3 * SECOND,
-    "indirect_probes": 2,
+    "indirect_ping_fanout": 2,
     "max_message_bytes": 1_400,
-    "retransmit_mult": 4,
+    "gossip_lambda": 4,
 }
 """The `kind_config` of every BASE peer."""
 

@@ -54,7 +54,9 @@ def test_a07_no_suspicion_before_both_budgets_are_spent(seed: int) -> None:
 
 def check_rounds(helpers: int, duration_ns: int) -> int:
     """Run A09 for that long and check every indirect round of a and b; return how many there were."""
-    document = lossy(base(3, indirect_probes=helpers, duration_ns=duration_ns, snapshot_every_ns=duration_ns), "a", "b")
+    document = lossy(
+        base(3, indirect_ping_fanout=helpers, duration_ns=duration_ns, snapshot_every_ns=duration_ns), "a", "b"
+    )
     done = run(document, keep={"SwimProbeTimedOut", "MessageSent", "SwimTransition"})
     rounds = 0
     for prober, target in ("ab", "ba"):
@@ -71,7 +73,7 @@ def check_rounds(helpers: int, duration_ns: int) -> int:
 
 @pytest.mark.parametrize("helpers", [1, 2, 3])
 def test_a09_the_only_helper_is_asked_every_time(helpers: int) -> None:
-    """A09: each direct time-out of a-b is followed by exactly one ping-request, to c, whatever `indirect_probes` says."""
+    """A09: each direct time-out of a-b is followed by exactly one ping-request, to c, whatever `indirect_ping_fanout` says."""
     assert check_rounds(helpers, 360 * SECOND) >= 350
 
 

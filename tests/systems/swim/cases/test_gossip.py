@@ -81,7 +81,7 @@ def test_a15_the_longest_id_is_no_reason_for_suspicion() -> None:
 
 def check_news(seed: int, multiplier: int) -> None:
     """Run A17 with one seed and check it."""
-    document = base(4, seed=seed, duration_ns=25 * SECOND, retransmit_mult=multiplier)
+    document = base(4, seed=seed, duration_ns=25 * SECOND, gossip_lambda=multiplier)
     document["mutations"] = [at(10 * SECOND, "peer_kill", peer="d")]
     document["assertions"] = [
         claim("convergence_after", after_ns=10 * SECOND, within_ns=15 * SECOND, peers=["a", "b", "c"])

@@ -7,7 +7,7 @@ import pytest
 
 from simharness.model.errors import Problem, ScenarioError
 from simharness.model.units import U64_MAX
-from simharness.scenario import build, toml_file
+from simharness.scenario import build, source_files
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from tests.scenario.support import BASE, KINDS, TOP, broken, link, mutation, peer
@@ -161,7 +161,7 @@ def test_file_too_large(tmp_path: Path) -> None:
     """L18: a file over 64 MiB is refused by its size; not a byte of it is read (this one is a hole on disk)."""
     path = tmp_path / "x.toml"
     with path.open("wb") as file:
-        file.truncate(toml_file.MAX_FILE_BYTES + 1)
+        file.truncate(source_files.MAX_FILE_BYTES + 1)
     assert refused(path) == [("(io)", "67108865 bytes; a scenario file has at most 67108864")]
 
 
