@@ -95,7 +95,7 @@ def test_eval_says_when_verdicts_change(simharness: Terminal) -> None:
     file.write_bytes(right.replace(b'"Pass"', b'"Fail"'))
     said = simharness("eval", bundle)
     assert said.code == 0
-    assert "the verdicts differ from those that stood in the bundle" in said.out
+    assert "the verdicts differ from the old ones in the bundle" in said.out
     assert file.read_bytes() == right
     file.unlink()
     assert simharness("eval", bundle, "--json").json["changed"] is False

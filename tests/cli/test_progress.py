@@ -32,7 +32,7 @@ def test_a_bar_changes_no_byte(
     expected = _digest(simharness, file)
     terminal = _Tty()
     monkeypatch.setattr("sys.stderr", terminal)
-    monkeypatch.setattr(progress, "_PATIENCE_NS", patience_ns)
+    monkeypatch.setattr(progress, "_BAR_DELAY_NS", patience_ns)
     assert _digest(simharness, file) == expected
     assert ("virtual seconds" in terminal.getvalue()) == (patience_ns < 0)
 

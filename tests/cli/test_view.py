@@ -90,7 +90,7 @@ def test_a_long_run_names_the_command_that_writes_its_page(
     simharness: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The page takes two more runs. `--page` asks for it."""
-    monkeypatch.setattr(run_command, "_MAX_DISPATCHES", 10)
+    monkeypatch.setattr(run_command, "_MAX_PAGE_DISPATCHES", 10)
     simharness.write("x.toml", BREAKS)
     assert "\nview         simharness view x\n" in simharness("run", "x.toml", "--out", "x").out
     assert not Path("x.html").exists()
@@ -264,7 +264,7 @@ def test_a_partial_bundle_says_that_it_is_partial(simharness: Terminal) -> None:
     assert simharness("run", file, "--max-dispatches", "12", "--keep-partial", "--out", "part").code == 4
     said = simharness("view", "part")
     assert said.code == 2
-    assert "this bundle is partial: its run was broken off. `simharness view part/scenario.toml` shows" in said.err
+    assert "this bundle is partial: its run was aborted. `simharness view part/scenario.toml` shows" in said.err
     assert simharness("view", "part/scenario.toml").code == 0
 
 
