@@ -5,10 +5,10 @@ import os
 import pytest
 from hypothesis import settings
 
-from simharness.properties import profiles
+from simharness.properties import session_options
 from simharness.pytest_plugin import plugin, session_state
 
-profiles.register()
+session_options.register_profiles()
 _SAME_EXAMPLES = {"derandomize": True, "database": None} if os.environ.get("CI") else {}
 """A change is judged by what it changes, not by new examples."""
 settings.register_profile("fast", settings.get_profile("sim-dev"), max_examples=30, **_SAME_EXAMPLES)

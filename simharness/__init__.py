@@ -84,21 +84,19 @@ if TYPE_CHECKING:
     from simharness.properties.faults import RESTART as RESTART
     from simharness.properties.faults import WORKER_EXIT as WORKER_EXIT
     from simharness.properties.faults import after_events as after_events
-    from simharness.properties.faults import swarm as swarm
+    from simharness.properties.faults import faults as faults
     from simharness.properties.machine import SimulationMachine as SimulationMachine
-    from simharness.properties.number_strategies import ints as ints
     from simharness.properties.planted_bugs import PlantedBug as PlantedBug
-    from simharness.properties.scenario_strategies import fault_timelines as fault_timelines
-    from simharness.properties.scenario_strategies import scenarios as scenarios
-    from simharness.properties.space_property import SpaceMachine as SpaceMachine
-    from simharness.properties.spaces import Space as Space
-    from simharness.properties.topologies import chains as chains
-    from simharness.properties.topologies import links as links
-    from simharness.properties.topologies import meshes as meshes
-    from simharness.properties.topologies import relayed as relayed
-    from simharness.properties.topologies import relays as relays
-    from simharness.properties.topologies import rings as rings
-    from simharness.properties.topologies import stars as stars
+    from simharness.properties.seeded_examples import scenarios as scenarios
+    from simharness.properties.strategies import chains as chains
+    from simharness.properties.strategies import ints as ints
+    from simharness.properties.strategies import links as links
+    from simharness.properties.strategies import meshes as meshes
+    from simharness.properties.strategies import relayed as relayed
+    from simharness.properties.strategies import relays as relays
+    from simharness.properties.strategies import rings as rings
+    from simharness.properties.strategies import space as space
+    from simharness.properties.strategies import stars as stars
     from simharness.run import Run as Run
     from simharness.run import load as load
     from simharness.run import simulate as simulate

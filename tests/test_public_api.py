@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.properties.faults import Swarm, _SwarmOptions
-from simharness.properties.topologies import _MeshOptions
+from simharness.properties.faults import Faults, _FaultOptions
+from simharness.properties.strategies import _MeshOptions
 
 ROOT = Path(__file__).parent.parent
 
@@ -42,16 +42,16 @@ class Mine(sim.Kind):
 class Wrong(sim.Kind):
     ticks = "no"  # assignment
 
-sim.swarm(sim.RESTART, peers=[JSON], duration_ms=sim.ints(1, 2))
+sim.faults(sim.RESTART, peers=[JSON], duration_ms=sim.ints(1, 2))
 sim.rings({JSON: 2, Mine(): sim.ints(1, 2)}, link=sim.links(latency_ms=3))
 Wrong()  # abstract
 sim.RESTRAT  # attr-defined
-sim.swarm(sim.RESTART, duration=sim.ints(1, 2))  # call-arg
+sim.faults(sim.RESTART, duration=sim.ints(1, 2))  # call-arg
 sim.meshes(JSON, peer=3)  # call-arg
 sim.rings(JSON, peer=3)  # call-arg
 sim.relayed(JSON, tick_ms="3")  # arg-type
 sim.links(latency=3)  # call-arg
-sim.scenarios(sim.meshes(), fault=sim.swarm())  # call-arg
+sim.scenarios(sim.meshes())  # arg-type
 """
 
 
@@ -73,7 +73,7 @@ def test_the_names_of_a_host_load_neither_hypothesis_nor_the_engine() -> None:
 
 def test_typed_options_name_the_arguments_that_they_pass_on() -> None:
     """A new argument that is missing here would be a false alarm of the type checker."""
-    assert ("kinds", "peers", *_SwarmOptions.__annotations__) == Swarm.__struct_fields__
+    assert ("kinds", "peers", *_FaultOptions.__annotations__) == Faults.__struct_fields__
     assert {"kind", "shape", *_MeshOptions.__annotations__} == set(inspect.signature(sim.meshes).parameters)
 
 

@@ -16,7 +16,7 @@ class RaftUnderFaults(sim.SimulationMachine):
     """
 
     scenarios = clusters(LINK)  # three servers and two clients, on links with jitter and reordering
-    faults = sim.swarm(
+    faults = sim.faults(
         sim.LOSS_BURST,
         sim.RESTART,
         sim.PEER_PAUSE,
@@ -33,7 +33,7 @@ class RaftUnderFaults(sim.SimulationMachine):
     step_ms = sim.ints(50, 1_000, step=50)
     max_duration_ms = 10_000
     quiet_ms = 4_000
-    budget = 400
+    max_examples = 400
 
 
 TestRaftUnderFaults = RaftUnderFaults.TestCase

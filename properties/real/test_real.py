@@ -19,10 +19,10 @@ from simharness import (
     EventCount,
     SimulationMachine,
     after_events,
+    faults,
     ints,
     links,
     meshes,
-    swarm,
 )
 from simharness.model.scenario import Scenario
 
@@ -43,7 +43,7 @@ class PysyncobjKeepsEntries(SimulationMachine):
     """PySyncObj: all members apply the same entries in the same order, whatever restarts, pauses or is cut off."""
 
     scenarios = programs("ledger", "1", link=_SLOW_LINKS)
-    faults = swarm(PARTITION, HEAL, PEER_PAUSE, RESTART, after_events("Acknowledged"))
+    faults = faults(PARTITION, HEAL, PEER_PAUSE, RESTART, after_events("Acknowledged"))
     assertions = (one_entry_per_place,)
     max_duration_ms = 8_000
 
@@ -64,7 +64,7 @@ class KademliaFindsItsNetwork(SimulationMachine):
     """kademlia: a node can publish again within 40 s of the last fault."""
 
     scenarios = programs("directory")
-    faults = swarm(PARTITION, HEAL, PEER_PAUSE)
+    faults = faults(PARTITION, HEAL, PEER_PAUSE)
     assertions = (EventCount(event_kind="Stranded", max=0),)
     max_duration_ms = 15_000
     quiet_ms = 60_000
@@ -74,7 +74,7 @@ class KademliaSetDoesNotRaise(SimulationMachine):
     """kademlia: `set` returns whether it has stored the value, under all network faults."""
 
     scenarios = programs("directory")
-    faults = swarm(PARTITION, HEAL, PEER_PAUSE)
+    faults = faults(PARTITION, HEAL, PEER_PAUSE)
     assertions = (EventCount(event_kind="SetRaised", max=0),)
     quiet_ms = 10_000
 
@@ -83,7 +83,7 @@ class AmqttDeliversQos1(SimulationMachine):
     """amqtt: a subscriber with a lasting session misses no message of QoS 1 when connections break."""
 
     scenarios = programs("news")
-    faults = swarm(PARTITION, HEAL, LATENCY_SPIKE)
+    faults = faults(PARTITION, HEAL, LATENCY_SPIKE)
     assertions = (EventCount(event_kind="MessageLost", max=0),)
     quiet_ms = 10_000
 
@@ -92,7 +92,7 @@ class RedisLockIsExclusive(SimulationMachine):
     """redis-py: no other client changes the register while one holds the lock."""
 
     scenarios = programs("locking")
-    faults = swarm(PARTITION, HEAL, PEER_PAUSE)
+    faults = faults(PARTITION, HEAL, PEER_PAUSE)
     assertions = (EventCount(event_kind="LostUpdate", max=0),)
 
 
@@ -100,7 +100,7 @@ class RaftosNumbersAreUnique(SimulationMachine):
     """raftos: a cluster of four members hands out each number once."""
 
     scenarios = programs("tickets", peers=4)
-    faults = swarm(PARTITION, HEAL, PEER_PAUSE, LATENCY_SPIKE)
+    faults = faults(PARTITION, HEAL, PEER_PAUSE, LATENCY_SPIKE)
     assertions = (each_number_once,)
 
 
@@ -108,18 +108,18 @@ class AiohttpAnswersTheRequest(SimulationMachine):
     """aiohttp: an answer belongs to its request, also after timeouts and on reused connections."""
 
     scenarios = programs("counting")
-    faults = swarm(PARTITION, HEAL, PEER_KILL, PEER_RESURRECT, PEER_PAUSE, PROCESS_EXIT, LATENCY_SPIKE)
+    faults = faults(PARTITION, HEAL, PEER_KILL, PEER_RESURRECT, PEER_PAUSE, PROCESS_EXIT, LATENCY_SPIKE)
     assertions = (EventCount(event_kind="WrongAnswer", max=0),)
-    budget = 20
+    max_examples = 20
 
 
 class WebsocketsKeepOrder(SimulationMachine):
     """websockets: what one client sends reaches another in order and once, across reconnects."""
 
     scenarios = programs("chat")
-    faults = swarm(PARTITION, HEAL, PEER_PAUSE, LATENCY_SPIKE)
+    faults = faults(PARTITION, HEAL, PEER_PAUSE, LATENCY_SPIKE)
     assertions = (EventCount(event_kind="OutOfOrder", max=0),)
-    budget = 20
+    max_examples = 20
 
 
 TestPysyncobjKeepsEntries = PysyncobjKeepsEntries.TestCase

@@ -13,7 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 from simharness.model.units import NS_PER_S
 from simharness.properties import session_options
-from simharness.properties.profiles import ANY_SPEED
+from simharness.properties.session_options import ANY_SPEED
 from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.world import settling_phase
 from simharness.systems.supervisor.world.invariants import Violation

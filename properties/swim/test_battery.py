@@ -15,9 +15,8 @@ from simharness.model.mutations import Heal, LossBurst, Mutation, Partition, Rel
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides
 from simharness.properties import session_options
-from simharness.properties.number_strategies import seeds
 from simharness.properties.session_options import Options
-from simharness.properties.spaces import Numbers
+from simharness.properties.strategies import Numbers, seeds
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit
@@ -84,28 +83,25 @@ def _calm_outside_the_cut(facts: Facts) -> Iterator[Assertion]:
     yield ConvergenceAfter(after_ns=last_ns, within_ns=20_000 * NS_PER_MS, peers=facts.peers("swim"))
 
 
-class RelayConnDrop(sim.SpaceMachine):
+class RelayConnDrop(sim.SimulationMachine):
     """When a connection through the relay fails and returns, no peer flaps or dies, however long it was down.
 
     Battery, family A: the fault hits one ordered pair or both directions, for 100 ms to 30 s, alone or at the instant in which a
     partition heals. An indirect probe always remains possible, so no peer even changes state.
     """
 
-    space = sim.Space(
-        name="relay_conn_drop",
-        numbers={
-            "peers": (3,),
-            "latency_ms": (60,),
-            "jitter_ms": (15,),
-            "cut_ms": range(1_000, 30_001, 250),
-            "length_ms": (100, 500, 1_000, 5_000, 10_000, 30_000),
-            "direction": (0, 1, 2),
-            "in_heal": (0, 1),
-        },
-        build=_cut_off,
-        assertions=(Template(_calm_outside_the_cut), sim.EventCount(event_kind="SwimTransition", max=0)),
+    scenarios = sim.space(
+        _cut_off,
+        peers=(3,),
+        latency_ms=(60,),
+        jitter_ms=(15,),
+        cut_ms=range(1_000, 30_001, 250),
+        length_ms=(100, 500, 1_000, 5_000, 10_000, 30_000),
+        direction=(0, 1, 2),
+        in_heal=(0, 1),
     )
-    budget = 30
+    assertions = (Template(_calm_outside_the_cut), sim.EventCount(event_kind="SwimTransition", max=0))
+    max_examples = 30
 
 
 # --- battery D ----------------------------------------------------------------------------------------------------------
@@ -133,7 +129,7 @@ def _flaky(numbers: Numbers) -> sim.Scenario:
     return behind(OWN_RELAY, cluster)
 
 
-class AsymmetricLoss(sim.SpaceMachine):
+class AsymmetricLoss(sim.SimulationMachine):
     """If one host has a lossy uplink, only its own messages are lost, and only its own probes time out.
 
     Battery, family D: the leg from one host to the relay loses between 8 % for three minutes and 40 % for 36 seconds. With two
@@ -141,23 +137,16 @@ class AsymmetricLoss(sim.SpaceMachine):
     other hosts are never lost.
     """
 
-    space = sim.Space(
-        name="asymmetric_loss",
-        numbers={
-            "peers": (3, 4),
-            "latency_ms": range(20, 61, 20),
-            "jitter_ms": (0, 15),
-            "prob_ppm": range(80_000, 400_001, 40_000),
-        },
-        build=_flaky,
-        assertions=(
-            sim.EventCount(event_kind="DropOnSend", peer="c", min=1),
-            sim.EventCount(event_kind="DropOnSend", peer="a", max=0),
-            sim.EventCount(event_kind="DropOnSend", peer="b", max=0),
-            sim.EventCount(event_kind="SwimProbeTimedOut", peer="c", min=1),
-        ),
+    scenarios = sim.space(
+        _flaky, peers=(3, 4), latency_ms=range(20, 61, 20), jitter_ms=(0, 15), prob_ppm=range(80_000, 400_001, 40_000)
     )
-    budget = 20
+    assertions = (
+        sim.EventCount(event_kind="DropOnSend", peer="c", min=1),
+        sim.EventCount(event_kind="DropOnSend", peer="a", max=0),
+        sim.EventCount(event_kind="DropOnSend", peer="b", max=0),
+        sim.EventCount(event_kind="SwimProbeTimedOut", peer="c", min=1),
+    )
+    max_examples = 20
 
 
 TestRelayConnDrop = RelayConnDrop.TestCase

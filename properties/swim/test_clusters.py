@@ -6,7 +6,7 @@ import simharness as sim
 from simharness.checks.templates import Facts, Template
 from simharness.model.assertions import Assertion
 from simharness.model.units import NS_PER_MS
-from simharness.properties.spaces import Numbers
+from simharness.properties.strategies import Numbers
 from simharness.systems.swim.assertions import ConvergenceAfter, NoDeadWhenProbesOk, NoFlapWhileProbesOk
 from simharness.systems.swim.strategies import swim_cluster, swim_meshes
 
@@ -34,25 +34,22 @@ def _everybody_in(facts: Facts) -> Iterator[Assertion]:
     yield ConvergenceAfter(after_ns=_JOINED_MS * NS_PER_MS, within_ns=within_ns, peers=facts.peers("swim"))
 
 
-class Convergence(sim.SpaceMachine):
+class Convergence(sim.SimulationMachine):
     """Nodes that know only one seed node, and join at different times under loss, eventually all hold each other Alive.
 
     One snapshot within fifteen seconds must show agreement. Not every snapshot can, because loss may cause a suspicion at any time.
     A lost JoinRequest is repeated after ten intervals. Members that are missing in the seed's answer become known by gossip.
     """
 
-    space = sim.Space(
-        name="convergence",
-        numbers={
-            "peers": range(2, 8),
-            "latency_ms": range(5, 101, 5),
-            "loss_ppm": range(0, 20_001, 5_000),
-            "spread_ms": range(0, 501, 50),
-        },
-        build=_joining,
-        assertions=(Template(_everybody_in),),
+    scenarios = sim.space(
+        _joining,
+        peers=range(2, 8),
+        latency_ms=range(5, 101, 5),
+        loss_ppm=range(0, 20_001, 5_000),
+        spread_ms=range(0, 501, 50),
     )
-    budget = 30
+    assertions = (Template(_everybody_in),)
+    max_examples = 30
 
 
 MAX_BYTES = 4_096
@@ -69,7 +66,7 @@ def _talkative(numbers: Numbers) -> sim.Scenario:
     return swim_cluster(numbers, duration_ms=8_000, timeout_ms=200, own=own)
 
 
-class MessageSize(sim.SpaceMachine):
+class MessageSize(sim.SimulationMachine):
     """No message is longer than 4,096 bytes, however many names and however much metadata the members have.
 
     Loss causes suspicions, so the gossip queues are never empty. Exists for COMBINED_PIGGYBACK: with this bug every message
@@ -77,21 +74,18 @@ class MessageSize(sim.SpaceMachine):
     the relay.
     """
 
-    space = sim.Space(
-        name="message_size",
-        numbers={
-            "peers": range(3, 8),
-            "latency_ms": range(20, 151, 10),
-            "loss_ppm": range(0, 100_001, 10_000),
-            "names": range(1, 9),
-        },
-        build=_talkative,
-        assertions=(
-            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
-            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
-        ),
+    scenarios = sim.space(
+        _talkative,
+        peers=range(3, 8),
+        latency_ms=range(20, 151, 10),
+        loss_ppm=range(0, 100_001, 10_000),
+        names=range(1, 9),
     )
-    budget = 30
+    assertions = (
+        sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
+        sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
+    )
+    max_examples = 30
 
 
 class MeshUnderFaults(sim.SimulationMachine):
@@ -104,7 +98,7 @@ class MeshUnderFaults(sim.SimulationMachine):
     """
 
     scenarios = swim_meshes(peers=sim.ints(3, 6), latency_ms=sim.ints(10, 150), loss_ppm=sim.ints(0, 30_000))
-    faults = sim.swarm(
+    faults = sim.faults(
         sim.PARTITION, sim.HEAL, sim.LOSS_BURST, sim.LATENCY_SPIKE, sim.PEER_KILL, sim.PEER_RESURRECT, events=None
     )
     assertions = (
@@ -114,7 +108,7 @@ class MeshUnderFaults(sim.SimulationMachine):
     quiet_ms = 20_000
     max_duration_ms = 10_000
     max_steps = 15
-    budget = 60
+    max_examples = 60
 
 
 class MeshUnderShortFaults(sim.SimulationMachine):
@@ -126,7 +120,7 @@ class MeshUnderShortFaults(sim.SimulationMachine):
     scenarios = swim_meshes(
         peers=sim.ints(3, 6), latency_ms=sim.ints(10, 100), loss_ppm=sim.ints(0, 20_000), suspicion_timeout_ms=5_000
     )
-    faults = sim.swarm(
+    faults = sim.faults(
         sim.LOSS_BURST, sim.LATENCY_SPIKE, duration_ms=sim.ints(100, 1_500), factor_x100=sim.ints(150, 600), events=None
     )
     assertions = (
@@ -136,7 +130,7 @@ class MeshUnderShortFaults(sim.SimulationMachine):
     quiet_ms = 6_000
     max_duration_ms = 8_000
     max_steps = 15
-    budget = 60
+    max_examples = 60
 
 
 TestConvergence = Convergence.TestCase

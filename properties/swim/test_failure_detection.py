@@ -9,8 +9,7 @@ from simharness.checks.templates import Facts, Template
 from simharness.model.assertions import Assertion
 from simharness.model.mutations import PeerKill
 from simharness.model.units import NS_PER_MS
-from simharness.properties.spaces import Numbers
-from simharness.properties.topologies import peer_ids
+from simharness.properties.strategies import Numbers, peer_ids
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.systems.swim.assertions import PeerDetectedDeadWithin as Detected
@@ -42,27 +41,24 @@ def _killed(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class KillDetect(sim.SpaceMachine):
+class KillDetect(sim.SimulationMachine):
     """Every other peer holds a killed peer Dead after at most N probe rounds and twice the suspicion timeout.
 
     The space has three to eight peers, up to 10 % loss, and round trips below the probe timeout. An observer probes the peer once
     more before it declares it Dead. Exists for DEAD_WITHOUT_ASKING.
     """
 
-    space = sim.Space(
-        name="kill_detect",
-        numbers={
-            "peers": range(3, 9),
-            "latency_ms": range(5, 101, 5),
-            "jitter_ms": range(0, 21, 5),
-            "loss_ppm": range(0, 100_001, 10_000),
-            "kill_ms": range(500, 5_001, 50),
-            "victim": range(8),
-        },
-        build=_killed,
-        assertions=(Template(_detected), asked_before_dead),
+    scenarios = sim.space(
+        _killed,
+        peers=range(3, 9),
+        latency_ms=range(5, 101, 5),
+        jitter_ms=range(0, 21, 5),
+        loss_ppm=range(0, 100_001, 10_000),
+        kill_ms=range(500, 5_001, 50),
+        victim=range(8),
     )
-    budget = 30
+    assertions = (Template(_detected), asked_before_dead)
+    max_examples = 30
 
 
 def known_everywhere_ms(peers: int, interval_ms: int, timeout_ms: int, suspicion_ms: int) -> int:
@@ -89,25 +85,22 @@ def _noticed(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class DetectionTime(sim.SpaceMachine):
+class DetectionTime(sim.SimulationMachine):
     """All members hold a dead peer Dead within a time that grows only with the logarithm of their number.
 
     SWIM's paper (Das, Gupta, Motivala 2002) expects the first failed probe after e/(e-1) periods, because targets are random. Here
     members that start together probe different targets, so it comes in the first period. `known_everywhere_ms` is the bound.
     """
 
-    space = sim.Space(
-        name="detection_time",
-        numbers={
-            "peers": (*range(3, 13), 30, 60, 100),
-            "latency_ms": range(5, 81, 5),
-            "kill_ms": range(500, 6_001, 50),
-            "victim": range(100),
-        },
-        build=_noticed,
-        assertions=(Template(_detected),),
+    scenarios = sim.space(
+        _noticed,
+        peers=(*range(3, 13), 30, 60, 100),
+        latency_ms=range(5, 81, 5),
+        kill_ms=range(500, 6_001, 50),
+        victim=range(100),
     )
-    budget = 30
+    assertions = (Template(_detected),)
+    max_examples = 30
 
 
 TestKillDetect = KillDetect.TestCase
@@ -135,9 +128,7 @@ def periods_to_first_detection(scenario: sim.Scenario) -> int:
 def test_a_death_is_noticed_in_the_first_period(peers: int) -> None:
     """In each period every member is probed by another. Random targets, as in SWIM's paper, need 1.58 periods on average."""
     found = [
-        periods_to_first_detection(
-            DetectionTime.space.base({"peers": peers, "latency_ms": 20, "kill_ms": kill_ms, "victim": victim}, 0)
-        )
+        periods_to_first_detection(_noticed({"peers": peers, "latency_ms": 20, "kill_ms": kill_ms, "victim": victim}))
         for victim in range(3)
         for kill_ms in range(2_000, 3_000, 230)
     ]

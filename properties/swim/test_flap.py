@@ -7,7 +7,7 @@ from simharness.systems.swim.assertions import NoFlapWhileProbesOk, SelfIncarnat
 from simharness.systems.swim.strategies import swim_cluster
 
 
-class GossipFlap(sim.SpaceMachine):
+class GossipFlap(sim.SimulationMachine):
     """No peer flaps while probes succeed both ways, and no incarnation number exceeds 35 in 20 seconds.
 
     Four to six peers have links of 120 to 150 ms, with a direct timeout of 200 ms. This is below the round trip, and the whole
@@ -20,38 +20,32 @@ class GossipFlap(sim.SpaceMachine):
     HEARSAY_OVER_EVIDENCE (the flap).
     """
 
-    space = sim.Space(
-        name="gossip_flap",
-        numbers={
-            "peers": range(4, 7),
-            "latency_ms": range(120, 151),
-            "jitter_ms": range(15, 41),
-            "loss_ppm": range(5_000, 30_001, 500),
-        },
-        build=partial(swim_cluster, duration_ms=20_000, cold_dial_ms=200, timeout_ms=200),
-        assertions=(NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=35)),
+    scenarios = sim.space(
+        partial(swim_cluster, duration_ms=20_000, cold_dial_ms=200, timeout_ms=200),
+        peers=range(4, 7),
+        latency_ms=range(120, 151),
+        jitter_ms=range(15, 41),
+        loss_ppm=range(5_000, 30_001, 500),
     )
-    budget = 45
+    assertions = (NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=35))
+    max_examples = 45
 
 
-class GossipFlapHealthy(sim.SpaceMachine):
+class GossipFlapHealthy(sim.SimulationMachine):
     """With a probe budget well above the round trip, the same cluster has no flap, and loss causes at most two new incarnations.
 
     This control shows that the flap comes from the probe budget and not from the harness.
     """
 
-    space = sim.Space(
-        name="gossip_flap_healthy",
-        numbers={
-            "peers": (3, 5, 8),
-            "latency_ms": range(20, 61),
-            "jitter_ms": range(15, 41),
-            "loss_ppm": range(5_000, 30_001, 500),
-        },
-        build=partial(swim_cluster, duration_ms=20_000, cold_dial_ms=200, timeout_ms=600),
-        assertions=(NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=2)),
+    scenarios = sim.space(
+        partial(swim_cluster, duration_ms=20_000, cold_dial_ms=200, timeout_ms=600),
+        peers=(3, 5, 8),
+        latency_ms=range(20, 61),
+        jitter_ms=range(15, 41),
+        loss_ppm=range(5_000, 30_001, 500),
     )
-    budget = 30
+    assertions = (NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=2))
+    max_examples = 30
 
 
 TestGossipFlap = GossipFlap.TestCase

@@ -8,8 +8,7 @@ from simharness.checks.templates import Facts, Template
 from simharness.model.assertions import Assertion
 from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect, Restart
 from simharness.model.units import NS_PER_MS
-from simharness.properties.spaces import Numbers
-from simharness.properties.topologies import peer_ids
+from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     NameResolvesWithin,
@@ -76,25 +75,22 @@ def _found_dead(facts: Facts) -> Iterator[Assertion]:
     yield PeerDetectedDeadWithin(peer=facts.peers("swim")[0], after_ns=after_ns, within_ns=facts.end_ns - after_ns)
 
 
-class DeathDuringPauses(sim.SpaceMachine):
+class DeathDuringPauses(sim.SimulationMachine):
     """All observers detect a death, even if they are paused many times.
 
     A pause delays detection only by its own length, because a suspicion timeout continues after it and does not restart. Exists for
     PAUSE_RESTARTS_SUSPICIONS.
     """
 
-    space = sim.Space(
-        name="death_during_pauses",
-        numbers={
-            "peers": range(3, 6),
-            "latency_ms": range(5, 61, 5),
-            "pause_ms": range(150, 1_001, 50),
-            "run_ms": range(400, 3_001, 100),
-        },
-        build=_paused,
-        assertions=(Template(_found_dead),),
+    scenarios = sim.space(
+        _paused,
+        peers=range(3, 6),
+        latency_ms=range(5, 61, 5),
+        pause_ms=range(150, 1_001, 50),
+        run_ms=range(400, 3_001, 100),
     )
-    budget = 20
+    assertions = (Template(_found_dead),)
+    max_examples = 20
 
 
 _SHORT_SUSPICION_MS: Final = 600
@@ -118,25 +114,22 @@ def _churning(numbers: Numbers) -> sim.Scenario:
     return _cluster(numbers, duration_ms, script, _SHORT_SUSPICION_MS)
 
 
-class DeathDuringRestarts(sim.SpaceMachine):
+class DeathDuringRestarts(sim.SimulationMachine):
     """While some peers restart, the others detect a death within SWIM's bound and probe every peer in each round.
 
     A changed member list must not restart the probe round: the last peers of the list would then never be probed. Exists for
     CHANGE_RESTARTS_ROUND.
     """
 
-    space = sim.Space(
-        name="death_during_restarts",
-        numbers={
-            "peers": range(8, 17),
-            "latency_ms": range(5, 61, 5),
-            "restarting": (1, 2, 3),
-            "every_ms": range(3_000, 8_001, 500),
-        },
-        build=_churning,
-        assertions=(Template(_found_dead), probed_in_every_round),
+    scenarios = sim.space(
+        _churning,
+        peers=range(8, 17),
+        latency_ms=range(5, 61, 5),
+        restarting=(1, 2, 3),
+        every_ms=range(3_000, 8_001, 500),
     )
-    budget = 20
+    assertions = (Template(_found_dead), probed_in_every_round)
+    max_examples = 20
 
 
 def _cut_off(numbers: Numbers, after_ms: int = 12_000, suspicion_ms: int = _SUSPICION_MS) -> sim.Scenario:
@@ -157,19 +150,15 @@ def _nobody_else_suffers(facts: Facts) -> Iterator[Assertion]:
         yield NoDeadWhenProbesOk(peer=peer, window_start_ns=0, window_end_ns=facts.end_ns)
 
 
-class OutageOfOne(sim.SpaceMachine):
+class OutageOfOne(sim.SimulationMachine):
     """An outage of one peer causes at most one refutation for each peer, and no healthy peer becomes Dead.
 
     The outage is shorter or longer than a suspicion timeout. Exists for DEATH_RUMOUR_BELIEVED and OLD_PROBE_ACCUSES.
     """
 
-    space = sim.Space(
-        name="outage_of_one",
-        numbers={"peers": range(3, 9), "latency_ms": range(5, 81, 5), "cut_ms": range(400, 8_001, 20)},
-        build=_cut_off,
-        assertions=(Template(_nobody_else_suffers),),
-    )
-    budget = 60
+    scenarios = sim.space(_cut_off, peers=range(3, 9), latency_ms=range(5, 81, 5), cut_ms=range(400, 8_001, 20))
+    assertions = (Template(_nobody_else_suffers),)
+    max_examples = 60
 
 
 def _suspicious(numbers: Numbers) -> sim.Scenario:
@@ -181,20 +170,16 @@ def _settled(facts: Facts) -> Iterator[Assertion]:
     yield AllAliveAt(at_ns=facts.end_ns, peers=facts.peers("swim"))
 
 
-class OutageSettles(sim.SpaceMachine):
+class OutageSettles(sim.SimulationMachine):
     """Soon after an outage no peer is suspected any more.
 
     During the outage the isolated peer suspects the others. Its gossip reaches them once its sends succeed again, and they refute
     it. A failed send must not count as a transmission of gossip. Exists for FAILED_SEND_SPENDS_GOSSIP.
     """
 
-    space = sim.Space(
-        name="outage_settles",
-        numbers={"peers": range(7, 10), "latency_ms": range(5, 61, 5), "cut_ms": range(5_000, 7_001, 100)},
-        build=_suspicious,
-        assertions=(Template(_settled), gossip_outlives_failed_sends),
-    )
-    budget = 20
+    scenarios = sim.space(_suspicious, peers=range(7, 10), latency_ms=range(5, 61, 5), cut_ms=range(5_000, 7_001, 100))
+    assertions = (Template(_settled), gossip_outlives_failed_sends)
+    max_examples = 20
 
 
 _FAULTS: Final = 3
@@ -216,31 +201,28 @@ def _disturbed(numbers: Numbers) -> sim.Scenario:
     return _cluster(numbers, at_ms, script, _SHORT_FAULT_SUSPICION_MS)
 
 
-class ShortFaults(sim.SpaceMachine):
+class ShortFaults(sim.SimulationMachine):
     """Faults that are shorter than a suspicion timeout make no peer Dead, whatever their kind and the size of the cluster.
 
     Each fault hits one peer or a fifth of them: an outage in one direction or both, a pause, or a restart. Before a node
     believes that a peer is Dead, it must ping the peer itself. Also finds DEATH_RUMOUR_BELIEVED.
     """
 
-    space = sim.Space(
-        name="short_faults",
-        numbers={
-            "peers": (*range(3, 17), 30, 60),
-            "latency_ms": range(5, 61, 5),
-            "loss_ppm": (0, 10_000, 30_000),
-            **{f"kind_{number}": range(len(FAULT_KINDS)) for number in range(_FAULTS)},
-            **{
-                f"length_{number}_ms": range(100, _SHORT_FAULT_SUSPICION_MS - 2 * _TIMEOUT_MS, 50)
-                for number in range(_FAULTS)
-            },
-            **{f"victim_{number}": range(60) for number in range(_FAULTS)},
-            **{f"more_{number}": (0, 1) for number in range(_FAULTS)},
+    scenarios = sim.space(
+        _disturbed,
+        peers=(*range(3, 17), 30, 60),
+        latency_ms=range(5, 61, 5),
+        loss_ppm=(0, 10_000, 30_000),
+        **{f"kind_{number}": range(len(FAULT_KINDS)) for number in range(_FAULTS)},
+        **{
+            f"length_{number}_ms": range(100, _SHORT_FAULT_SUSPICION_MS - 2 * _TIMEOUT_MS, 50)
+            for number in range(_FAULTS)
         },
-        build=_disturbed,
-        assertions=(only_dead_peers_declared_dead,),
+        **{f"victim_{number}": range(60) for number in range(_FAULTS)},
+        **{f"more_{number}": (0, 1) for number in range(_FAULTS)},
     )
-    budget = 40
+    assertions = (only_dead_peers_declared_dead,)
+    max_examples = 40
 
 
 def _lost_then_cut_off(numbers: Numbers) -> sim.Scenario:
@@ -256,27 +238,24 @@ def _lost_then_cut_off(numbers: Numbers) -> sim.Scenario:
     return _cluster(numbers, outage_ms + _SUSPICION_MS + _SETTLED_MS, script)
 
 
-class OutageAfterLoss(sim.SpaceMachine):
+class OutageAfterLoss(sim.SimulationMachine):
     """An outage that is shorter than a suspicion timeout makes no peer Dead, even if a probe was lost just before it.
 
     The peer is heard in between, so the suspicion must count from then. With two peers no relay saves the probe. Exists for
     SIGN_OF_LIFE_IGNORED.
     """
 
-    space = sim.Space(
-        name="outage_after_loss",
-        numbers={
-            "peers": (2,),
-            "latency_ms": range(5, 41, 5),
-            "probe": range(3, 7),
-            "shift_ms": range(150, 351, 50),
-            "gap_ms": range(40, 101, 10),
-            "shorter_ms": range(10, 201, 10),
-        },
-        build=_lost_then_cut_off,
-        assertions=(only_dead_peers_declared_dead,),
+    scenarios = sim.space(
+        _lost_then_cut_off,
+        peers=(2,),
+        latency_ms=range(5, 41, 5),
+        probe=range(3, 7),
+        shift_ms=range(150, 351, 50),
+        gap_ms=range(40, 101, 10),
+        shorter_ms=range(10, 201, 10),
     )
-    budget = 40
+    assertions = (only_dead_peers_declared_dead,)
+    max_examples = 40
 
 
 _TRANSMITS: Final = 3
@@ -299,19 +278,15 @@ def _gossip_ends(facts: Facts) -> Iterator[Assertion]:
     yield sim.EventCount(event_kind="GossipReceived", max=peers * peers // 2 * messages)
 
 
-class GossipEnds(sim.SpaceMachine):
+class GossipEnds(sim.SimulationMachine):
     """After deaths the gossip ends, although dead peers are still probed regularly to see whether they are back.
 
     A probe of a dead peer must not put its death into the gossip queue again. Exists for REPROBE_SPREADS_DEATH.
     """
 
-    space = sim.Space(
-        name="gossip_ends",
-        numbers={"peers": range(3, 9), "latency_ms": range(5, 61, 5), "dead": (1, 2, 3)},
-        build=_several_die,
-        assertions=(Template(_gossip_ends),),
-    )
-    budget = 20
+    scenarios = sim.space(_several_die, peers=range(3, 9), latency_ms=range(5, 61, 5), dead=(1, 2, 3))
+    assertions = (Template(_gossip_ends),)
+    max_examples = 20
 
 
 def _named(numbers: Numbers) -> sim.Scenario:
@@ -340,7 +315,7 @@ def _names_resolve(facts: Facts) -> Iterator[Assertion]:
         )
 
 
-class NamesInOperation(sim.SpaceMachine):
+class NamesInOperation(sim.SimulationMachine):
     """A name resolves on every peer, even if it was registered during an outage, or if one of its owners has died.
 
     Peers that have restarted know all names again.
@@ -348,18 +323,15 @@ class NamesInOperation(sim.SpaceMachine):
     When an owner dies, the name passes to a live peer that also registered it. Exists for NAME_DIES_WITH_ONE_OWNER.
     """
 
-    space = sim.Space(
-        name="names_in_operation",
-        numbers={
-            "peers": range(2, 7),
-            "latency_ms": range(5, 61, 5),
-            "cut_ms": (0, *range(500, 6_001, 500)),
-            "down_ms": (0, 200, 500, 1_000),
-        },
-        build=_named,
-        assertions=(Template(_names_resolve),),
+    scenarios = sim.space(
+        _named,
+        peers=range(2, 7),
+        latency_ms=range(5, 61, 5),
+        cut_ms=(0, *range(500, 6_001, 500)),
+        down_ms=(0, 200, 500, 1_000),
     )
-    budget = 20
+    assertions = (Template(_names_resolve),)
+    max_examples = 20
 
 
 def _upgraded(numbers: Numbers) -> sim.Scenario:
@@ -392,25 +364,22 @@ def _all_back(facts: Facts) -> Iterator[Assertion]:
         yield PeerDetectedDeadWithin(peer=first, after_ns=max(returns), within_ns=1_500 * NS_PER_MS)
 
 
-class RollingUpgrade(sim.SpaceMachine):
+class RollingUpgrade(sim.SimulationMachine):
     """After an upgrade in which each peer leaves, restarts and returns, all peers hold each other Alive.
 
     A peer that died before the upgrade stays Dead for all, including the peers that return. Exists for RESTART_LEAVES_AGAIN and
     RESTART_ASKS_NOBODY.
     """
 
-    space = sim.Space(
-        name="rolling_upgrade",
-        numbers={
-            "peers": range(3, 7),
-            "latency_ms": range(5, 61, 5),
-            "leave_ms": range(100, 2_001, 100),
-            "down_ms": range(100, 6_001, 100),
-        },
-        build=_upgraded,
-        assertions=(Template(_all_back),),
+    scenarios = sim.space(
+        _upgraded,
+        peers=range(3, 7),
+        latency_ms=range(5, 61, 5),
+        leave_ms=range(100, 2_001, 100),
+        down_ms=range(100, 6_001, 100),
     )
-    budget = 20
+    assertions = (Template(_all_back),)
+    max_examples = 20
 
 
 TestDeathDuringPauses = DeathDuringPauses.TestCase

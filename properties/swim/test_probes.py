@@ -5,8 +5,7 @@ from functools import partial
 import simharness as sim
 from simharness.model.mutations import PeerKill
 from simharness.model.units import NS_PER_MS
-from simharness.properties.spaces import Numbers
-from simharness.properties.topologies import peer_ids
+from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.checks import (
     acks_answer_their_probe,
     answered_is_not_buried,
@@ -17,7 +16,7 @@ from simharness.systems.swim.checks import (
 from simharness.systems.swim.strategies import swim_cluster
 
 
-class HealthyCluster(sim.SpaceMachine):
+class HealthyCluster(sim.SimulationMachine):
     """In a cluster without faults, every probe is acknowledged (acked == sent), no peer changes state, and none refutes.
 
     Round trips take 10 to 150 ms, plus two cold dials for the first one. The probe budget is 600 ms, and a link is free again when
@@ -25,26 +24,24 @@ class HealthyCluster(sim.SpaceMachine):
     probes was ever acknowledged, and no assertion noticed.
     """
 
-    space = sim.Space(
-        name="healthy_cluster",
-        numbers={"peers": range(3, 13), "latency_ms": range(5, 76, 5)},
-        build=partial(swim_cluster, duration_ms=6_000, cold_dial_ms=200, occupancy="wire"),
-        assertions=(healthy_cluster,),
+    scenarios = sim.space(
+        partial(swim_cluster, duration_ms=6_000, cold_dial_ms=200, occupancy="wire"),
+        peers=range(3, 13),
+        latency_ms=range(5, 76, 5),
     )
-    budget = 30
+    assertions = (healthy_cluster,)
+    max_examples = 30
 
 
-class DemandServed(sim.SpaceMachine):
+class DemandServed(sim.SimulationMachine):
     """After a failed send to a live peer, the sender probes that peer as soon as its current probe is over.
 
     Loss makes sends fail during other probes. No peer can die in the run of fifteen seconds, because the suspicion timeout is
     twenty. Exists for DEMAND_QUEUE_STUCK: requested probes never leave their queue, and no assertion of the catalogue would notice.
     """
 
-    space = sim.Space(
-        name="demand_served",
-        numbers={"peers": range(3, 7), "latency_ms": range(20, 121, 10), "loss_ppm": range(100_000, 250_001, 10_000)},
-        build=partial(
+    scenarios = sim.space(
+        partial(
             swim_cluster,
             duration_ms=15_000,
             interval_ms=1_000,
@@ -52,12 +49,15 @@ class DemandServed(sim.SpaceMachine):
             suspicion_ms=20_000,
             config={"dead_reprobe_interval_ns": 0},
         ),
-        assertions=(demand_is_served,),
+        peers=range(3, 7),
+        latency_ms=range(20, 121, 10),
+        loss_ppm=range(100_000, 250_001, 10_000),
     )
-    budget = 30
+    assertions = (demand_is_served,)
+    max_examples = 30
 
 
-class ProbesJoin(sim.SpaceMachine):
+class ProbesJoin(sim.SimulationMachine):
     """Each acknowledged probe was really answered: its Ping was sent, and the round trip is not shorter than the latency.
 
     Loss makes indirect probes frequent. So a helper often has two probes of one target: its own, and one for another peer. Exists
@@ -65,13 +65,14 @@ class ProbesJoin(sim.SpaceMachine):
     wrong.
     """
 
-    space = sim.Space(
-        name="probes_join",
-        numbers={"peers": range(4, 8), "latency_ms": range(20, 91, 10), "loss_ppm": range(100_000, 300_001, 10_000)},
-        build=partial(swim_cluster, duration_ms=20_000, timeout_ms=200, suspicion_ms=30_000),
-        assertions=(acks_answer_their_probe,),
+    scenarios = sim.space(
+        partial(swim_cluster, duration_ms=20_000, timeout_ms=200, suspicion_ms=30_000),
+        peers=range(4, 8),
+        latency_ms=range(20, 91, 10),
+        loss_ppm=range(100_000, 300_001, 10_000),
     )
-    budget = 45
+    assertions = (acks_answer_their_probe,)
+    max_examples = 45
 
 
 def _refuting(numbers: Numbers) -> sim.Scenario:
@@ -87,7 +88,7 @@ def _refuting(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class SuspicionTimers(sim.SpaceMachine):
+class SuspicionTimers(sim.SimulationMachine):
     """No peer is declared Dead before the full suspicion timeout has passed, or after it has answered.
 
     Loss and a short probe budget cause many suspicions that are refuted. One peer is killed after six seconds, so that every
@@ -95,18 +96,15 @@ class SuspicionTimers(sim.SpaceMachine):
     TIMER_SURVIVES_REFUTATION, where the timer of a refuted suspicion ends the next one too early, and for TIMER_SURVIVES_ACK.
     """
 
-    space = sim.Space(
-        name="suspicion_timers",
-        numbers={
-            "updates": (6, 1, 2),
-            "peers": range(3, 6),
-            "latency_ms": range(20, 61, 10),
-            "loss_ppm": range(50_000, 250_001, 10_000),
-        },
-        build=_refuting,
-        assertions=(suspicion_runs_its_time, answered_is_not_buried),
+    scenarios = sim.space(
+        _refuting,
+        updates=(6, 1, 2),
+        peers=range(3, 6),
+        latency_ms=range(20, 61, 10),
+        loss_ppm=range(50_000, 250_001, 10_000),
     )
-    budget = 30
+    assertions = (suspicion_runs_its_time, answered_is_not_buried)
+    max_examples = 30
 
 
 TestHealthyCluster = HealthyCluster.TestCase

@@ -7,8 +7,7 @@ from simharness.checks.templates import Facts, Template
 from simharness.model.assertions import Assertion
 from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.model.units import NS_PER_MS
-from simharness.properties.spaces import Numbers
-from simharness.properties.topologies import peer_ids
+from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions import ConvergenceAfter
 from simharness.systems.swim.assertions import DeadPeerResurrectsWithin as Resurrects
 from simharness.systems.swim.assertions import NameResolvesWithin as Resolves
@@ -57,25 +56,18 @@ def _after_heal(facts: Facts) -> Iterator[Assertion]:
                 yield Resurrects(peer=peer, after_ns=mutation.at_ns, within_ns=within_ns)
 
 
-class PartitionHeal(sim.SpaceMachine):
+class PartitionHeal(sim.SimulationMachine):
     """After a partition in which both sides declared each other Dead, all peers hold each other Alive again.
 
     Only the regular probes of dead peers can reconnect the two sides. The Ping carries the claim that the peer is Dead, and the Ack
     carries its refutation.
     """
 
-    space = sim.Space(
-        name="partition_heal",
-        numbers={
-            "peers": range(3, 8),
-            "latency_ms": range(5, 101, 5),
-            "loss_ppm": range(0, 50_001, 10_000),
-            "away": range(1, 4),
-        },
-        build=_cut,
-        assertions=(Template(_after_heal),),
+    scenarios = sim.space(
+        _cut, peers=range(3, 8), latency_ms=range(5, 101, 5), loss_ppm=range(0, 50_001, 10_000), away=range(1, 4)
     )
-    budget = 30
+    assertions = (Template(_after_heal),)
+    max_examples = 30
 
 
 def _cut_with_names(numbers: Numbers) -> sim.Scenario:
@@ -94,25 +86,22 @@ def _names_resolve(facts: Facts) -> Iterator[Assertion]:
                 )
 
 
-class NamesSurvive(sim.SpaceMachine):
+class NamesSurvive(sim.SimulationMachine):
     """A name resolves on every peer again, once its owner, which was falsely declared Dead, is known to be alive.
 
     The last snapshot is judged, so the name must also remain. Exists for FALSE_DEATH_ERASES_NAMES: the tombstone has priority over
     the owner's registration, and the owner never registers again.
     """
 
-    space = sim.Space(
-        name="names_survive",
-        numbers={
-            "peers": range(3, 7),
-            "latency_ms": range(5, 101, 5),
-            "loss_ppm": range(0, 50_001, 10_000),
-            "away": range(1, 3),
-        },
-        build=_cut_with_names,
-        assertions=(Template(_names_resolve),),
+    scenarios = sim.space(
+        _cut_with_names,
+        peers=range(3, 7),
+        latency_ms=range(5, 101, 5),
+        loss_ppm=range(0, 50_001, 10_000),
+        away=range(1, 3),
     )
-    budget = 30
+    assertions = (Template(_names_resolve),)
+    max_examples = 30
 
 
 _KILL_MS = 1_000
@@ -142,25 +131,22 @@ def _after_restart(facts: Facts) -> Iterator[Assertion]:
             yield Resurrects(peer=mutation.peer, after_ns=mutation.at_ns, within_ns=within_ns)
 
 
-class RestartRejoin(sim.SpaceMachine):
+class RestartRejoin(sim.SimulationMachine):
     """A process that restarts without memory is Alive on every peer again after at most two refutations.
 
     This holds for every earlier incarnation number up to the highest that can be refuted. Exists for ONE_STEP_REFUTE: if each
     refutation only adds one to the number, a restarted peer needs as many rounds as its old number.
     """
 
-    space = sim.Space(
-        name="restart_rejoin",
-        numbers={
-            "peers": range(3, 7),
-            "latency_ms": range(5, 101, 5),
-            "incarnation": (50, 0, 1, 2, 3, 10, 1_000, 2**62, 2**63 - 3),
-            "victim": range(6),
-        },
-        build=_restarted,
-        assertions=(Template(_after_restart), back_in_two_refutes),
+    scenarios = sim.space(
+        _restarted,
+        peers=range(3, 7),
+        latency_ms=range(5, 101, 5),
+        incarnation=(50, 0, 1, 2, 3, 10, 1_000, 2**62, 2**63 - 3),
+        victim=range(6),
     )
-    budget = 30
+    assertions = (Template(_after_restart), back_in_two_refutes)
+    max_examples = 30
 
 
 def _frozen(numbers: Numbers) -> sim.Scenario:
@@ -181,7 +167,7 @@ def _frozen(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class PauseExcused(sim.SpaceMachine):
+class PauseExcused(sim.SimulationMachine):
     """A node that was paused during a probe does not suspect other peers because it missed their answers.
 
     The Ack that arrived during the pause is lost, so the node repeats the probe. In most examples a suspicion is about to time out
@@ -189,20 +175,17 @@ class PauseExcused(sim.SpaceMachine):
     where the time of the pause counts as waiting time and the open probe fails, and for TIMER_SURVIVES_PAUSE.
     """
 
-    space = sim.Space(
-        name="pause_excused",
-        numbers={
-            "peers": range(2, 6),
-            "latency_ms": range(20, 201, 10),
-            "freeze_ms": range(500, 2_001, 10),
-            "pause_ms": range(300, 5_001, 100),
-            "victim": range(5),
-            "lost_ms": (0, *range(2_500, 3_901, 100)),
-        },
-        build=_frozen,
-        assertions=(pause_is_excused,),
+    scenarios = sim.space(
+        _frozen,
+        peers=range(2, 6),
+        latency_ms=range(20, 201, 10),
+        freeze_ms=range(500, 2_001, 10),
+        pause_ms=range(300, 5_001, 100),
+        victim=range(5),
+        lost_ms=(0, *range(2_500, 3_901, 100)),
     )
-    budget = 40
+    assertions = (pause_is_excused,)
+    max_examples = 40
 
 
 def _whispering(numbers: Numbers) -> sim.Scenario:
@@ -220,7 +203,7 @@ def _whispering(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class RumoursSettled(sim.SpaceMachine):
+class RumoursSettled(sim.SimulationMachine):
     """When a peer answers a probe, the prober drops all older suspicions about it and never spreads them.
 
     The third of three peers is isolated, too briefly for a death, and suspects the others. It sends this suspicion to one of them
@@ -228,18 +211,15 @@ class RumoursSettled(sim.SpaceMachine):
     and goes out with the next Ping. It is believed if the answer to that Ping is late.
     """
 
-    space = sim.Space(
-        name="rumours_settled",
-        numbers={
-            "peers": (3,),
-            "latency_ms": range(100, 191, 10),
-            "cut_ms": range(2_000, 4_001, 20),
-            "open_ms": range(200, 901, 25),
-        },
-        build=_whispering,
-        assertions=(answered_is_not_accused,),
+    scenarios = sim.space(
+        _whispering,
+        peers=(3,),
+        latency_ms=range(100, 191, 10),
+        cut_ms=range(2_000, 4_001, 20),
+        open_ms=range(200, 901, 25),
     )
-    budget = 60
+    assertions = (answered_is_not_accused,)
+    max_examples = 60
 
 
 TestPartitionHeal = PartitionHeal.TestCase

@@ -11,8 +11,9 @@ from simharness.checks.bounds import RelayQueueDepthBounded
 from simharness.model.links import RelayDecl
 from simharness.overrides import Overrides
 from simharness.properties import session_options
+from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.session_options import Options
-from simharness.properties.spaces import Numbers
+from simharness.properties.strategies import Numbers
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.systems.swim.strategies import RELAY, behind, swim_cluster
@@ -38,7 +39,7 @@ def _talkative(numbers: Numbers) -> sim.Scenario:
     return behind(relay, cluster)
 
 
-class RelayHol(sim.SpaceMachine):
+class RelayHol(sim.SimulationMachine):
     """At a relay with limited egress, no probe is late and the queue stays short, because no message exceeds 4,096 bytes.
 
     Four to six peers exchange names and metadata through a relay with an egress of 7 to 9 kB a second for each peer. With less
@@ -47,24 +48,21 @@ class RelayHol(sim.SpaceMachine):
     messages, and the queue never drains.
     """
 
-    space = sim.Space(
-        name="relay_hol",
-        numbers={
-            "peers": range(4, 7),
-            "latency_ms": range(10, 41, 10),
-            "jitter_ms": range(0, 6, 5),
-            "egress_each_bps": range(7_000, 9_001, 500),
-        },
-        build=_talkative,
-        assertions=(
-            sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
-            sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
-            RelayQueueDepthBounded(relay=RELAY, max_bytes=DEEPEST_BYTES),
-            sim.EventCount(event_kind="SwimProbeTimedOut", max=0),
-            sim.EventCount(event_kind="SwimTransition", max=0),
-        ),
+    scenarios = sim.space(
+        _talkative,
+        peers=range(4, 7),
+        latency_ms=range(10, 41, 10),
+        jitter_ms=range(0, 6, 5),
+        egress_each_bps=range(7_000, 9_001, 500),
     )
-    budget = 20
+    assertions = (
+        sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
+        sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
+        RelayQueueDepthBounded(relay=RELAY, max_bytes=DEEPEST_BYTES),
+        sim.EventCount(event_kind="SwimProbeTimedOut", max=0),
+        sim.EventCount(event_kind="SwimTransition", max=0),
+    )
+    max_examples = 20
 
 
 TestRelayHol = RelayHol.TestCase
@@ -92,9 +90,9 @@ def widened(scenario: sim.Scenario) -> sim.Scenario:
 @pytest.mark.parametrize("seed", [2, 3, 4, 7])  # in other scenarios of the space the relay is wide enough
 def test_late_probes_go_with_either_remedy(seed: int) -> None:
     """Deployed messages make probes late behind the relay; a wide egress or bounded messages, each alone, do not (§1)."""
-    bounded = RelayHol.space.scenario(seed)
+    bounded = SeededExamples("relay_hol", RelayHol).example(seed).scenario
     with session_options.using(DEPLOYED):
-        deployed = RelayHol.space.scenario(seed)
+        deployed = SeededExamples("relay_hol", RelayHol).example(seed).scenario
     found = [failed(simulate(scenario, KINDS).verdicts) for scenario in (deployed, widened(deployed), bounded)]
     assert {"Ping", "Ack", "relay_queue_depth_bounded", "SwimProbeTimedOut"} <= found[0]
     assert found[1:] == [{"Ping", "Ack"}, set()]

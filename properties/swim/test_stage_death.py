@@ -14,8 +14,8 @@ from simharness.model.links import LinkPolicy
 from simharness.model.mutations import WorkerExit
 from simharness.model.scenario import MeshDecl, PeerDecl, SnapshotDecl
 from simharness.model.units import NS_PER_MS
-from simharness.properties.spaces import Numbers
-from simharness.properties.topologies import resolved_peer, use_kind
+from simharness.properties.seeded_examples import SeededExamples
+from simharness.properties.strategies import Numbers, resolved_peer, use_kind
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
 from simharness.systems.swim.assertions import (
@@ -111,27 +111,24 @@ def _observed(facts: Facts) -> Iterator[Assertion]:
                 )
 
 
-class StageDeath(sim.SpaceMachine):
+class StageDeath(sim.SimulationMachine):
     """A stage whose worker exits records this once and halts. All others declare it Dead in time; they and their names stay alive.
 
     Two to four stages and their orchestrator use one relay. The exit comes at any time after the first second, before or
     after convergence. The time limit is that of a killed peer: a round for each peer and two suspicion timeouts.
     """
 
-    space = sim.Space(
-        name="stage_death",
-        numbers={
-            "peers": range(3, 6),
-            "latency_ms": range(20, 101, 20),
-            "jitter_ms": range(0, 16, 5),
-            "exit_ms": range(1_000, 20_001, 500),
-            "victim": range(4),
-            "code": range(3),
-        },
-        build=_dying,
-        assertions=(Template(_observed),),
+    scenarios = sim.space(
+        _dying,
+        peers=range(3, 6),
+        latency_ms=range(20, 101, 20),
+        jitter_ms=range(0, 16, 5),
+        exit_ms=range(1_000, 20_001, 500),
+        victim=range(4),
+        code=range(3),
     )
-    budget = 25
+    assertions = (Template(_observed),)
+    max_examples = 25
 
 
 TestStageDeath = StageDeath.TestCase
@@ -140,7 +137,7 @@ TestStageDeath = StageDeath.TestCase
 @pytest.mark.parametrize("seed", range(3))
 def test_without_the_exit_the_claim_is_broken(seed: int) -> None:
     """In the same cluster without an exit, no exit is recorded and no stage is Dead, so the assertions fail."""
-    scenario = StageDeath.space.scenario(seed)
+    scenario = SeededExamples("stage_death", StageDeath).example(seed).scenario
     healthy = simulate(msgspec.structs.replace(scenario, mutations=()), KINDS)
     judged = Run(scenario, healthy.records, healthy.termination)  # the run of one, judged as the other
     outcomes = [(verdict.kind, verdict.outcome) for verdict in judged.verdicts]

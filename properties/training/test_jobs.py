@@ -9,14 +9,14 @@ import simharness as sim
 from simharness.checks.templates import Facts, Template
 from simharness.model.assertions import Assertion
 from simharness.model.units import NS_PER_MS
-from simharness.properties.faults import Swarm
+from simharness.properties.faults import Faults
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_jobs
 
 STEP_MS: Final = st.sampled_from((1, 5, 20, 60, 150, 400))
 """Short steps place faults inside a reduction. Long steps let leases expire."""
 
-FAULTS: Final[Swarm] = sim.swarm(
+FAULTS: Final[Faults] = sim.faults(
     *(sim.PARTITION, sim.HEAL, sim.LOSS_BURST, sim.DUPLICATE_BURST, sim.LATENCY_SPIKE),
     *(sim.PEER_KILL, sim.PEER_RESURRECT, sim.PEER_PAUSE, sim.PEER_SLOW, sim.CLOCK_OFFSET, sim.CLOCK_DRIFT),
     duration_ms=sim.ints(10, 500),
@@ -53,7 +53,7 @@ class RingUnderFaults(sim.SimulationMachine):
     max_duration_ms = 1_500
     step_ms = STEP_MS
     max_steps = 25
-    budget = 16
+    max_examples = 16
 
 
 class ServerUnderFaults(RingUnderFaults):
@@ -63,7 +63,7 @@ class ServerUnderFaults(RingUnderFaults):
     """
 
     scenarios = training_jobs(strategy="ps", workers=sim.ints(1, 6))
-    budget = 20
+    max_examples = 20
 
 
 TestRingUnderFaults = RingUnderFaults.TestCase

@@ -42,7 +42,7 @@ class FaultState:
         if not self.exposed:
             known = ", ".join(dict.fromkeys((*self.peers, *(peer.kind for peer in scenario.peers))))
             rule = f"the scenario has no peer {' or '.join(only)}; choose from {known}"
-            raise InputError(file="(swarm)", field="peers", rule=rule)
+            raise InputError(file="(faults)", field="peers", rule=rule)
         self.relays = tuple(relay.id for relay in scenario.relays)
         self._topology = Topology(scenario)
         self._accepted = {peer.id: accepted(kinds[peer.kind]) for peer in scenario.peers}

@@ -48,7 +48,7 @@ from simharness.model.mutations import (
 from simharness.model.units import NS_PER_MS, PPM
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
-from simharness.properties.number_strategies import favouring, ints, logarithmic, pick, pool
+from simharness.properties.strategies import favouring, ints, logarithmic, pick, pool
 
 PARTITION: Final = "partition"
 HEAL: Final = "heal"
@@ -86,8 +86,8 @@ ENDS: Final = {HEAL, PEER_RESURRECT, RELAY_BOOT}
 Ints = st.SearchStrategy[int]
 
 
-class Swarm(msgspec.Struct, frozen=True, kw_only=True):
-    """The fault kinds that a machine may use, and the strategies for their numbers; see `swarm`."""
+class Faults(msgspec.Struct, frozen=True, kw_only=True):
+    """The fault kinds that a machine may use, and the strategies for their numbers; see `faults`."""
 
     kinds: tuple[str, ...] = ()
     peers: tuple[str, ...] = ()
@@ -128,19 +128,19 @@ class Swarm(msgspec.Struct, frozen=True, kw_only=True):
         return subsets.map(lambda kinds: kinds if set(kinds) - ENDS else self.kinds)
 
 
-class AimedAt(NamedTuple):
+class AfterEvents(NamedTuple):
     """The result of `after_events`."""
 
     events: tuple[str, ...]
 
 
-def after_events(*events: str) -> AimedAt:
+def after_events(*events: str) -> AfterEvents:
     """Let only events of these kinds trigger faults. Without `after_events`, every kind may, the rare ones more often."""
-    return AimedAt(events)
+    return AfterEvents(events)
 
 
-class _SwarmOptions(TypedDict, total=False):
-    """The fields of `Swarm` that `swarm` takes by name."""
+class _FaultOptions(TypedDict, total=False):
+    """The fields of `Faults` that `faults` takes by name."""
 
     duration_ms: Ints
     factor_x100: Ints
@@ -159,24 +159,26 @@ class _SwarmOptions(TypedDict, total=False):
     events: tuple[str, ...] | None
 
 
-def swarm(*kinds: str | AimedAt, peers: Iterable[str | Kind] = (), **numbers: Unpack[_SwarmOptions]) -> Swarm:
+def faults(*kinds: str | AfterEvents, peers: Iterable[str | Kind] = (), **numbers: Unpack[_FaultOptions]) -> Faults:
     """Return the faults that a machine may use. Each example uses a random subset of them.
 
     Args:
         kinds: Mutation kinds such as `PARTITION`, and `after_events(...)`.
         peers: The peers that faults may hit: their ids, or host kinds. All peers unless given.
-        numbers: Strategies in place of the defaults of `Swarm`.
+        numbers: Strategies in place of the defaults of `Faults`.
 
     Raises:
         InputError: If a kind is not a mutation kind. The error lists the choices.
     """
-    numbers.setdefault("events", tuple([event for aim in kinds if isinstance(aim, AimedAt) for event in aim.events]))
-    names = tuple([kind for kind in kinds if not isinstance(kind, AimedAt)])
+    numbers.setdefault(
+        "events", tuple([event for aim in kinds if isinstance(aim, AfterEvents) for event in aim.events])
+    )
+    names = tuple([kind for kind in kinds if not isinstance(kind, AfterEvents)])
     for kind in names:
         if kind not in FAULTS:
             rule = f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}"
-            raise InputError(file="(swarm)", field="kinds", rule=rule)
-    return Swarm(
+            raise InputError(file="(faults)", field="kinds", rule=rule)
+    return Faults(
         kinds=names, peers=tuple([peer.kind_tag if isinstance(peer, Kind) else peer for peer in peers]), **numbers
     )
 
@@ -186,7 +188,7 @@ def swarm(*kinds: str | AimedAt, peers: Iterable[str | Kind] = (), **numbers: Un
 _FEW: Final = 6
 """Six peers have 63 groups, the most that one draw can choose from."""
 
-Strategy = Callable[[Swarm, FaultState, int], st.SearchStrategy[Mutation]]
+Strategy = Callable[[Faults, FaultState, int], st.SearchStrategy[Mutation]]
 """Returns a strategy for the possible faults of one kind at a given time."""
 
 
@@ -194,8 +196,8 @@ def _cuts(of: Callable[..., Mutation]) -> Strategy:
     """Return the strategy of a cut between peers that faults may hit, and others. In half of the draws, it separates all peers."""
 
     @st.composite
-    def draws(draw: st.DrawFn, swarm: Swarm, fault_state: FaultState, at_ns: int) -> Mutation:
-        del swarm
+    def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
+        del allowed
         peers = fault_state.peers
         one = draw(_groups(fault_state.exposed, most=len(peers) - 1))
         rest = tuple(peer for peer in peers if peer not in one)
@@ -214,8 +216,8 @@ def _groups(peers: tuple[str, ...], *, most: int) -> st.SearchStrategy[tuple[str
     return drawn.map(lambda group: tuple(peer for peer in peers if peer in group))
 
 
-def _heals(swarm: Swarm, fault_state: FaultState, at_ns: int) -> st.SearchStrategy[Mutation]:
-    del swarm, fault_state
+def _heals(allowed: Faults, fault_state: FaultState, at_ns: int) -> st.SearchStrategy[Mutation]:
+    del allowed, fault_state
     return st.just(Heal(at_ns=at_ns))
 
 
@@ -232,9 +234,9 @@ def _link_groups(draw: st.DrawFn, fault_state: FaultState) -> tuple[LinkRef, ...
     return {"from": outward, "to": inward or outward, "around": outward + inward}[shape]
 
 
-def _numbers(draw: st.DrawFn, swarm: Swarm, fields: Mapping[str, str]) -> dict[str, Any]:
-    """Draw each field from the named strategy in `swarm`, and convert milliseconds to nanoseconds."""
-    drawn = {field: draw(getattr(swarm, number)) for field, number in fields.items()}
+def _numbers(draw: st.DrawFn, allowed: Faults, fields: Mapping[str, str]) -> dict[str, Any]:
+    """Draw each field from the named strategy in `faults`, and convert milliseconds to nanoseconds."""
+    drawn = {field: draw(getattr(allowed, number)) for field, number in fields.items()}
     return {field: drawn[field] * NS_PER_MS if fields[field].endswith("_ms") else drawn[field] for field in fields}
 
 
@@ -242,8 +244,8 @@ def _on_links(of: Callable[..., Mutation], **fields: str) -> Strategy:
     """Return the strategy of a fault on links."""
 
     @st.composite
-    def draws(draw: st.DrawFn, swarm: Swarm, fault_state: FaultState, at_ns: int) -> Mutation:
-        return of(at_ns=at_ns, links=draw(_link_groups(fault_state)), **_numbers(draw, swarm, fields))
+    def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
+        return of(at_ns=at_ns, links=draw(_link_groups(fault_state)), **_numbers(draw, allowed, fields))
 
     return draws
 
@@ -253,19 +255,19 @@ def _at_peer(of: type[Mutation], **fields: str) -> Strategy:
     make: Callable[..., Mutation] = of
 
     @st.composite
-    def draws(draw: st.DrawFn, swarm: Swarm, fault_state: FaultState, at_ns: int) -> Mutation:
+    def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
         peer = draw(pick(fault_state.peers).filter(partial(fault_state.takes, _tag(of))))
-        return make(at_ns=at_ns, peer=peer, **_numbers(draw, swarm, fields))
+        return make(at_ns=at_ns, peer=peer, **_numbers(draw, allowed, fields))
 
     return draws
 
 
 @st.composite
-def _restarts(draw: st.DrawFn, swarm: Swarm, fault_state: FaultState, at_ns: int) -> Mutation:
+def _restarts(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
     """One peer, or all in turn."""
     able = tuple(peer for peer in fault_state.peers if fault_state.takes(RESTART, peer))
     peers = draw(st.one_of(pick(able).map(lambda peer: (peer,)), st.just(able)))
-    numbers = _numbers(draw, swarm, {"down_ns": "down_ms"} | ({"gap_ns": "down_ms"} if len(peers) > 1 else {}))
+    numbers = _numbers(draw, allowed, {"down_ns": "down_ms"} | ({"gap_ns": "down_ms"} if len(peers) > 1 else {}))
     return Restart(at_ns=at_ns, peers=peers, **numbers)
 
 
@@ -273,10 +275,10 @@ def _on_messages(of: Callable[..., Mutation], **fields: str) -> Strategy:
     """Return the strategy of a fault that hits one kind of message, the rarest first."""
 
     @st.composite
-    def draws(draw: st.DrawFn, swarm: Swarm, fault_state: FaultState, at_ns: int) -> Mutation:
+    def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
         counts = fault_state.message_kinds
         kind = draw(pick(sorted(counts, key=lambda name: (counts[name], name))))
-        return of(at_ns=at_ns, message_kind=kind, **_numbers(draw, swarm, fields))
+        return of(at_ns=at_ns, message_kind=kind, **_numbers(draw, allowed, fields))
 
     return draws
 
@@ -288,8 +290,8 @@ def _tag(of: type[Mutation]) -> str:
 def _at_relay(of: Callable[..., Mutation], *, up: bool) -> Strategy:
     """Return the strategy of a fault that is aimed at one relay, which has to be up or down."""
 
-    def draws(swarm: Swarm, fault_state: FaultState, at_ns: int) -> st.SearchStrategy[Mutation]:
-        del swarm
+    def draws(allowed: Faults, fault_state: FaultState, at_ns: int) -> st.SearchStrategy[Mutation]:
+        del allowed
         relays = pick(fault_state.relays).filter(lambda relay: fault_state.relay_is_up(relay) is up)
         return relays.map(lambda relay: of(at_ns=at_ns, relay=relay))
 
@@ -297,29 +299,29 @@ def _at_relay(of: Callable[..., Mutation], *, up: bool) -> Strategy:
 
 
 @st.composite
-def _worker_exits(draw: st.DrawFn, swarm: Swarm, fault_state: FaultState, at_ns: int) -> Mutation:
-    del swarm
+def _worker_exits(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
+    del allowed
     peer = draw(pick(fault_state.peers).filter(partial(fault_state.takes, WORKER_EXIT)))
     status = draw(st.sampled_from((1, 0, 137)))
     return WorkerExit(at_ns=at_ns, peer=peer, reason="worker process ended", status_code=status)
 
 
-def _clock_offsets(swarm: Swarm, fault_state: FaultState, at_ns: int) -> st.SearchStrategy[Mutation]:
+def _clock_offsets(allowed: Faults, fault_state: FaultState, at_ns: int) -> st.SearchStrategy[Mutation]:
     """Return offsets that do not set the clock to a time before 0 (ruling M3)."""
-    drawn = _at_peer(ClockOffset, offset_ns="offset_ms")(swarm, fault_state, at_ns)
+    drawn = _at_peer(ClockOffset, offset_ns="offset_ms")(allowed, fault_state, at_ns)
     return drawn.map(lambda fault: msgspec.structs.replace(fault, offset_ns=max(-at_ns, fault.offset_ns)))  # type: ignore[union-attr]
 
 
 @st.composite
-def _capacity_changes(draw: st.DrawFn, swarm: Swarm, fault_state: FaultState, at_ns: int) -> Mutation:
+def _capacity_changes(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
     relay = draw(pick(fault_state.relays).filter(fault_state.relay_is_up))
     field = draw(st.sampled_from(("egress_capacity_bps_per_link", "ingress_capacity_bps", "queue_depth_bytes")))
-    value = draw(swarm.queue_bytes if field == "queue_depth_bytes" else swarm.capacity_bps)
+    value = draw(allowed.queue_bytes if field == "queue_depth_bytes" else allowed.capacity_bps)
     return RelayCapacityChange(at_ns=at_ns, relay=relay, **{field: value})
 
 
 @st.composite
-def _refused_pairs(draw: st.DrawFn, swarm: Swarm, fault_state: FaultState, at_ns: int) -> Mutation:
+def _refused_pairs(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
     relay = draw(
         pick(fault_state.relays).filter(
             lambda relay: any(map(partial(fault_state.through, relay), fault_state.exposed))
@@ -327,7 +329,7 @@ def _refused_pairs(draw: st.DrawFn, swarm: Swarm, fault_state: FaultState, at_ns
     )
     source = draw(pick(fault_state.exposed).filter(partial(fault_state.through, relay)))
     target = draw(pick(fault_state.peers).filter(lambda peer: peer in fault_state.through(relay, source)))
-    duration_ns = draw(swarm.duration_ms) * NS_PER_MS
+    duration_ns = draw(allowed.duration_ms) * NS_PER_MS
     return RelayPeerConnDown(at_ns=at_ns, relay=relay, source=source, target=target, duration_ns=duration_ns)
 
 

@@ -42,9 +42,9 @@ from simharness.properties.faults import (
     PEER_SLOW,
     PROCESS_EXIT,
     RESTART,
-    Swarm,
+    Faults,
 )
-from simharness.properties.number_strategies import logarithmic, pick
+from simharness.properties.strategies import logarithmic, pick
 
 
 def aimable(kind: str, now: FaultState) -> bool:
@@ -77,7 +77,7 @@ class Events(Protocol):
 
 @st.composite
 def triggered(
-    draw: st.DrawFn, kinds: Sequence[str], swarm: Swarm, now: FaultState, run: Events
+    draw: st.DrawFn, kinds: Sequence[str], allowed: Faults, now: FaultState, run: Events
 ) -> tuple[Triggered, ...]:
     """Return faults that follow the latest event of a kind and the next ones, and their ends.
 
@@ -88,12 +88,12 @@ def triggered(
     Args:
         draw: Given by Hypothesis.
         kinds: The fault kinds; see `aimable`.
-        swarm: The events and the numbers.
+        allowed: The events and the numbers.
         now: The active faults.
         run: The events so far.
     """
     counts = run.event_counts
-    events = swarm.events or sorted(counts, key=lambda event: (counts[event], event))
+    events = allowed.events or sorted(counts, key=lambda event: (counts[event], event))
     event = events[draw(_RANKS) % len(events)]
     soon_ns = draw(_SOON_MS) * NS_PER_MS
     peer = draw(st.sampled_from((RECORDER, RECORDER, OTHERS)))
@@ -102,16 +102,18 @@ def triggered(
         peer = RECORDER  # no fault may hit some of the others, or there are none
     if not now.reaches_alike:
         others = OTHERS
-    direction, length_ns = draw(_DIRECTIONS), draw(swarm.duration_ms) * NS_PER_MS
+    direction, length_ns = draw(_DIRECTIONS), draw(allowed.duration_ms) * NS_PER_MS
     steps: list[tuple[Mutation, int]] = []
     for kind in draw(st.lists(pick(kinds), min_size=min(2, len(kinds)), max_size=2, unique=True)):
-        drawn = draw(FAULTS[kind].draws(swarm, now, run.now_ns))
+        drawn = draw(FAULTS[kind].draws(allowed, now, run.now_ns))
         fault = _redirected(drawn, peer, others, direction)
         if hasattr(fault, "duration_ns"):
             fault = msgspec.structs.replace(fault, duration_ns=length_ns)
         later_ns = length_ns * draw(_PERCENT_LATER) // 100 if steps else 0
         steps.append((fault, later_ns))
-        steps += [(end, later_ns + length_ns) for end in end_of(fault, 0, now.scenario) if kind_of(end) in swarm.kinds]
+        steps += [
+            (end, later_ns + length_ns) for end in end_of(fault, 0, now.scenario) if kind_of(end) in allowed.kinds
+        ]
     first, found = max(1, counts.get(event, 0)), []
     step = draw(_STEPS)
     for nth in range(first, first + _TIMES * step, step):

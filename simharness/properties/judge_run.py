@@ -126,13 +126,13 @@ def aborted(abort: EngineAbort, scenario: Scenario, *, test_id: str, limits: Lim
     )
 
 
-def add_to_ledger(ledger: PropertyStats, seed: int, result: ExampleResult) -> None:
-    """Add one run to the ledger of its property: a row for each verdict, the outcomes, the counters."""
+def add_to_stats(stats: PropertyStats, seed: int, result: ExampleResult) -> None:
+    """Add one run to the stats of its property: a row for each verdict, the outcomes, the counters."""
     for verdict in result.verdicts:
-        ledger.outcomes[verdict.outcome] += 1
-        ledger.rows.append(compact({"example": ledger.examples, "seed": seed, **verdict.as_json()}))
-    ledger.counters.update(result.counters)
-    add_goals(ledger.goals, result.goals)
+        stats.outcomes[verdict.outcome] += 1
+        stats.rows.append(compact({"example": stats.examples, "seed": seed, **verdict.as_json()}))
+    stats.counters.update(result.counters)
+    add_goals(stats.goals, result.goals)
     if result.failure is not None:
-        ledger.failures[result.failure.kind] = result.failure
-        ledger.diverged |= result.failure.kind == "nondeterminism"
+        stats.failures[result.failure.kind] = result.failure
+        stats.diverged |= result.failure.kind == "nondeterminism"

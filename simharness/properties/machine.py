@@ -12,7 +12,6 @@ from typing import Any, ClassVar, Final
 
 from hypothesis import Phase, Verbosity, event, settings
 from hypothesis import strategies as st
-from hypothesis.control import current_build_context
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from msgspec.structs import replace
 
@@ -22,23 +21,22 @@ from simharness.model.code_reference import load_reference
 from simharness.model.errors import EngineAbort, InputError, choose
 from simharness.model.execution import Limits
 from simharness.model.fault_ends import LASTING, end_of, is_end
-from simharness.model.mutations import Mutation, Triggered, kind_of
-from simharness.model.scenario import Scenario
+from simharness.model.mutations import Mutation, Triggered, kind_of, mutation_of
+from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.properties import session_options
+from simharness.properties._hypothesis import BACKEND, draw_with_choices, enable_every_rule
 from simharness.properties.coverage import needs_observer
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, raised
-from simharness.properties.faults import FAULTS, Swarm, swarm
+from simharness.properties.faults import FAULTS, Faults, faults
 from simharness.properties.faults_after_events import aimable, triggered
-from simharness.properties.independent_examples import BACKEND
-from simharness.properties.judge_run import Example, ExampleResult, add_to_ledger, judge_example
-from simharness.properties.origins import MachineOrigin
-from simharness.properties.profiles import DEFAULT_BUDGET
-from simharness.properties.shrink_failure import shrink_failure
-from simharness.properties.stepwise_run import Simulation
-from simharness.properties.vacuity import Goals, goals_of_faults
+from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example
+from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
+from simharness.properties.shrinking import MachineOrigin, shrink_failure
+from simharness.properties.simulation import Simulation
+from simharness.properties.vacuity import EFFECT, Goals, goals_of_faults
 from simharness.properties.validate_property import first_error
 from simharness.run import Run
 from simharness.scenario.emit import emit
@@ -62,16 +60,7 @@ _UNTIL_OTHERS: Final = st.just(0)
 _LASTING: Final = {str(fault.__struct_config__.tag) for fault in LASTING}
 """The kinds of faults that last until another mutation ends them."""
 
-ONE_IN_TWENTY: Final = st.sampled_from((False,) * 19 + (True,))
-
-
-class _EveryRule:
-    """Replaces the feature flags of Hypothesis, whose draws depend on imported modules. `Swarm` selects the faults instead."""
-
-    def is_enabled(self, name: str) -> bool:
-        """Enable every rule; preconditions decide."""
-        del name
-        return True
+_ONE_IN_TWENTY: Final = st.sampled_from((False,) * 19 + (True,))
 
 
 class Base:
@@ -91,9 +80,7 @@ class Base:
 @st.composite
 def bases(draw: st.DrawFn, scenarios: st.SearchStrategy[Scenario]) -> Base:
     """Return base scenarios for a machine."""
-    data = current_build_context().data
-    first = len(data.choices)
-    return Base(draw(scenarios), tuple(data.choices[first:]))
+    return Base(*draw_with_choices(draw, scenarios))
 
 
 def _own(get: "Callable[[SimulationMachine], st.SearchStrategy[Any]]") -> st.SearchStrategy[Any]:
@@ -118,24 +105,24 @@ def _fault(kind: str) -> Any:
 
 
 class SimulationMachine(RuleBasedStateMachine):
-    """A property: a space of scenarios, the possible faults, the assertions that must hold, and a budget.
+    """A property: a space of scenarios, the possible faults, the assertions that must hold, and a max_examples.
 
     Write a subclass, set the class attributes, and let pytest collect `TestX = X.TestCase`.
     """
 
     scenarios: ClassVar[st.SearchStrategy[Scenario]]
-    """The base scenarios, without mutations."""
-    faults: ClassVar[Swarm] = swarm()
-    """The faults that may be injected; see `swarm`. Each example uses a subset."""
+    """The peers and links, such as `meshes(...)`. A scenario may bring faults of its own, as those of `space(...)` do."""
+    faults: ClassVar[Faults] = faults()
+    """The faults that may be injected; see `faults`. Each example uses a subset."""
     assertions: ClassVar[tuple[Declared, ...]] = ()
     """The assertions that must hold: templates, checks, or assertions as in a scenario."""
-    max_duration_ms: ClassVar[int] = 20_000
-    """The latest time for rules. The quiet phase comes after it."""
+    max_duration_ms: ClassVar[int | None] = None
+    """The latest time for rules, before the quiet phase. With None, an example lasts as long as its scenario says."""
     step_ms: ClassVar[st.SearchStrategy[int]] = st.sampled_from((5_000, 50, 100, 200, 500, 1_000, 2_000))
     """The duration of one `advance`, at most an eighth of `max_duration_ms`. The first example takes the first value."""
     quiet_ms: ClassVar[int] = 0
     """The length of the quiet phase at the end of an example: all faults end, then time passes. 0 for none."""
-    budget: ClassVar[int] = DEFAULT_BUDGET
+    max_examples: ClassVar[int] = DEFAULT_MAX_EXAMPLES
     """The number of examples, before the profile scales it."""
     max_steps: ClassVar[int] = 40
     """The most rules in one example."""
@@ -173,14 +160,14 @@ class SimulationMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self._rules_strategy.enabled_rules_strategy = st.just(_EveryRule())  # type: ignore[arg-type]  # duck-typed
+        enable_every_rule(self)
         self._session = session_options.current()
-        self._ledger = self._session.ledger(self.name)
+        self._stats = self._session.stats(self.name)
         self._delays = Effects()
         self._enabled: tuple[str, ...] = ()
         self._only_aimed = False
         self._faults_now = self._aimed = 0
-        self._spacing_ns = self._next_fault_ns = 0
+        self._last_ns = self._spacing_ns = self._next_fault_ns = 0
         self._ends: list[tuple[int, Mutation]] = []
         """When lasting faults end, the next one first."""
         self._drawn_faults: list[Mutation] = []
@@ -197,20 +184,23 @@ class SimulationMachine(RuleBasedStateMachine):
         enabled=_own(lambda machine: machine.faults.subsets()),
         only_aimed=_own(lambda machine: st.just(value=False) if machine.faults.events is None else st.booleans()),
         spacing=_SPACINGS,
-        again=ONE_IN_TWENTY,
+        again=_ONE_IN_TWENTY,
     )
     def begin(
         self, *, base: Base, enabled: tuple[str, ...], again: bool, spacing: int = 1_000, only_aimed: bool = False
     ) -> None:
         """Start a run of a drawn scenario with a drawn subset of the faults, in half of the examples only after events."""
-        ledger = self._ledger
-        self._again = again or self._session.options.twice or ledger.diverged or ledger.examples == 0
+        stats = self._stats
+        self._again = again or self._session.options.twice or stats.diverged or stats.examples == 0
         self._base, self._enabled = base, enabled
+        scenario, max_ms = base.scenario, self.max_duration_ms
+        self._last_ns = scenario.duration_ns if max_ms is None else max_ms * NS_PER_MS
         self._spacing_ns = self._last_ns // spacing
-        delays = self._delays if needs_observer(enabled) or self.quiet_ms else None
+        scripted = [kind_of(mutation_of(fault)) for fault in faults_of(scenario)]
+        delays = self._delays if needs_observer((*enabled, *scripted)) or self.quiet_ms else None
         kinds, exposed = self._session.kinds, self.faults.peers
-        self.run = Simulation(base.scenario, kinds, self.assertions, delays, self._limits, exposed)
-        self._goals = goals_of_faults(self.faults, self.run.fault_state)
+        self.run = Simulation(scenario, kinds, self.assertions, delays, self._limits, exposed)
+        self._goals = goals_of_faults(self.faults, self.run.fault_state) | ({EFFECT: False} if scripted else {})
         self._only_aimed = only_aimed and any(aimable(kind, self.run.fault_state) for kind in enabled)
         self._next_fault_ns = 0 if self._only_aimed else self._spacing_ns
 
@@ -224,7 +214,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if self._only_aimed and self.now_ns >= self._last_ns // 4 and not self.run.event_counts:
             self._only_aimed = False  # else hosts that record nothing would have no fault in half of the examples
 
-    @precondition(lambda self: self._snapped_at_ns < self.now_ns < self._last_ns)
+    @precondition(lambda self: not self._is_scripted and self._snapped_at_ns < self.now_ns < self._last_ns)
     @rule()
     def snapshot(self) -> None:
         """Take a snapshot of every live host now."""
@@ -245,6 +235,11 @@ class SimulationMachine(RuleBasedStateMachine):
         self.run.inject_after(*fault)
 
     @property
+    def _is_scripted(self) -> bool:
+        """Whether the drawn scenario is the whole example, with its own length, faults and snapshots."""
+        return self.max_duration_ms is None and not self.faults.kinds
+
+    @property
     def _aimable(self) -> tuple[str, ...]:
         """The fault kinds that an event may trigger now."""
         events = self.faults.events
@@ -262,10 +257,6 @@ class SimulationMachine(RuleBasedStateMachine):
     @property
     def _limits(self) -> Limits:
         return limits_of(self)
-
-    @property
-    def _last_ns(self) -> int:
-        return self.max_duration_ms * NS_PER_MS
 
     def may(self, kind: str) -> bool:
         """Tell whether this example uses a fault kind and such a fault makes sense now."""
@@ -315,6 +306,8 @@ class SimulationMachine(RuleBasedStateMachine):
 
     def _end_example(self) -> None:
         if not self._concluded and sys.exc_info()[1] is self._outer_error and hasattr(self, "run"):
+            end_ns = self._last_ns if self.max_duration_ms is None else self.run.script_end_ns
+            self._guarded(lambda: self._advance(max(self.now_ns, end_ns)))
             if self.quiet_ms:
                 self._guarded(lambda: self.run.heal_all(self.quiet_ms * NS_PER_MS))
             self._conclude(in_time=True)
@@ -339,28 +332,30 @@ class SimulationMachine(RuleBasedStateMachine):
 
     def _judge(self, example: Example) -> None:
         __tracebackhide__ = True
-        run, ledger = example.run, self._ledger
+        run, stats = example.run, self._stats
         if run.abort is None:
-            ledger.reruns += self._again
-            ledger.largest = max(ledger.largest, (len(run.records), run.scenario), key=itemgetter(0))
+            stats.reruns += self._again
+            stats.largest = max(stats.largest, (len(run.records), run.scenario), key=itemgetter(0))
         self._report(judge_example(example, self._session.kinds, twice=self._again, test_id=self._session.test_id))
 
     def _report(self, result: ExampleResult) -> None:
-        """Add the run to the ledger; raise its failure."""
+        """Add the run to the stats; raise its failure."""
         __tracebackhide__ = True
         self._concluded = True
-        if result.failure is not None and emit(result.failure.scenario) in self._ledger.shrunk:
+        if result.failure is not None and emit(result.failure.scenario) in self._stats.shrunk:
             raise raised(self._shrunk(result.failure), self._session)  # Hypothesis repeats it; it counts once
-        self._ledger.examples += 1
-        self._ledger.virtual_ns += self.now_ns
-        add_to_ledger(self._ledger, self.run.base.seed, result)
+        self._stats.examples += 1
+        self._stats.virtual_ns += self.now_ns
+        add_to_stats(self._stats, self.run.base.seed, result)
         self._note_bounds(result)
         for counter in result.counters:
             if counter in FAULTS:
                 event(f"{counter} had an effect")
         if result.failure is not None:
             raise raised(self._shrunk(result.failure), self._session)
-        self._session.observer.searching(self.name, self._session.options.profile.examples(self.budget), self._ledger)
+        self._session.observer.searching(
+            self.name, self._session.options.profile.examples(self.max_examples), self._stats
+        )
 
     def origin(self) -> Origin:
         """Return what this property could have drawn in place of the example.
@@ -368,29 +363,30 @@ class SimulationMachine(RuleBasedStateMachine):
         A subclass that injects faults or limits them by its own code may rely on its peers. Then these faults and the base stay.
         """
         base = self._base.scenario
-        own = {
-            kind_of(fault) for fault in self.run.mutations if not (fault in self._drawn_faults or is_end(fault, base))
-        }
+        drawn = (*base.mutations, *self._drawn_faults)
+        own = {kind_of(fault) for fault in self.run.mutations if not (fault in drawn or is_end(fault, base))}
+        fixed = {*own, *[kind_of(mutation_of(fault)) for fault in faults_of(base)]}
         is_custom = own or type(self).may is not SimulationMachine.may
         return MachineOrigin(
             scenarios=self.scenarios,
             declared=self.assertions,
             choices=() if is_custom else self._base.choices,
             base=base,
-            faults=replace(self.faults, kinds=tuple([kind for kind in self.faults.kinds if kind not in own])),
+            faults=replace(self.faults, kinds=tuple([kind for kind in self.faults.kinds if kind not in fixed])),
+            is_whole=self.max_duration_ms is None,
             quiet_from_ns=self.run.quiet_from_ns,
         )
 
     def _shrunk(self, failure: Failure) -> Failure:
         """Report a failure at once, then return it with the smallest scenario that is found."""
-        known, text = self._ledger.shrunk, emit(failure.scenario)
+        known, text = self._stats.shrunk, emit(failure.scenario)
         if text not in known:
             origin = self.origin()
             failure = replace(failure, scenario=origin.with_limits(failure.scenario))
             self._session.observer.failed(failure)
             shrinks = self._session.options.profile.shrinks
             known[text] = shrink_failure(failure, origin, self._session, self._limits) if shrinks else failure
-        self._ledger.failures[failure.kind] = small = known[text]
+        self._stats.failures[failure.kind] = small = known[text]
         return small  # type: ignore[no-any-return]
 
     def _note_bounds(self, result: ExampleResult) -> None:
@@ -399,7 +395,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if named:
             tags = dict.fromkeys(peer.kind for peer in self.run.base.peers)
             known, complete = recordable(self._session.kinds.get(tag) for tag in tags)
-            bounded = self._ledger.bounded
+            bounded = self._stats.bounded
             for kind in named:
                 before, all_known = bounded.get(kind, ((), True))
                 bounded[kind] = tuple(dict.fromkeys((*before, *known))), all_known and complete
@@ -433,7 +429,7 @@ def limits_of(machine: SimulationMachine | type[SimulationMachine]) -> Limits:
 def machine_settings(machine: type[SimulationMachine]) -> settings:
     """Return the Hypothesis settings of a machine under the session's profile."""
     options = session_options.current().options
-    chosen = options.profile.options(machine.budget)
+    chosen = options.profile.options(machine.max_examples)
     phases = tuple([phase for phase in chosen["phases"] if phase is not Phase.shrink])  # `shrink_failure` shrinks
     seeded = {} if options.seed is None else {"database": None, "print_blob": False, "report_multiple_bugs": False}
     return settings(

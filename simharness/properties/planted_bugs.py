@@ -143,7 +143,7 @@ def search_with_property(machine: type[SimulationMachine], options: Options, bud
     with session_options.using(msgspec.structs.replace(options, seed=_SEED)) as now:
         watched = _watched(machine, reports, budget)
         failure = _first_failure(watched)
-        ledger = now.ledger(machine.name)
+        ledger = now.stats(machine.name)
         if failure is None and ledger.failures:
             failure = list(ledger.failures.values())[-1]
     return reports.index(True) + 1 if True in reports else len(reports), failure  # `index` searches for a value
@@ -156,7 +156,9 @@ def _watched(machine: type[SimulationMachine], reports: list[bool], budget: int)
         reports.append(conclusion.failure is not None)
         machine._report(self, conclusion)  # noqa: SLF001  # the same class except for this method
 
-    watched = type(machine.__name__, (machine,), {"__doc__": machine.__doc__, "_report": report, "budget": budget})
+    watched = type(
+        machine.__name__, (machine,), {"__doc__": machine.__doc__, "_report": report, "max_examples": budget}
+    )
     with_seed(_SEED)(watched)
     return watched
 

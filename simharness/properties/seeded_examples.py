@@ -2,15 +2,12 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import cached_property, partial
-from hashlib import shake_256
-from inspect import signature
 from types import FunctionType, MappingProxyType
 from typing import Any, ClassVar, Final, NamedTuple
 
-from hypothesis import HealthCheck, given, settings
-from hypothesis.stateful import INVARIANT_MARKER, get_state_machine_test, invariant
-from hypothesis.strategies import data, just
+from hypothesis import assume
+from hypothesis import strategies as st
+from hypothesis.stateful import invariant
 
 from simharness.model.code_reference import load_reference, reference_of
 from simharness.model.errors import InputError, SimharnessError
@@ -18,12 +15,9 @@ from simharness.model.execution import RUNAWAY, Limits
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
+from simharness.properties._hypothesis import run_example, sampler
 from simharness.properties.judge_run import Example
-from simharness.properties.machine import SimulationMachine, limits_of, machine_settings
-from simharness.properties.origins import origin_of_seed
-from simharness.properties.space_property import SpaceMachine
-from simharness.properties.spaces import Space, template_facts
-from simharness.properties.vacuity import goals_of_templates
+from simharness.properties.machine import SimulationMachine, machine_settings
 from simharness.shrink.origin import Origin
 
 SEPARATOR: Final = "::"
@@ -32,8 +26,6 @@ SEPARATOR: Final = "::"
 
 _ATTEMPTS: Final = 100
 """So many examples of a seed may be abandoned, because a strategy rejects a draw."""
-_BYTES: Final = 1 << 16
-"""More than Hypothesis lets one example draw."""
 
 
 class DrawnExample(NamedTuple):
@@ -70,20 +62,6 @@ def _code_of_user(name: str, seed: int) -> Iterator[None]:
         raise InputError(file=name, field=f"seed {seed}", rule=rule) from error
 
 
-class SpaceExamples:
-    """The examples of a space."""
-
-    def __init__(self, space: Space, limits: Limits) -> None:
-        self.name, self._space, self._limits = space.name, space, limits
-
-    def example(self, seed: int) -> DrawnExample:
-        """Return an example. All its numbers are drawn before the run."""
-        with _code_of_user(self.name, seed):
-            scenario = self._space.scenario(seed)
-            goals = goals_of_templates(self._space.assertions, template_facts(scenario))
-            return DrawnExample(scenario, self._limits, goals, origin=partial(origin_of_seed, self._space, seed))
-
-
 class _ExampleEndedError(Exception):
     """Ends an example whose run was aborted. Its scenario is known."""
 
@@ -92,7 +70,7 @@ class SeededExamples:
     """The examples of a property, by seed."""
 
     def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
-        self.name, self._machine = name, machine
+        self.name, self._sample = name, sampler(_examples(machine))
 
     def example(self, seed: int) -> DrawnExample:
         """Run an example and return it, with the faults that the rules of the property have injected.
@@ -100,48 +78,46 @@ class SeededExamples:
         Raises:
             InputError: If the strategies of the property reject everything, or its code raises an error that is no `assert`.
         """
-        recorder = self._recorder
         for attempt in range(_ATTEMPTS):
-            recorder.begun = recorder.found = None
-            with _code_of_user(self.name, seed), suppress(_ExampleEndedError):
-                try:
-                    self._run(shake_256(f"{seed} {attempt}".encode()).digest(_BYTES))
-                except _assert_errors() as error:
-                    if not hasattr(recorder.begun, "run"):
-                        raise
-                    return (recorder.found or recorder.begun.so_far())._replace(failed_assert=error)  # type: ignore[no-any-return]
-            if recorder.found is not None:
-                return recorder.found  # type: ignore[no-any-return]
+            with _code_of_user(self.name, seed):
+                for example in self._sample(f"{seed} {attempt}"):
+                    return example
         raise InputError(
             file=self.name,
             field="scenarios",
             rule=f"gave no example in {_ATTEMPTS} attempts; a filter rejects all, or an override of `teardown` lacks `super()`",
         )
 
-    @cached_property
-    def _run(self) -> Callable[[bytes], object]:
-        """Runs the example whose draws are these bytes. The search of Hypothesis would first run the simplest one."""
-        chosen = settings(machine_settings(self._machine), database=None, suppress_health_check=list(HealthCheck))
-        test: Any = get_state_machine_test(self._recorder, settings=chosen)
-        if signature(test).parameters:  # in older versions of Hypothesis it takes the class of the machine
-            test = chosen(given(just(self._recorder), data())(test.hypothesis.inner_test))
-        return test.hypothesis.fuzz_one_input  # type: ignore[no-any-return]
 
-    @cached_property
-    def _recorder(self) -> Any:
-        """A variant of the property that keeps the scenarios and judges nothing."""
-        return type(self._machine.__name__, (self._machine, _Recorder), {"name": self._machine.name})
+def _examples(machine: type[SimulationMachine]) -> st.SearchStrategy[DrawnExample]:
+    """Return the examples of a property, without a verdict. Each one runs while it is drawn."""
+    recorder: Any = type(machine.__name__, (machine, _Recorder), {"name": machine.name})
+
+    @st.composite
+    def examples(draw: st.DrawFn) -> DrawnExample:
+        recorder.latest = None
+        try:
+            with suppress(_ExampleEndedError):
+                run_example(recorder, machine_settings(machine), draw(st.data()))
+        except _assert_errors() as error:
+            if not hasattr(recorder.latest, "run"):
+                raise
+            return (recorder.latest.kept or recorder.latest.so_far())._replace(failed_assert=error)  # type: ignore[no-any-return]  # a `_Recorder`
+        assume(recorder.latest.kept is not None)
+        return recorder.latest.kept  # type: ignore[no-any-return]  # a `_Recorder`
+
+    return examples()
 
 
 class _Recorder(SimulationMachine):
     """Keeps the scenario of each example."""
 
-    begun: ClassVar["_Recorder | None"]
-    found: ClassVar[DrawnExample | None]
+    latest: ClassVar["_Recorder | None"]
+    kept: DrawnExample | None = None
 
     def __init__(self) -> None:
         super().__init__()
-        type(self).begun = self
+        type(self).latest = self
 
     @invariant()
     def assertions_hold(self) -> None:
@@ -154,12 +130,12 @@ class _Recorder(SimulationMachine):
     def _judge(self, example: Example) -> None:
         """Keep the example. An aborted one has no further steps."""
         self._concluded = True
-        type(self).found = DrawnExample(example.run.scenario, self._limits, ran=example, origin=self.origin)
+        self.kept = DrawnExample(example.run.scenario, self._limits, ran=example, origin=self.origin)
         if example.run.abort is not None:
             raise _ExampleEndedError
 
 
-def examples_of(target: str) -> SeededExamples | SpaceExamples:
+def examples_of(target: str) -> SeededExamples:
     """Return the examples of a test id such as `tests/test_store.py::TestStore`.
 
     Raises:
@@ -180,10 +156,17 @@ def examples_of(target: str) -> SeededExamples | SpaceExamples:
     return examples_of_machine(target, machine)
 
 
-def examples_of_machine(name: str, machine: type[SimulationMachine]) -> SeededExamples | SpaceExamples:
-    """Return the examples of a property. A space needs no machine, unless the user added invariants."""
-    members = [getattr(machine, member, None) for member in dir(machine)]
-    invariants = [member for member in members if hasattr(member, INVARIANT_MARKER)]
-    if issubclass(machine, SpaceMachine) and invariants == [SimulationMachine.assertions_hold]:
-        return SpaceExamples(machine.space, limits_of(machine))
+def examples_of_machine(name: str, machine: type[SimulationMachine]) -> SeededExamples:
+    """Return the examples of a property."""
     return SeededExamples(name, machine)
+
+
+def scenarios(machine: type[SimulationMachine]) -> st.SearchStrategy[Scenario]:
+    """Return complete scenarios of a property, with the faults of its rules, for a test with `@given`.
+
+    Example:
+        >>> @given(sim.scenarios(LeaseIsExclusive))
+        ... def test_few_events(scenario):
+        ...     assert len(sim.simulate(scenario).trace.events) < 1_000
+    """
+    return _examples(machine).map(lambda example: example.scenario)

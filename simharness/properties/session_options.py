@@ -7,11 +7,58 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 import msgspec
+from hypothesis import HealthCheck, Phase, settings
 
 from simharness.model.rng import siphash
 from simharness.overrides import Overrides
-from simharness.properties.profiles import DEV, Profile
 from simharness.registry import KINDS
+
+ANY_SPEED: Final[dict[str, Any]] = {
+    "deadline": None,
+    "suppress_health_check": (HealthCheck.too_slow, HealthCheck.data_too_large, HealthCheck.filter_too_much),
+}
+"""Results must not depend on the speed of the machine. So there is no deadline, and no health check that measures time."""
+
+
+class Profile(msgspec.Struct, frozen=True, kw_only=True):
+    """One profile. A property's max_examples is multiplied by `factor`, then limited to `limit` examples."""
+
+    name: str
+    factor: int = 1
+    limit: int | None = None
+    derandomize: bool = False
+    shrinks: bool = True
+
+    def examples(self, max_examples: int) -> int:
+        """Return how many examples a property with this max_examples gets."""
+        count = max_examples * self.factor
+        return count if self.limit is None else min(count, self.limit)
+
+    def options(self, max_examples: int) -> dict[str, Any]:
+        """Return the Hypothesis settings of this profile."""
+        phases = Phase if self.shrinks else (Phase.explicit, Phase.generate)
+        # Hypothesis derandomizes by default where the environment has `CI`. There a seed would have no effect.
+        derandomized = {"derandomize": True, "database": None} if self.derandomize else {"derandomize": False}
+        # Phase.explain is left out. After the minimal example it runs more examples, only to annotate arguments.
+        kept = tuple(phase for phase in phases if phase is not Phase.explain)
+        return {**ANY_SPEED, "max_examples": self.examples(max_examples), "phases": kept, **derandomized}
+
+
+FIX: Final = Profile(name="fix", limit=25, derandomize=True, shrinks=False)
+DEV: Final = Profile(name="dev")
+CI: Final = Profile(name="ci", factor=2, derandomize=True)
+NIGHTLY: Final = Profile(name="nightly", factor=20)
+
+PROFILES: Final = {profile.name: profile for profile in (FIX, DEV, CI, NIGHTLY)}
+DEFAULT_MAX_EXAMPLES: Final = 100
+"""The max_examples of a property that sets none."""
+
+
+def register_profiles() -> None:
+    """Register every profile with Hypothesis, as `sim-<name>`, for tests that are not state machines."""
+    for profile in PROFILES.values():
+        settings.register_profile(f"sim-{profile.name}", **profile.options(DEFAULT_MAX_EXAMPLES))
+
 
 ROOT: Final = ".simharness"
 """The output directory of a session, relative to the working directory of pytest."""
@@ -72,7 +119,7 @@ class PropertyStats:
 class Observer:
     """Is notified of the progress of a property. This one does nothing."""
 
-    def searching(self, name: str, budget: int, ledger: PropertyStats) -> None:
+    def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
         """Handle the end of one example."""
 
     def failed(self, failure: Any) -> None:
@@ -86,7 +133,7 @@ class Observer:
 
 
 class Session:
-    """One session: its options, the host kinds it knows, and a ledger for each property."""
+    """One session: its options, the host kinds it knows, and a stats for each property."""
 
     def __init__(self, options: Options) -> None:
         self.options = options
@@ -94,19 +141,19 @@ class Session:
         self.observer = Observer()
         self.test_id = ""
         """Node id of the running test, if pytest runs it."""
-        self._ledgers: dict[str, dict[str, PropertyStats]] = {}
+        self._by_name: dict[str, dict[str, PropertyStats]] = {}
 
-    def ledger(self, name: str) -> PropertyStats:
-        """Return the ledger of a property in the running test."""
-        return self._ledgers.setdefault(self.test_id, {}).setdefault(name, PropertyStats())
+    def stats(self, name: str) -> PropertyStats:
+        """Return the stats of a property in the running test."""
+        return self._by_name.setdefault(self.test_id, {}).setdefault(name, PropertyStats())
 
-    def open_ledgers(self) -> dict[str, PropertyStats]:
-        """Return the ledgers of the running test, by property name."""
-        return self._ledgers.get(self.test_id, {})
+    def open_stats(self) -> dict[str, PropertyStats]:
+        """Return the statistics of the running test, by property name."""
+        return self._by_name.get(self.test_id, {})
 
     def close_test(self) -> dict[str, PropertyStats]:
-        """Remove and return the ledgers of the running test, by property name."""
-        return self._ledgers.pop(self.test_id, {})
+        """Remove and return the statistics of the running test, by property name."""
+        return self._by_name.pop(self.test_id, {})
 
     @property
     def root(self) -> str:

@@ -18,7 +18,7 @@ from simharness.model.records import EventRecord, MutationRecord
 from simharness.model.scenario import Scenario
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import ENDS, FAULTS, Swarm
+from simharness.properties.faults import ENDS, FAULTS, Faults
 from simharness.run import Run
 
 Goals = dict[str, bool]
@@ -67,7 +67,7 @@ def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
     return goals
 
 
-def goals_of_faults(faults: Swarm, start: FaultState) -> Goals:
+def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
     """Return whether each kind of fault can apply to a scenario, and whether the peers that they name exist."""
     kinds = [kind for kind in faults.kinds if kind not in ENDS]
     goals = {f"fault:{kind}": (FAULTS[kind].applies or FAULTS[kind].possible)(start) for kind in kinds}

@@ -12,7 +12,7 @@ from simharness.checks.templates import Template
 from simharness.model.assertions import Assertion
 from simharness.model.mutations import kind_of
 from simharness.model.safe_repr import shown
-from simharness.properties.faults import Swarm
+from simharness.properties.faults import Faults
 from simharness.registry import assertion_class
 
 _NEAR_PERCENT: Final = 80
@@ -112,11 +112,11 @@ def _are_names(value: Any) -> bool:
 
 _FORMS: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "scenarios": (_is_strategy, "a strategy of scenarios, such as `meshes(KIND, peers=3)`"),
-    "faults": (lambda value: isinstance(value, Swarm), "a swarm, such as `swarm(PARTITION, HEAL)`"),
+    "faults": (lambda value: isinstance(value, Faults), "a faults, such as `faults(PARTITION, HEAL)`"),
     "max_duration_ms": (_at_least(0), "an integer of at least 0"),
     "step_ms": (_is_strategy, "a strategy of integers, such as `ints(50, 1_000)`"),
     "quiet_ms": (_at_least(0), "an integer of at least 0"),
-    "budget": (_at_least(1), "an integer of at least 1"),
+    "max_examples": (_at_least(1), "an integer of at least 1"),
     "max_steps": (_at_least(1), "an integer of at least 1"),
     "max_dispatches": (_at_least(1), "an integer of at least 1"),
     "max_pending": (_at_least(1), "an integer of at least 1"),

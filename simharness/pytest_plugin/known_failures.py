@@ -7,30 +7,28 @@ assertions of its time. So it runs only while the property has not changed. Else
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from hashlib import sha256, shake_256
+from hashlib import sha256
 from pathlib import Path
 from types import FunctionType
-from typing import Any, Final
+from typing import Final
 
 import msgspec
-from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from simharness.bundle.files import write_file
 from simharness.checks.templates import Template
 from simharness.model.errors import RefusedError
+from simharness.properties._hypothesis import sampler
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.failures import Failure, file_name
 from simharness.properties.judge_run import Example, run_example
 from simharness.properties.machine import SimulationMachine, limits_of
-from simharness.properties.profiles import PROFILES
-from simharness.properties.session_options import ROOT, Session
+from simharness.properties.session_options import PROFILES, ROOT, Session
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 
 _SAMPLES: Final = 8
 """Two strategies count as equal if they give the same values for so many fixed inputs."""
-_SAMPLE_BYTES: Final = 1 << 13
 
 
 class _Record(msgspec.Struct, frozen=True, kw_only=True):
@@ -122,27 +120,13 @@ def _traits_of(machine: type[SimulationMachine]) -> tuple[str, ...] | None:
     try:
         faults = machine.faults
         numbers = [value for value in msgspec.structs.astuple(faults) if isinstance(value, st.SearchStrategy)]
-        drawn = _samples(st.tuples(machine.scenarios.map(emit), *numbers))
+        sample = sampler(st.tuples(machine.scenarios.map(emit), *numbers))
+        drawn = [value for number in range(_SAMPLES) for value in sample(str(number))]
         fixed = faults.peers, faults.events, machine.max_duration_ms, machine.quiet_ms
         space = sha256(repr((drawn, fixed)).encode()).hexdigest()
-        return space, *faults.kinds, *map(_describe, machine.assertions)
+        return (space, *faults.kinds, *map(_describe, machine.assertions)) if drawn else None
     except Exception:  # noqa: BLE001  # a computed attribute, or a strategy whose error the search reports
         return None
-
-
-def _samples(strategy: st.SearchStrategy[Any]) -> list[Any]:
-    values: list[Any] = []
-
-    @settings(database=None, deadline=None, derandomize=False)
-    @given(strategy)
-    def draw(value: Any) -> None:
-        values.append(value)
-
-    for number in range(_SAMPLES):
-        draw.hypothesis.fuzz_one_input(shake_256(bytes([number])).digest(_SAMPLE_BYTES))  # type: ignore[attr-defined]  # `given` adds it
-    if not values:
-        raise ValueError("the strategy has rejected each input")
-    return values
 
 
 def _describe(claim: Declared) -> str:

@@ -38,12 +38,12 @@ class TerminalObserver(Observer):
         self._clock = Progress(auto_refresh=False)
         self._shrink = self._clock.add_task("", total=100)
 
-    def searching(self, name: str, budget: int, ledger: PropertyStats) -> None:
+    def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
         """Show how many examples ran, and the rarest events that they reached."""
-        events = sorted((count, event) for event, count in ledger.counters.items() if event.startswith("event:"))
+        events = sorted((count, event) for event, count in stats.counters.items() if event.startswith("event:"))
         rare = ", ".join(f"{event.removeprefix('event:')} {count}" for count, event in events[:_MAX_EVENTS])
         self._status(
-            f"{name}: {ledger.examples} of {budget} examples, {ledger.virtual_ns // NS_PER_S} s of virtual time; {rare}"
+            f"{name}: {stats.examples} of {max_examples} examples, {stats.virtual_ns // NS_PER_S} s of virtual time; {rare}"
         )
 
     def failed(self, failure: Failure) -> None:

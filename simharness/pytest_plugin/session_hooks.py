@@ -19,10 +19,9 @@ from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, folder, raised
 from simharness.properties.faults import ENDS
-from simharness.properties.judge_run import add_to_ledger, diverged, judge_example
+from simharness.properties.judge_run import add_to_stats, diverged, judge_example
 from simharness.properties.machine import SimulationMachine, limits_of
-from simharness.properties.profiles import PROFILES
-from simharness.properties.session_options import ROOT, Options, Session, with_session_options
+from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary
 from simharness.pytest_plugin.collect import (
@@ -142,14 +141,14 @@ class Recorder:
         machine, session = _machine_of(getattr(item, "cls", None)), self._session
         if machine is None:
             return
-        ledger = session.ledger(machine.name)
+        stats = session.stats(machine.name)
         self._observer.known = known = KnownFailures(machine, session, item.config.rootpath)
         for example in known.replays():
             result = judge_example(example, session.kinds, twice=False, test_id=session.test_id)
             if result.failure is not None:
                 failure = replace(result.failure, known_from=known.shown_path)
-                ledger.examples += 1
-                add_to_ledger(ledger, example.run.scenario.seed, replace(result, failure=failure))
+                stats.examples += 1
+                add_to_stats(stats, example.run.scenario.seed, replace(result, failure=failure))
                 raise raised(failure, session)
         has_seed = item.config.getoption("hypothesis_seed", None) is not None
         if known.repeat_search(has_seed=has_seed, has_profile=bool(session_state.option(item.config, "--sim-profile"))):
@@ -161,19 +160,19 @@ class Recorder:
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, Any, Any]:
         """Fail a property that passed vacuously, or whose run depends on the hash seed."""
         result = yield
-        for name, ledger in self._session.open_ledgers().items():
-            is_unjudged = not ledger.examples and _machine_of(getattr(item, "cls", None)) is not None
-            missed = [_NO_EXAMPLE] if is_unjudged else missed_goals(ledger.goals)
-            if missed and not ledger.failures:
+        for name, stats in self._session.open_stats().items():
+            is_unjudged = not stats.examples and _machine_of(getattr(item, "cls", None)) is not None
+            missed = [_NO_EXAMPLE] if is_unjudged else missed_goals(stats.goals)
+            if missed and not stats.failures:
                 raise VacuousError(without_controls("\n".join(f"{name}: {line}" for line in missed)), pytrace=False)
         machine = self._machine_to_compare(item)
-        if machine is not None and not (ledger := self._session.ledger(machine.name)).failures:
-            comparison = self._compare(item, machine, ledger.largest[1], has_failed=False)
+        if machine is not None and not (stats := self._session.stats(machine.name)).failures:
+            comparison = self._compare(item, machine, stats.largest[1], has_failed=False)
             if comparison.lines:
-                failure = diverged(ledger.largest[1], comparison.lines, test_id=self._session.test_id)
+                failure = diverged(stats.largest[1], comparison.lines, test_id=self._session.test_id)
                 if comparison.shares_state:
                     failure = replace(failure, kind=SHARED_STATE, headline=f"hosts share state in {machine.name}")
-                ledger.failures[failure.kind] = failure = replace(failure, hash_seeds=comparison.hash_seeds)
+                stats.failures[failure.kind] = failure = replace(failure, hash_seeds=comparison.hash_seeds)
                 raise raised(failure, self._session)
         return result
 
@@ -185,8 +184,8 @@ class Recorder:
     def _machine_to_compare(self, item: pytest.Item) -> type[SimulationMachine] | None:
         """Return the machine of a test, if it has an example that can run in other processes (ruling X4)."""
         machine = _machine_of(getattr(item, "cls", None))
-        ledger = None if machine is None else self._session.open_ledgers().get(machine.name)
-        return None if ledger is None or ledger.largest[1] is None else machine
+        stats = None if machine is None else self._session.open_stats().get(machine.name)
+        return None if stats is None or stats.largest[1] is None else machine
 
     def _compare(
         self, item: pytest.Item, machine: type[SimulationMachine], scenario: Scenario, *, has_failed: bool
@@ -195,13 +194,13 @@ class Recorder:
         fixtures = [name for name in getattr(item, "fixturenames", ()) if name in self._own_fixtures]
         comparison = compare_processes(scenario, limits_of(machine), has_failed=has_failed, fixtures=fixtures)
         self._compared.append(item.nodeid)
-        self._session.ledger(machine.name).left_out = comparison.left_out
+        self._session.stats(machine.name).left_out = comparison.left_out
         return comparison
 
     def _with_difference(self, item: pytest.Item, machine: type[SimulationMachine], failure: Failure) -> Failure:
         """Return a failure that says if its scenario differs between processes, or else the largest example, with larger sets."""
         comparison = self._compare(item, machine, failure.scenario, has_failed=failure.shown_by_file)
-        largest = self._session.ledger(machine.name).largest[1]
+        largest = self._session.stats(machine.name).largest[1]
         if comparison.lines or comparison.left_out or largest == failure.scenario:
             return replace(failure, differs=comparison.lines, hash_seeds=comparison.hash_seeds)
         lines = self._compare(item, machine, largest, has_failed=False).lines
@@ -218,34 +217,34 @@ class Recorder:
             report.longrepr = str(call.excinfo.value)
             failure, machine = call.excinfo.value.failure, self._machine_to_compare(item)
             if machine is not None and item.nodeid not in self._compared:
-                ledger = self._session.ledger(machine.name)
-                ledger.failures[failure.kind] = failure = self._with_difference(item, machine, failure)
+                stats = self._session.stats(machine.name)
+                stats.failures[failure.kind] = failure = self._with_difference(item, machine, failure)
                 report.longrepr = describe(failure, self._session)
         if call.when == "call" and self._observer.known is not None:
             _update_known(self._observer.known, None if call.excinfo is None else call.excinfo.value)
-        ledgers = self._session.close_test() if call.when == "call" else {}
-        if ledgers:
+        by_name = self._session.close_test() if call.when == "call" else {}
+        if by_name:
             machine = _machine_of(getattr(item, "cls", None))
             requires = () if machine is None else required_counters(machine)
-            for name, ledger in ledgers.items():
+            for name, stats in by_name.items():
                 with ended_by_signals():
-                    report.sections += self._write(name, ledger)
+                    report.sections += self._write(name, stats)
             # The quiet phase ends all faults, also with mutations that the property does not name.
             unused = () if machine is None else ENDS.difference(machine.faults.kinds, requires)
-            found = [summary.summary_of(name, ledger, requires, unused) for name, ledger in ledgers.items()]
+            found = [summary.summary_of(name, stats, requires, unused) for name, stats in by_name.items()]
             setattr(report, session_state.REPORTED, msgspec.to_builtins(found))
         return report
 
-    def _write(self, name: str, ledger: session_options.PropertyStats) -> Iterator[tuple[str, str]]:
+    def _write(self, name: str, stats: session_options.PropertyStats) -> Iterator[tuple[str, str]]:
         """Write failures and rows; yield a report section for each failure, and for the first file that cannot be written."""
         session = self._session
         try:
-            for failure in ledger.failures.values():
+            for failure in stats.failures.values():
                 artefacts.write_failure(failure, session)
                 yield "simharness", f"written: {folder(failure, session)}/"
             shared = name in self._shared_names
             artefacts.write_rows(
-                f"{name}-{session_options.short(session.test_id)}" if shared else name, ledger.rows, session
+                f"{name}-{session_options.short(session.test_id)}" if shared else name, stats.rows, session
             )
         except RefusedError as error:
             yield "simharness", artefacts.not_written(error)

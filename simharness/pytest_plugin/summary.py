@@ -36,27 +36,27 @@ class PropertySummary(msgspec.Struct, kw_only=True):
 
 
 def summary_of(
-    name: str, ledger: PropertyStats, requires: Sequence[str], unused: Collection[str] = ()
+    name: str, stats: PropertyStats, requires: Sequence[str], unused: Collection[str] = ()
 ) -> PropertySummary:
-    """Return the summary of a ledger, without the counters that are `unused`."""
+    """Return the summary of a stats, without the counters that are `unused`."""
     return PropertySummary(
         name=name,
-        examples=ledger.examples,
-        reruns=ledger.reruns,
-        outcomes=dict(ledger.outcomes),
-        counters={counter: seen for counter, seen in ledger.counters.items() if counter not in unused},
+        examples=stats.examples,
+        reruns=stats.reruns,
+        outcomes=dict(stats.outcomes),
+        counters={counter: seen for counter, seen in stats.counters.items() if counter not in unused},
         requires=list(requires),
-        failed=bool(ledger.failures),
-        left_out=ledger.left_out,
-        remarks=_remarks(ledger),
+        failed=bool(stats.failures),
+        left_out=stats.left_out,
+        remarks=_remarks(stats),
     )
 
 
-def _remarks(ledger: PropertyStats) -> dict[str, str]:
-    occurred = [name.removeprefix(_EVENT) for name in ledger.counters if name.startswith(_EVENT)]
+def _remarks(stats: PropertyStats) -> dict[str, str]:
+    occurred = [name.removeprefix(_EVENT) for name in stats.counters if name.startswith(_EVENT)]
     return {
         name: remark(name, (*known, *occurred), complete=complete)
-        for name, (known, complete) in ledger.bounded.items()
+        for name, (known, complete) in stats.bounded.items()
         if name not in known and name not in occurred
     }
 
@@ -83,7 +83,7 @@ def _inconclusive(kind: str, undecided: int, total: int) -> str:
     why = "the run had no case to judge, or ended before it was decided"
     return (
         f"{undecided} of {total} verdicts of {kind} are Inconclusive: {why}. More time may decide it (`quiet_ms`, "
-        "`max_duration_ms`), or shorter and fewer faults (`swarm(..., duration_ms=...)`)"
+        "`max_duration_ms`), or shorter and fewer faults (`faults(..., duration_ms=...)`)"
     )
 
 

@@ -17,7 +17,7 @@ from simharness.model.mutations import Mutation, PeerKill, PeerResurrect
 from simharness.model.records import EventRecord, MutationRecord, Record
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
-from simharness.properties.topologies import peer_ids
+from simharness.properties.strategies import peer_ids
 from simharness.registry import KINDS
 from simharness.run import engine_for
 from simharness.scenario.emit import emit

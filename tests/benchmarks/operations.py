@@ -10,7 +10,7 @@ from simharness.model.links import LinkRef
 from simharness.model.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
 from simharness.model.records import EventRecord
 from simharness.model.units import NS_PER_S
-from simharness.properties.topologies import peer_ids
+from simharness.properties.strategies import peer_ids
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.systems.swim.strategies import swim_cluster

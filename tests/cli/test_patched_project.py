@@ -40,7 +40,7 @@ class Small(sim.SimulationMachine):
     scenarios = sim.meshes(KIND, peers=2)
     assertions = (sim.EventCount(event_kind="Wrong", max=0),)
     max_duration_ms = 1_000
-    budget = 5
+    max_examples = 5
 
 
 TestSmall = Small.TestCase

@@ -19,10 +19,10 @@ from simharness import (
     PROCESS_SIGNAL,
     EventCount,
     SimulationMachine,
+    faults,
     ints,
     links,
     meshes,
-    swarm,
 )
 from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
 from tests.programs.running import S, run
@@ -68,7 +68,7 @@ class TalkingUnderFaults(SimulationMachine):
         config={"entry": "tests.programs.apps.talking:echo", "tolerate": ["ConnectionError"]},
         link=links(latency_ms=ints(1, 50), loss_ppm=ints(0, 50_000)),
     )
-    faults = swarm(
+    faults = faults(
         *(
             PARTITION,
             HEAL,
@@ -83,7 +83,7 @@ class TalkingUnderFaults(SimulationMachine):
     )
     assertions = (EventCount(event_kind="ProgramFailed", max=0),)
     max_duration_ms = 5_000
-    budget = 15
+    max_examples = 15
     max_steps = 15
 
 

@@ -8,24 +8,24 @@ from pathlib import Path
 
 from hypothesis import seed as with_seed
 
+import simharness as sim
 from simharness.properties import session_options
 from simharness.properties.failures import PropertyFailedError
-from simharness.properties.profiles import DEV
-from simharness.properties.session_options import Options, PropertyStats
+from simharness.properties.session_options import DEV, Options, PropertyStats
 
 REPO = Path(__file__).parents[2]
 
 
 def explore(machine, *, profile=DEV, **options) -> tuple[PropertyStats, PropertyFailedError | None]:
-    """Run a machine to the end of its budget under a session of its own."""
+    """Run a machine with all its examples under a session of its own."""
     chosen = Options(profile=profile, **{"seed": 0, **options})
     with session_options.using(chosen) as own:
         with_seed(chosen.seed)(machine)
         try:
             machine.TestCase("runTest").runTest()
         except PropertyFailedError as error:
-            return own.ledger(machine.name), error
-        return own.ledger(machine.name), None
+            return own.stats(machine.name), error
+        return own.stats(machine.name), None
 
 
 def pytest_command(*args: str) -> list[str]:
@@ -59,18 +59,23 @@ def project(path: Path, **files: str) -> Path:
 
 STREAM_PROPERTY = """
 from simharness.checks.counts import EventCount
-from simharness import LOSS_BURST, SimulationMachine, ints, meshes, swarm
+from simharness import LOSS_BURST, SimulationMachine, ints, meshes, faults
 from tests.properties.toy import StreamKind
 
 
 class NoGap(SimulationMachine):
     scenarios = meshes(kind=StreamKind(), peers=ints(2, 3))
-    faults = swarm(LOSS_BURST)
+    faults = faults(LOSS_BURST)
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 1_000
     max_steps = 6
-    budget = 500
+    max_examples = 500
 
 
 TestNoGap = NoGap.TestCase
 """
+
+
+def whole_scenarios(base, **attributes):
+    """Return the scenarios of a property with these attributes."""
+    return sim.scenarios(type("Drawn", (sim.SimulationMachine,), {"scenarios": base, **attributes}))

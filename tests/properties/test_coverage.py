@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from hypothesis import find
 
-from simharness import SimulationMachine, ints, links, meshes, relays, swarm
+from simharness import SimulationMachine, faults, ints, links, meshes, relays
 from simharness.checks.bounds import MessageSizeBounded
 from simharness.model.errors import InputError
 from simharness.model.links import LinkRef
@@ -42,7 +42,7 @@ from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS
 from simharness.properties.session_options import PropertyStats
-from simharness.properties.stepwise_run import Simulation
+from simharness.properties.simulation import Simulation
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin.summary import (
     added_up,
@@ -131,8 +131,8 @@ ALONE = ("peer_resurrect", "worker_exit", "process_exit", "process_signal", "dis
 def drawn(kind):
     """Return a case for a kind that has none: its simplest fault that lasts a second, among echo peers."""
     base = echo(BUSY)
-    faults = FAULTS[kind].draws(swarm(kind), FaultState(base, kinds_of(base, KINDS)), S)
-    return echo, False, (find(faults, lambda fault: fault.duration_ns >= S),)
+    drawn = FAULTS[kind].draws(faults(kind), FaultState(base, kinds_of(base, KINDS)), S)
+    return echo, False, (find(drawn, lambda fault: fault.duration_ns >= S),)
 
 
 @pytest.mark.parametrize("kind", [kind for kind in FAULTS if kind not in (*ON_A_LIVE_PEER, *ALONE)])
@@ -262,22 +262,22 @@ class Vacuous(SimulationMachine):
     """Carries an assertion whose precondition never fires: nobody sends such a message."""
 
     scenarios = meshes(peers=1, config={"targets": [], "records": False})
-    faults = swarm("peer_kill", "loss_burst")
+    faults = faults("peer_kill", "loss_burst")
     assertions = (MessageSizeBounded(message_kind="Ping", max_bytes=1),)
     step_ms = ints(100, 200)
     max_duration_ms = 500
-    budget = 5
+    max_examples = 5
 
 
 def test_a_vacuous_property_is_noticed():
     """An assertion that never judged anything is an error, one that often did not is mentioned; so are faults without effect."""
-    ledger, error = explore(Vacuous)
+    stats, error = explore(Vacuous)
     assert error is None
-    assert dict(ledger.outcomes) == {"Inconclusive": 5}
+    assert dict(stats.outcomes) == {"Inconclusive": 5}
     assert "every verdict of message_size_bounded(message_kind=Ping) is Inconclusive" in " ".join(
-        missed_goals(ledger.goals)
+        missed_goals(stats.goals)
     )
-    lines = silent_counters([summary_of("vacuous", ledger, (*Vacuous.faults.kinds, "precondition:event_count"))])
+    lines = silent_counters([summary_of("vacuous", stats, (*Vacuous.faults.kinds, "precondition:event_count"))])
     said = "no peer_kill had an effect, no loss_burst had an effect, every verdict of event_count is Inconclusive"
     assert lines == [f"vacuous: {said}"]
 
@@ -287,16 +287,16 @@ def test_a_vacuous_property_is_noticed():
 )
 def test_many_examples_without_a_verdict_are_mentioned(decided, inconclusive, mentioned):
     """Faults may end an example before it is decided."""
-    ledger = PropertyStats()
-    ledger.counters.update(
+    stats = PropertyStats()
+    stats.counters.update(
         {"precondition:my.checks:one_holder": decided, "inconclusive:my.checks:one_holder": inconclusive}
     )
-    ledger.counters = +ledger.counters
-    ledger.counters["precondition:event_count"] = 100
+    stats.counters = +stats.counters
+    stats.counters["precondition:event_count"] = 100
     text = (
         f"{inconclusive} of {decided + inconclusive} verdicts of my.checks:one_holder are Inconclusive: the run had no"
     )
-    lines = often_inconclusive([summary_of("lock", ledger, ())])
+    lines = often_inconclusive([summary_of("lock", stats, ())])
     assert [line.startswith(f"lock: {text}") for line in lines] == [True] * mentioned
 
 
@@ -304,19 +304,19 @@ class LosesPower(SimulationMachine):
     """A loss of power kills the peer, and it comes back."""
 
     scenarios = meshes(StoringKind(), peers=2)
-    faults = swarm("disk_crash")
+    faults = faults("disk_crash")
     max_duration_ms = 2_000
     quiet_ms = 500
-    budget = 10
+    max_examples = 10
 
 
 def test_a_fault_counts_once():
     """The kill and the resurrection of a peer without power are no faults of their own."""
-    ledger, error = explore(LosesPower)
+    stats, error = explore(LosesPower)
     assert error is None
-    assert ledger.counters["disk_crash"]
-    assert not ledger.counters["peer_kill"]
-    summary = summary_of("p", ledger, ("disk_crash",), ["peer_resurrect"])
+    assert stats.counters["disk_crash"]
+    assert not stats.counters["peer_kill"]
+    summary = summary_of("p", stats, ("disk_crash",), ["peer_resurrect"])
     assert [name for name in summary.counters if ":" not in name] == ["disk_crash"]
 
 

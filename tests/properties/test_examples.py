@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import find
 
-from simharness import HEAL, PARTITION, PEER_KILL, PEER_RESURRECT, SimulationMachine, meshes, swarm
+from simharness import HEAL, PARTITION, PEER_KILL, PEER_RESURRECT, SimulationMachine, faults, meshes
 from simharness.checks.counts import EventCount
 from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.model.units import NS_PER_MS
@@ -19,10 +19,10 @@ class Streams(SimulationMachine):
     """Nothing can fail."""
 
     scenarios = meshes(StreamKind(), peers=3)
-    faults = swarm(PARTITION, HEAL, PEER_KILL, PEER_RESURRECT)
+    faults = faults(PARTITION, HEAL, PEER_KILL, PEER_RESURRECT)
     assertions = (EventCount(event_kind="Got", min=0),)
     max_duration_ms = 4_000
-    budget = 30
+    max_examples = 30
 
 
 def examples() -> list[object]:
@@ -45,7 +45,7 @@ def examples() -> list[object]:
 def test_only_the_first_example_is_empty() -> None:
     """The first example lasts the whole time and has no faults. The others have faults, and none repeats another one."""
     first, *others = examples()
-    assert len(others) == Streams.budget - 1
+    assert len(others) == Streams.max_examples - 1
     assert (first.duration_ns, first.mutations, first.triggered) == (4_000 * NS_PER_MS, (), ())
     assert sum(not (each.mutations or each.triggered) for each in others) <= len(others) // 10
     assert len({emit(each) for each in others}) == len(others)

@@ -9,7 +9,7 @@ from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 from hypothesis.stateful import RULE_MARKER
 
-from simharness import SimulationMachine, meshes, relayed, scenarios, swarm
+from simharness import SimulationMachine, faults, meshes, relayed
 from simharness.model.errors import InputError
 from simharness.model.mutations import (
     MUTATION_TYPES,
@@ -28,16 +28,17 @@ from simharness.model.mutations import (
 )
 from simharness.model.records import MutationRecord
 from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import ENDS, FAULTS, Swarm
+from simharness.properties.faults import ENDS, FAULTS, Faults
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from tests.documents import ROOT
+from tests.properties.running import whole_scenarios
 from tests.properties.toy import StoringKind, StreamKind
 
-EVERY = swarm(*FAULTS)
+EVERY = faults(*FAULTS)
 
 
 def fault_state(space=None):
@@ -61,10 +62,10 @@ def test_every_mutation_kind_has_a_rule():
     assert tuple(of.__struct_config__.tag for of in MUTATION_TYPES) == tuple(FAULTS)
 
 
-def test_a_machine_has_only_the_rules_of_its_swarm():
-    """Kinds outside the swarm cost nothing; a subclass with another swarm gets its own rules back."""
+def test_a_machine_has_only_the_rules_of_its_faults():
+    """Other kinds cost nothing; a subclass with other faults gets its own rules back."""
     calm = type("Calm", (SimulationMachine,), {})
-    cut = type("Cut", (calm,), {"faults": swarm("partition")})
+    cut = type("Cut", (calm,), {"faults": faults("partition")})
     names = {machine: _rules_of(machine) for machine in (calm, cut)}
     assert sorted(names[calm]) == ["advance", "idle", "snapshot"]
     assert sorted(names[cut]) == ["advance", "after_event", "idle", "partition", "snapshot"]
@@ -73,12 +74,12 @@ def test_a_machine_has_only_the_rules_of_its_swarm():
 def test_an_unknown_fault_names_the_choices():
     """Bad input: one error, with every kind in it."""
     with pytest.raises(InputError, match="unknown fault kind 'partitoin'; choose from partition, heal, latency_spike"):
-        swarm("partition", "partitoin")
+        faults("partition", "partitoin")
 
 
 @pytest.mark.slow
 def test_subsets_shrink_to_one_and_reach_each():
-    """Swarm testing: every kind may be drawn, alone or with most of the others. One that only ends faults comes with a fault."""
+    """Faults testing: every kind may be drawn, alone or with most of the others. One that only ends faults comes with a fault."""
     some = EVERY.subsets().filter(lambda on: len(on) < len(FAULTS))
     for kind in FAULTS:
         fewest = 1 + (kind in ENDS)
@@ -136,8 +137,8 @@ def test_no_kind_without_a_target(space, never):
 @pytest.mark.parametrize(("peers", "chosen"), [(["b"], {"b"}), ([StoringKind()], {"d", "e"})])
 def test_faults_hit_only_chosen_peers(peers, chosen):
     """They are named by id or by kind. A fault on links has one of them at an end. The same holds for faults after events."""
-    faults = swarm("restart", "peer_pause", "partition", "loss_burst", peers=peers)
-    machine = type("Chosen", (SimulationMachine,), {"faults": faults, "max_duration_ms": 1_000})
+    allowed = faults("restart", "peer_pause", "partition", "loss_burst", peers=peers)
+    machine = type("Chosen", (SimulationMachine,), {"faults": allowed, "max_duration_ms": 1_000})
     machine.scenarios = meshes({StreamKind(): 3, StoringKind(): 2})
     examples = SeededExamples("chosen", machine)
     runs = [simulate(examples.example(seed).scenario, KINDS) for seed in range(12)]
@@ -231,7 +232,7 @@ def test_what_is_drawn_has_the_types_of_the_contract(kind):
         assert msgspec.convert(msgspec.to_builtins(fault), type(fault), strict=True) == fault
 
 
-@given(scenarios(meshes(peers=3), faults=swarm("peer_kill", "peer_resurrect"), duration_ms=2_000))
+@given(whole_scenarios(meshes(peers=3), faults=faults("peer_kill", "peer_resurrect"), max_duration_ms=2_000))
 def test_a_drawn_restart_can_be_written_and_read(whole):
     """`preserve_state` is a boolean in the file."""
     assert loads(emit(whole), KINDS).mutations == whole.mutations
@@ -251,12 +252,12 @@ def test_the_documented_ranges():
     text = (
         ROOT.joinpath("docs/properties.md")
         .read_text(encoding="utf-8")
-        .partition("| argument of `swarm` |")[2]
+        .partition("| argument of `faults` |")[2]
         .partition("\n\n")[0]
     )
     rows = re.findall(r"^\| `(\w+)` \| (\S+) \| (\S+) \| ", text, re.MULTILINE)
     drawn = {}
-    for name in set(Swarm.__struct_fields__) - {"kinds", "peers", "events"}:
-        values = _by_first_draw(getattr(swarm(), name))  # the ends of a range are favoured, so they take one draw
+    for name in set(Faults.__struct_fields__) - {"kinds", "peers", "events"}:
+        values = _by_first_draw(getattr(faults(), name))  # the ends of a range are favoured, so they take one draw
         drawn[name] = (f"{min(values):,}", f"{max(values):,}") if type(values[0]) is int else ("false", "true")
     assert {name: (low, high) for name, low, high in rows} == drawn

@@ -31,28 +31,28 @@ class Few(sim.SimulationMachine):
 
     assertions = (sim.EventCount(event_kind="Sent", max=100_000),)
     max_duration_ms = 2_000
-    budget = 60
+    max_examples = 60
 
 
 class Alone(Few):
     scenarios = sim.meshes({SERVER: 1})
-    faults = sim.swarm(*FAULTS)
+    faults = sim.faults(*FAULTS)
 
 
 class OneOfEach(Few):
     scenarios = sim.meshes({SERVER: 1, CLIENT: 1})
-    faults = sim.swarm(*FAULTS)
+    faults = sim.faults(*FAULTS)
 
 
 class OnlyTheServer(Few):
     scenarios = sim.meshes({SERVER: 1, CLIENT: 2})
-    faults = sim.swarm(*FAULTS, peers=[SERVER])
+    faults = sim.faults(*FAULTS, peers=[SERVER])
 
 
 @pytest.mark.parametrize("machine", [Alone, OneOfEach, OnlyTheServer])
 @pytest.mark.slow
 def test_faults_after_events_have_a_target(machine):
     """Otherwise, the scenario file of an example would be refused."""
-    ledger, error = explore(machine, twice=True)
+    stats, error = explore(machine, twice=True)
     assert error is None
-    assert ledger.counters["restart"]
+    assert stats.counters["restart"]

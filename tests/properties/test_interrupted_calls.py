@@ -33,8 +33,8 @@ def no_gap(run):
 
 def machine_of(kind):
     class NoGap(sim.SimulationMachine):
-        scenarios, faults, assertions = sim.meshes(kind, peers=1), sim.swarm(sim.DISK_CRASH), (no_gap,)
-        max_duration_ms, budget = 1_000, 20
+        scenarios, faults, assertions = sim.meshes(kind, peers=1), sim.faults(sim.DISK_CRASH), (no_gap,)
+        max_duration_ms, max_examples = 1_000, 20
 
     return NoGap
 
@@ -65,6 +65,6 @@ def test_yielded_events_survive_a_crash_and_a_failure_names_the_call(simharness,
 @pytest.mark.slow
 def test_the_documented_host_passes_and_the_report_of_another_names_the_call():
     """The other host returns its events at the end of the call."""
-    ledger, error = explore(machine_of(JOURNAL))
-    assert (error, ledger.counters["disk_crash"] > 0) == (None, True)
+    stats, error = explore(machine_of(JOURNAL))
+    assert (error, stats.counters["disk_crash"] > 0) == (None, True)
     assert "note: a disk fault crashed a during a call" in str(explore(machine_of(RETURNING))[1])

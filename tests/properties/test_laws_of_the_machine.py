@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 
-from simharness import LOSS_BURST, SimulationMachine, chains, ints, links, meshes, relayed, rings, stars, swarm
+from simharness import LOSS_BURST, SimulationMachine, chains, faults, ints, links, meshes, relayed, rings, stars
 from simharness.checks.counts import EventCount
 from simharness.properties.faults import FAULTS
-from simharness.properties.profiles import FIX
-from simharness.properties.topologies import relays
+from simharness.properties.session_options import FIX
+from simharness.properties.strategies import relays
 from tests.properties.running import REPO, STREAM_PROPERTY, explore, project, run_pytest
 from tests.properties.toy import StoringKind, StreamHost, StreamKind
 
@@ -49,19 +49,19 @@ class EverythingAtOnce(SimulationMachine):
     """Every topology, every fault, snapshots, a quiet phase; its assertion holds always."""
 
     scenarios = st.one_of(*BASES)
-    faults = swarm(*FAULTS)
+    faults = faults(*FAULTS)
     assertions = (EventCount(event_kind="Nothing", max=0),)
     max_duration_ms = 2_000
     max_steps = 14
     quiet_ms = 500
-    budget = 15
+    max_examples = 15
 
 
 def test_law_1_in_a_few_examples():
     """The emitted file gives the machine's own digest."""
-    ledger, error = explore(EverythingAtOnce, twice=True, profile=_few())
+    stats, error = explore(EverythingAtOnce, twice=True, profile=_few())
     assert error is None, error
-    assert ledger.reruns == ledger.examples >= 10
+    assert stats.reruns == stats.examples >= 10
 
 
 @pytest.mark.slow
@@ -71,11 +71,11 @@ def test_law_1_the_file_and_the_machine_have_one_digest():
     for seed, base in product(
         range(5), BASES
     ):  # short searches, because the examples of a long one resemble each other
-        ledger, error = explore(type("Everything", (EverythingAtOnce,), {"scenarios": base}), twice=True, seed=seed)
+        stats, error = explore(type("Everything", (EverythingAtOnce,), {"scenarios": base}), twice=True, seed=seed)
         assert error is None, error
-        assert dict(ledger.outcomes) == {"Pass": ledger.examples}
-        assert ledger.reruns == ledger.examples
-        examples, counters = examples + ledger.examples, counters + ledger.counters
+        assert dict(stats.outcomes) == {"Pass": stats.examples}
+        assert stats.reruns == stats.examples
+        examples, counters = examples + stats.examples, counters + stats.counters
     assert examples >= 500
     assert [kind for kind in FAULTS if not counters[kind]] == []
 
@@ -94,11 +94,11 @@ def test_law_1_sees_a_difference(monkeypatch):
 
 class NoGap(SimulationMachine):
     scenarios = meshes(kind=StreamKind(), peers=ints(2, 3))
-    faults = swarm(LOSS_BURST)
+    faults = faults(LOSS_BURST)
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 2_000
     max_steps = 6
-    budget = 200  # the search ends at the first failure, usually within 20 examples
+    max_examples = 200  # the search ends at the first failure, usually within 20 examples
 
 
 @pytest.mark.slow
@@ -112,7 +112,7 @@ def test_law_4_an_earlier_run_changes_nothing():
 def _few():
     import msgspec
 
-    from simharness.properties.profiles import DEV
+    from simharness.properties.session_options import DEV
 
     return msgspec.structs.replace(DEV, most=10)
 
@@ -142,8 +142,8 @@ class Never(NoGap):
 
 
 class Fine(NoGap):
-    faults = swarm()
-    budget = 10
+    faults = faults()
+    max_examples = 10
 
 
 TestNever, TestFine = Never.TestCase, Fine.TestCase

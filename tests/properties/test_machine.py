@@ -12,10 +12,10 @@ from simharness import (
     PEER_KILL,
     PEER_RESURRECT,
     SimulationMachine,
+    faults,
     ints,
     links,
     meshes,
-    swarm,
 )
 from simharness.checks.counts import EventCount
 from simharness.model.host import Halt, RecordEvent, ScheduleTimer, Send
@@ -25,8 +25,7 @@ from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
 from simharness.properties.failures import describe, folder_name, replay_lines
 from simharness.properties.machine import machine_settings
-from simharness.properties.profiles import CI, FIX, NIGHTLY
-from simharness.properties.session_options import Options, Session
+from simharness.properties.session_options import CI, FIX, NIGHTLY, Options, Session
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit
@@ -39,11 +38,11 @@ from tests.properties.toy import StreamHost, StreamKind
 
 class NoGap(SimulationMachine):
     scenarios = meshes(kind=StreamKind(), peers=ints(2, 4))
-    faults = swarm(LOSS_BURST, LATENCY_SPIKE)
+    faults = faults(LOSS_BURST, LATENCY_SPIKE)
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 3_000
     max_steps = 8
-    budget = 60
+    max_examples = 60
 
 
 class Flooding(StreamHost):
@@ -62,7 +61,7 @@ class Flood(SimulationMachine):
     scenarios = meshes(kind=FloodingKind(), peers=2, link=links(latency_ms=20, occupancy="wire"))
     assertions = NoGap.assertions
     max_pending = 1_000
-    budget = 5
+    max_examples = 5
 
 
 def test_a_flood_is_a_failure():
@@ -77,19 +76,19 @@ def test_a_flood_is_a_failure():
 
 @pytest.fixture(scope="module")
 def found():
-    """What the search for the planted bug has found: the ledger and the error."""
-    ledger, error = explore(NoGap)
+    """What the search for the planted bug has found: the stats and the error."""
+    stats, error = explore(NoGap)
     assert error is not None
-    return ledger, error
+    return stats, error
 
 
 class HealthyStream(SimulationMachine):
     scenarios = NoGap.scenarios
-    faults = swarm(LATENCY_SPIKE)
+    faults = faults(LATENCY_SPIKE)
     assertions = NoGap.assertions
     max_duration_ms = 3_000
     max_steps = 12
-    budget = 20
+    max_examples = 20
 
 
 @pytest.mark.slow
@@ -98,7 +97,7 @@ def test_the_planted_bug_is_found_and_shrunk(found):
 
     The seed stays that of the example: a burst that loses some messages needs it.
     """
-    ledger, error = found
+    stats, error = found
     failure = error.failure
     scenario = failure.scenario
     assert failure.kind == "event_count"
@@ -110,25 +109,25 @@ def test_the_planted_bug_is_found_and_shrunk(found):
     played = simulate(loads(failure.toml(), KINDS), KINDS)
     assert [verdict.outcome for verdict in played.verdicts] == ["Fail"]
     assert played.digest == failure.digest
-    assert ledger.failures["event_count"].toml() == failure.toml()
+    assert stats.failures["event_count"].toml() == failure.toml()
 
 
 def test_a_healthy_space_passes_within_its_budget():
     """Without loss the stream has no gap: the budget is used up, every verdict is counted, one run at least was repeated."""
-    ledger, error = explore(HealthyStream)
+    stats, error = explore(HealthyStream)
     assert error is None
-    assert ledger.examples == 20
-    assert dict(ledger.outcomes) == {"Pass": 20}
-    assert len(ledger.rows) == 20
-    assert 1 <= ledger.reruns < 20
-    assert ledger.counters["latency_spike"] > 0
+    assert stats.examples == 20
+    assert dict(stats.outcomes) == {"Pass": 20}
+    assert len(stats.rows) == 20
+    assert 1 <= stats.reruns < 20
+    assert stats.counters["latency_spike"] > 0
 
 
 def test_every_example_runs_twice_if_asked():
     """Law 3: `--sim-check-determinism` runs all of them again, from the emitted text, and finds one digest each."""
-    ledger, error = explore(HealthyStream, twice=True)
+    stats, error = explore(HealthyStream, twice=True)
     assert error is None
-    assert ledger.reruns == ledger.examples
+    assert stats.reruns == stats.examples
 
 
 @pytest.mark.slow
@@ -162,22 +161,22 @@ def test_tests_never_share_a_folder(found):
 
 class SwimHeals(SimulationMachine):
     scenarios = swim_meshes(peers=ints(3, 4), latency_ms=ints(5, 60))
-    faults = swarm(PARTITION, PEER_KILL, PEER_RESURRECT)
+    faults = faults(PARTITION, PEER_KILL, PEER_RESURRECT)
     assertions = (ConvergenceAfter.in_quiet_phase(within_ms=30_000), SelfIncarnationBounded.each_peer(max_value=1_000))
     max_duration_ms = 8_000
     max_steps = 15
     quiet_ms = 30_000
-    budget = 20
+    max_examples = 20
 
 
 @pytest.mark.slow
 def test_the_quiet_phase_lets_a_cluster_converge():
     """Whatever was cut or killed, after the faults have ended the cluster agrees; heals and kills had an effect."""
-    ledger, error = explore(SwimHeals)
+    stats, error = explore(SwimHeals)
     assert error is None
-    assert ledger.outcomes["Inconclusive"] == 0
+    assert stats.outcomes["Inconclusive"] == 0
     for counter in ("heal", "partition", "peer_kill", "peer_resurrect", "precondition:convergence_after"):
-        assert ledger.counters[counter] > 0
+        assert stats.counters[counter] > 0
 
 
 class Flap(SimulationMachine):
@@ -189,7 +188,7 @@ class Flap(SimulationMachine):
         probe_timeout_ms=200,
     )
     assertions = (NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=35))
-    budget = 3
+    max_examples = 3
 
 
 def test_the_deployed_profile_fails_at_once():
@@ -222,7 +221,7 @@ class Aborts(SimulationMachine):
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 3_000
     max_steps = 12
-    budget = 10
+    max_examples = 10
 
 
 def test_an_abort_is_a_failure_with_a_file():
@@ -263,14 +262,14 @@ class Leaks(SimulationMachine):
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 2_000
     max_steps = 8
-    budget = 10
+    max_examples = 10
 
 
 def test_nondeterminism_is_found_and_shown():
     """Law 3: the first example of a property runs twice; a difference names the first divergent record."""
-    ledger, error = explore(Leaks)
+    stats, error = explore(Leaks)
     assert error.failure.kind == "nondeterminism"
-    assert ledger.diverged
+    assert stats.diverged
     assert any('first run:  {"virtual_time_ns":' in line for line in error.failure.evidence)
     assert any('"kind":"Serial"' in line for line in error.failure.evidence)
 
@@ -284,7 +283,7 @@ def test_unordered_members_are_caught_by_running_twice():
         assertions = (SelfIncarnationBounded.each_peer(max_value=1_000),)
         max_duration_ms = 6_000
         max_steps = 10
-        budget = 10
+        max_examples = 10
 
     _, error = explore(Unordered, twice=True, overrides=Overrides.parse(("UNORDERED_MEMBERS",)))
     assert error is not None
@@ -314,7 +313,7 @@ def test_two_machines_at_once_do_not_meet():
 
     class Quitters(SimulationMachine):
         scenarios = meshes(kind=QuitsKind(), peers=3)
-        faults = swarm(PEER_KILL)
+        faults = faults(PEER_KILL)
         assertions = (EventCount(event_kind="Gap", max=0),)
 
     from hypothesis import find

@@ -9,8 +9,8 @@ from hypothesis import find, given, settings
 from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 
-from simharness.properties.faults import Swarm
-from simharness.properties.number_strategies import POOL, ints, logarithmic, pick, pool, seeds
+from simharness.properties.faults import Faults
+from simharness.properties.strategies import POOL, ints, logarithmic, pick, pool, seeds
 from simharness.systems.swim.strategies import swim_meshes
 
 _RANGES = st.tuples(st.integers(0, 10**12), st.integers(0, 10**12), st.integers(1, 1_000)).map(
@@ -43,7 +43,7 @@ def test_a_short_range_is_complete(low, length):
         (ints(-7, 70), range(-7, 71)),
         (ints(5, 500, step=7), range(5, 501, 7)),
         (logarithmic(10, 200), range(10, 201)),
-        (Swarm().change, range(1, 21)),
+        (Faults().change, range(1, 21)),
         pytest.param(ints(1, 1_000), range(1, 1_001), marks=pytest.mark.slow),
     ],
 )

@@ -17,7 +17,7 @@ from simharness.model.mutations import LossBurst, PeerPause, mutation_of
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.properties.machine import Base, property_named
-from simharness.properties.profiles import FIX
+from simharness.properties.session_options import FIX
 from simharness.registry import KINDS
 from simharness.scenario.loader import loads
 from simharness.shrink.shrinker import Shrinker
@@ -87,7 +87,7 @@ class Calm(sim.SimulationMachine):
     """Campaigns end."""
 
     scenarios = sim.meshes(VOTER, peers=2)
-    faults = sim.swarm(sim.PARTITION, sim.HEAL)
+    faults = sim.faults(sim.PARTITION, sim.HEAL)
     assertions = (calm,)
     max_duration_ms = 5_000
     quiet_ms = 5_000
@@ -112,7 +112,7 @@ class OddRings(sim.SimulationMachine):
     """A lost message leaves a gap."""
 
     scenarios = odd_rings().filter(lambda base: base.seed != 0)
-    faults = sim.swarm(sim.LOSS_BURST, duration_ms=st.sampled_from((900, 700, 300)), loss_ppm=st.just(10**6))
+    faults = sim.faults(sim.LOSS_BURST, duration_ms=st.sampled_from((900, 700, 300)), loss_ppm=st.just(10**6))
     assertions = NO_GAP
     max_duration_ms = 4_000
 
@@ -146,15 +146,11 @@ def _lossy(numbers) -> Scenario:
     return replace(base, mutations=(PeerPause(at_ns=0, peer="a", duration_ns=1), loss))
 
 
-class LossySpace(sim.SpaceMachine):
+class LossySpace(sim.SimulationMachine):
     """A loss of at least one message leaves a gap."""
 
-    space = sim.Space(
-        name="lossy_space",
-        numbers={"peers": (6, 5, 4), "loss_ms": range(200, 901, 100)},
-        build=_lossy,
-        assertions=NO_GAP,
-    )
+    scenarios = sim.space(_lossy, peers=(6, 5, 4), loss_ms=range(200, 901, 100))
+    assertions = NO_GAP
 
 
 def test_a_space_shrinks_by_its_numbers() -> None:
@@ -185,7 +181,7 @@ def test_faults_of_own_code_stay() -> None:
     pause = PeerPause(at_ns=0, peer="a", duration_ns=1)
 
     class Paused(OddRings):
-        faults = sim.swarm(sim.LOSS_BURST, sim.PEER_PAUSE, events=None)
+        faults = sim.faults(sim.LOSS_BURST, sim.PEER_PAUSE, events=None)
 
         @initialize(base=OddRings.scenarios)
         def begin(self, *, base: Scenario) -> None:
@@ -203,7 +199,7 @@ def test_a_fault_stays_if_an_assertion_is_made_from_it() -> None:
             yield sim.EventCount(event_kind="Resumed", min=1)
 
     class Resumes(OddRings):
-        faults = sim.swarm(sim.PEER_PAUSE, events=None)
+        faults = sim.faults(sim.PEER_PAUSE, events=None)
         assertions = (Template(after_a_pause),)
 
     assert [type(mutation) for mutation in shrunk_again(file_of(Resumes)).mutations] == [PeerPause]
@@ -222,7 +218,7 @@ def test_no_event_triggers_a_fault_in_the_quiet_phase(monkeypatch: pytest.Monkey
     """In changed code the event of a fault may come later, or at another peer (ruling M9)."""
 
     class Killed(Calm):
-        faults = sim.swarm(sim.PEER_KILL, sim.after_events("Campaign"))
+        faults = sim.faults(sim.PEER_KILL, sim.after_events("Campaign"))
         assertions = (no_kill_after_a_campaign,)
         max_duration_ms = 3_000
 

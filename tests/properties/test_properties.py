@@ -12,6 +12,7 @@ from simharness.model.checks import MARK, Event, Trace
 from simharness.model.errors import InputError
 from simharness.model.records import ENGINE_EVENTS, EventRecord
 from simharness.properties.machine import property_named
+from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
 from simharness.run import in_bundle_order, simulate
 from simharness.scenario.loader import load
@@ -196,7 +197,7 @@ def test_every_property_makes_a_claim(name: str) -> None:
     machine = property_named(name)
     assert len((machine.__doc__ or "").split()) > 25
     assert machine.assertions
-    assert machine.budget > 0
+    assert machine.max_examples > 0
 
 
 @pytest.mark.parametrize("name", [name for name in registry.names("properties") if name != "gossip_flap"])
@@ -204,11 +205,11 @@ def test_every_property_makes_a_claim(name: str) -> None:
 def test_properties_conclude(name: str) -> None:
     """A handful of examples of each: all Pass but for a tenth that says nothing."""
     machine = property_named(name)
-    small = type(machine.__name__, (machine,), {"__doc__": machine.__doc__, "budget": 5})
-    ledger, failure = explore(small)
+    small = type(machine.__name__, (machine,), {"__doc__": machine.__doc__, "max_examples": 5})
+    stats, failure = explore(small)
     assert failure is None
-    assert ledger.examples >= 5
-    found = Counter(ledger.outcomes)
+    assert stats.examples >= 5
+    found = Counter(stats.outcomes)
     assert found["Fail"] == 0
     assert found["Inconclusive"] * 5 <= found.total()
 
@@ -308,9 +309,9 @@ def test_strategies_take_the_kind_first() -> None:
 
 def test_gossip_flap_claims_what_the_design_says() -> None:
     """Four to six peers, 120 to 150 ms, no faults, twenty seconds, a bound of 35."""
-    space = property_named("gossip_flap").space
-    assert (space.numbers["peers"], space.numbers["latency_ms"]) == (range(4, 7), range(120, 151))
-    scenario = space.scenario(1)
+    scenario = SeededExamples("flap", property_named("gossip_flap")).example(1).scenario
+    assert 4 <= len(scenario.peers) <= 6
+    assert 120 * MS <= scenario.default_link.latency_ns <= 150 * MS
     assert scenario.mutations == ()
     assert scenario.duration_ns == 20_000 * MS
     assert {assertion.max_value for assertion in scenario.assertions if hasattr(assertion, "max_value")} == {35}

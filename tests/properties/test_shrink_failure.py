@@ -4,9 +4,9 @@ import pytest
 from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 
-from simharness import LOSS_BURST, SimulationMachine, meshes, swarm
+from simharness import LOSS_BURST, SimulationMachine, faults, meshes
 from simharness.checks.counts import EventCount
-from simharness.properties import session_options, shrink_failure
+from simharness.properties import session_options, shrinking
 from simharness.properties.failures import Failure, PropertyFailedError, folder_name
 from simharness.properties.session_options import Observer, Options
 from tests.properties.running import explore
@@ -17,11 +17,11 @@ class Lossy(SimulationMachine):
     """A lost message leaves a gap."""
 
     scenarios = meshes(StreamKind(), peers=st.sampled_from((4, 4, 4, 4, 4, 2)))
-    faults = swarm(LOSS_BURST)
+    faults = faults(LOSS_BURST)
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 3_000
     max_steps = 20
-    budget = 40
+    max_examples = 40
 
 
 class Recording(Observer):
@@ -72,15 +72,15 @@ def test_a_failure_is_reported_before_it_shrinks() -> None:
 def test_shrinking_says_when_it_stops_at_its_limit(
     monkeypatch: pytest.MonkeyPatch, max_runs: int, is_stopped: bool
 ) -> None:
-    monkeypatch.setattr(shrink_failure, "MAX_RUNS", max_runs)
+    monkeypatch.setattr(shrinking, "MAX_RUNS", max_runs)
     assert ("shrinking stopped at its limit" in str(explore(Lossy)[1])) == is_stopped
 
 
 def test_a_failing_example_counts_once() -> None:
     """Hypothesis runs it again to report it."""
-    ledger, _ = explore(Lossy)
-    assert ledger.outcomes["Fail"] == len(ledger.shrunk) == 1
-    assert ledger.examples == ledger.outcomes.total()
+    stats, _ = explore(Lossy)
+    assert stats.outcomes["Fail"] == len(stats.shrunk) == 1
+    assert stats.examples == stats.outcomes.total()
 
 
 def test_ctrl_c_keeps_the_smallest_scenario() -> None:

@@ -6,21 +6,17 @@ from hypothesis import strategies as st
 
 from simharness import (
     HEAL,
-    LATENCY_SPIKE,
-    LOSS_BURST,
     PARTITION,
     PEER_KILL,
-    PEER_RESURRECT,
     chains,
+    faults,
     ints,
     links,
     meshes,
     relayed,
     relays,
     rings,
-    scenarios,
     stars,
-    swarm,
 )
 from simharness.model.errors import InputError, ScenarioError
 from simharness.model.mutations import PeerKill
@@ -30,12 +26,13 @@ from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.faults import FAULTS
 from simharness.properties.session_options import Options
-from simharness.properties.topologies import peer_ids
+from simharness.properties.strategies import peer_ids
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk
 from simharness.systems.swim.strategies import swim_meshes
+from tests.properties.running import whole_scenarios
 from tests.properties.toy import StreamKind
 
 SHAPES = {"full": meshes, "ring": rings, "star": stars, "chain": chains, "relayed": relayed}
@@ -77,20 +74,19 @@ def test_a_base_shrinks_to_few_peers_and_seed_0():
     assert (base.seed, base.default_link.latency_ns, base.default_link.loss_prob_ppm) == (0, 10 * NS_PER_MS, 100)
 
 
-ALL = swarm(*FAULTS)
+ALL = faults(*FAULTS)
 
 
 @settings(max_examples=40)
 @given(
-    whole=scenarios(
+    whole=whole_scenarios(
         st.one_of(
             swim_meshes(peers=ints(2, 4)),
             relayed(peers=ints(2, 4)),
             meshes(kind="stage", initial_state="cold", config={"name": "s", "address": "x:1"}),
         ),
         faults=ALL,
-        duration_ms=ints(1_000, 9_000),
-        snapshot_every_ms=500,
+        max_duration_ms=3_000,
         assertions=(NoFlapWhileProbesOk.each_peer(kind="swim"),),
     )
 )
@@ -103,12 +99,12 @@ def test_a_whole_scenario_passes_the_loader(whole):
 
 
 @pytest.mark.slow
-def test_a_whole_scenario_shrinks_to_one_early_fault():
-    """Asked for a kill, the simplest timeline is that kill at 0 of the first peer."""
-    faults = swarm(PARTITION, HEAL, LOSS_BURST, LATENCY_SPIKE, PEER_KILL, PEER_RESURRECT)
-    space = scenarios(swim_meshes(peers=ints(3, 6)), faults=faults)
+def test_a_whole_scenario_shrinks_to_one_fault():
+    """Asked for a kill, the simplest timeline is that kill of the first peer."""
+    allowed = faults(PARTITION, HEAL, PEER_KILL, events=None)
+    space = whole_scenarios(meshes(peers=ints(3, 6)), faults=allowed, max_duration_ms=1_000, max_steps=6)
     least = find(space, lambda drawn: any(isinstance(mutation, PeerKill) for mutation in drawn.mutations))
-    assert least.mutations == (PeerKill(at_ns=0, peer="a"),)
+    assert [(type(fault), fault.peer) for fault in least.mutations] == [(PeerKill, "a")]
     assert len(least.peers) == 3
 
 

@@ -5,7 +5,7 @@ from typing import Any, ClassVar
 import pytest
 from hypothesis.stateful import Bundle, rule
 
-from simharness import PARTITION, EventCount, SimulationMachine, ints, meshes, swarm
+from simharness import PARTITION, EventCount, SimulationMachine, faults, ints, meshes
 from simharness.systems.swim.assertions import AllAliveThroughout, NoFlapWhileProbesOk
 from tests.properties.running import project, run_pytest
 
@@ -15,14 +15,14 @@ COUNT = EventCount(event_kind="Nothing", max=0)
 class Patient:
     """A mixin that sets what a property knows, and brings something of its own."""
 
-    budget = 3
+    max_examples = 3
     patience = 4
 
 
 class Hasty:
     """A mixin with a slip."""
 
-    buget = 3
+    max_exmples = 3
 
 
 def defined(*bases: type, **attributes: Any) -> type:
@@ -32,7 +32,7 @@ def defined(*bases: type, **attributes: Any) -> type:
 @pytest.mark.parametrize(
     ("name", "meant"),
     [
-        ("buget", "budget"),
+        ("max_exmples", "max_examples"),
         ("fault", "faults"),
         ("assertion", "assertions"),
         ("max_step", "max_steps"),
@@ -43,8 +43,8 @@ def defined(*bases: type, **attributes: Any) -> type:
 )
 @pytest.mark.parametrize(
     "value",
-    [3, swarm(), (COUNT,), ints(1, 3), NoFlapWhileProbesOk.each_peer()],
-    ids=["number", "swarm", "assertions", "strategy", "template"],
+    [3, faults(), (COUNT,), ints(1, 3), NoFlapWhileProbesOk.each_peer()],
+    ids=["number", "faults", "assertions", "strategy", "template"],
 )
 def test_a_misspelt_attribute_is_refused(name: str, meant: str, value: object) -> None:
     """Whatever its value is, annotated or not: the text names the class, the attribute, and what it is like."""
@@ -66,7 +66,8 @@ def test_an_unknown_plain_attribute_is_refused() -> None:
 def test_a_mixin_with_a_slip_is_named() -> None:
     """What is misspelt in a mixin would be ignored just so."""
     with pytest.raises(
-        TypeError, match="Mine: `buget` of its mixin Hasty is no attribute of a property: was `budget` meant"
+        TypeError,
+        match="Mine: `max_exmples` of its mixin Hasty is no attribute of a property: was `max_examples` meant",
     ):
         defined(Hasty)
 
@@ -92,9 +93,9 @@ def test_what_is_no_slip_is_left_alone() -> None:
     class Further(Base):
         limit = 4
         patience = 5
-        budget = 7
+        max_examples = 7
 
-    assert (Base.budget, Further.budget, Further.limit, Further.patience) == (3, 7, 4, 5)
+    assert (Base.max_examples, Further.max_examples, Further.limit, Further.patience) == (3, 7, 4, 5)
 
 
 @pytest.mark.parametrize(
@@ -106,11 +107,11 @@ def test_what_is_no_slip_is_left_alone() -> None:
             (COUNT, AllAliveThroughout),
             r"`assertions\[1\]` is <class .*AllAliveThroughout'>; it has to be",
         ),
-        ("faults", (PARTITION,), r"`faults` is \('partition',\); it has to be a swarm"),
+        ("faults", (PARTITION,), r"`faults` is \('partition',\); it has to be a set of faults"),
         ("scenarios", meshes, r"`scenarios` is <function>; it has to be a strategy of scenarios"),
         ("step_ms", 50, r"`step_ms` is 50; it has to be a strategy of integers"),
-        ("budget", 0, r"`budget` is 0; it has to be an integer of at least 1"),
-        ("budget", "3", r"`budget` is '3'"),
+        ("max_examples", 0, r"`max_examples` is 0; it has to be an integer of at least 1"),
+        ("max_examples", "3", r"`max_examples` is '3'"),
         ("max_steps", 2.5, r"`max_steps` is 2\.5"),
         ("quiet_ms", -1, r"`quiet_ms` is -1; it has to be an integer of at least 0"),
         ("max_duration_ms", True, r"`max_duration_ms` is True"),
@@ -126,7 +127,7 @@ def test_a_value_of_another_form_is_refused(name: str, value: object, text: str)
 
 def test_values_of_the_right_form_are_taken() -> None:
     """Lists as well as tuples, None for what may be absent, and what a property of the class computes."""
-    defined(assertions=[COUNT], requires=None, faults=swarm(PARTITION), step_ms=ints(1, 2), quiet_ms=0)
+    defined(assertions=[COUNT], requires=None, faults=faults(PARTITION), step_ms=ints(1, 2), quiet_ms=0)
     defined(scenarios=property(lambda self: meshes("echo")), assertions=property(lambda self: (COUNT,)))
 
 
@@ -140,11 +141,11 @@ from simharness import EventCount, SimulationMachine, meshes
 class Quiet(SimulationMachine):
     scenarios = meshes("echo")
     assertions = (EventCount(event_kind="Nothing", max=0),)
-    buget = 3
+    max_exmples = 3
 
 
 TestQuiet = Quiet.TestCase
 """
     done = run_pytest(project(tmp_path, test_quiet=text), "-q")
     assert done.returncode == 2
-    assert "test_quiet.Quiet: `buget` is no attribute of a property: was `budget` meant?" in done.stdout
+    assert "test_quiet.Quiet: `max_exmples` is no attribute of a property: was `max_examples` meant?" in done.stdout

@@ -22,14 +22,14 @@ class TooMany(SimulationMachine):
     assertions = (EventCount(event_kind="EchoReceived", max=20),)
     max_duration_ms = 3_000
     max_steps = 10
-    budget = 10
+    max_examples = 10
 
 
 @pytest.fixture(scope="module")
 def found():
-    ledger, error = explore(TooMany)
+    stats, error = explore(TooMany)
     assert error is not None
-    return ledger, error.failure
+    return stats, error.failure
 
 
 @pytest.fixture
@@ -85,14 +85,14 @@ def test_an_interrupted_write_leaves_nothing(tmp_path):
 
 def test_rows_are_verdicts(found, session, tmp_path):
     """§10.3: a property's verdicts have the form of §10.2, with the number and the seed of the example before it."""
-    ledger, _ = found
-    write_rows("too_many", ledger.rows, session)
+    stats, _ = found
+    write_rows("too_many", stats.rows, session)
     lines = (tmp_path / ".simharness/properties/too_many.ndjson").read_bytes().splitlines()
     rows = [parse(line) for line in lines]
-    assert len(rows) == sum(ledger.outcomes.values())
+    assert len(rows) == sum(stats.outcomes.values())
     assert list(rows[0]) == ["example", "seed", "name", "kind", "parameters", "outcome", "evidence"]
     assert rows[0]["example"] == 1
-    assert {row["outcome"] for row in rows} == set(ledger.outcomes)
+    assert {row["outcome"] for row in rows} == set(stats.outcomes)
 
 
 def test_lines_appear_in_one_step(tmp_path):

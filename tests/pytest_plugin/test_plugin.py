@@ -102,7 +102,7 @@ def nothing_heard(run):
 class Quiet(SimulationMachine):
     scenarios = meshes("echo", peers=2)
     assertions = (nothing_heard,)
-    max_duration_ms, max_steps, budget = 3_000, 8, 5
+    max_duration_ms, max_steps, max_examples = 3_000, 8, 5
 
 TestQuiet = Quiet.TestCase
 """
@@ -156,7 +156,7 @@ def test_the_file_is_a_test_of_its_own(failing):
     place, session = failing
     folder = re.search(r"scenario: (\S+)/scenario\.toml", session.stdout).group(1)
     place.joinpath("conftest.py").write_text(
-        "from simharness.properties.topologies import use_kind\n"
+        "from simharness.properties.strategies import use_kind\n"
         "from tests.properties.toy import StreamKind\nuse_kind(StreamKind())\n"
     )
     done = run_pytest(place, "-q", f"{folder}/scenario.toml")
@@ -213,7 +213,7 @@ def test_scenario_files_are_judged_by_their_header(tmp_path):
 @pytest.mark.slow
 def test_a_failure_is_shown_where_nothing_can_be_written(tmp_path):
     """A file takes the place of a read-only or full disk: each failure as ever, each with one line about what was not written."""
-    text = CHECK.replace("budget = 3_000, 8, 5", "budget = 1_000, 2, 1")
+    text = CHECK.replace("max_examples = 3_000, 8, 5", "max_examples = 1_000, 2, 1")
     place = project(tmp_path, test_quiet=text)
     place.joinpath("fails.toml").write_text(HEADER.format("pass-now") + SCENARIO.format(1))
     done = run_pytest(place, "-q", "-W", "error", "--sim-artefacts=pytest.ini/x", "test_quiet.py", "fails.toml")
@@ -268,13 +268,13 @@ def test_a_machine_that_cannot_be_run_is_refused_where_it_stands(tmp_path, worke
 VACUOUS = """
 from simharness.checks.counts import EventCount
 from simharness.checks.bounds import MessageSizeBounded
-from simharness import LOSS_BURST, SimulationMachine, after_events, meshes, swarm
+from simharness import LOSS_BURST, SimulationMachine, after_events, meshes, faults
 
 class Silent(SimulationMachine):
     scenarios = meshes(peers=2, config={"targets": []})
-    faults = swarm(LOSS_BURST, "restart", after_events("Elected"))
+    faults = faults(LOSS_BURST, "restart", after_events("Elected"))
     assertions = (EventCount(event_kind="EchoReceived", max=0),)
-    max_duration_ms, max_steps, budget = 1_000, 20, 15
+    max_duration_ms, max_steps, max_examples = 1_000, 20, 15
 
 class Unsure(Silent):
     assertions = (MessageSizeBounded(message_kind="Ping", max_bytes=1),)
@@ -410,7 +410,7 @@ class Echoes(SimulationMachine):
         EventCount(event_kind="DropOnSend", max=0),
     )
     max_duration_ms = 1_000
-    budget = 2
+    max_examples = 2
 
 
 class Streams(Echoes):

@@ -35,13 +35,13 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     session = Session(Options(seed=1, directory=str(tmp_path)))
     config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
     observer = TerminalObserver(config, session)
-    ledger = PropertyStats()
-    ledger.examples, ledger.virtual_ns = 7, 9_000_000_000
-    ledger.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "partition": 1})
+    stats = PropertyStats()
+    stats.examples, stats.virtual_ns = 7, 9_000_000_000
+    stats.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "partition": 1})
     scenario = find(meshes("echo", peers=2), lambda _: True)
     failure = Failure(property_name="p", kind="event_count", headline="it failed", scenario=scenario, test_id="t.py::T")
 
-    observer.searching("p", 100, ledger)
+    observer.searching("p", 100, stats)
     observer.failed(failure)
     place = tmp_path / folder(failure, session) / "scenario.toml"
     assert place.read_text("utf-8") == failure.toml()

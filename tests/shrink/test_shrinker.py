@@ -28,7 +28,6 @@ from simharness.model.mutations import (
     Triggered,
 )
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
-from simharness.properties.scenario_strategies import scenarios
 from simharness.registry import Kinds
 from simharness.run import simulate
 from simharness.scenario.emit import emit
@@ -40,6 +39,7 @@ from simharness.shrink.shrinker import Shrinker, Shrunk, measure
 from simharness.shrink.signature import FailureSignature, first_failure
 from simharness.systems.swim.assertions import PeerDetectedDeadWithin
 from tests.engine.scripted import MS, POLICY
+from tests.properties.running import whole_scenarios
 
 FLAP = Path(__file__).parents[2] / "scenarios" / "reproduction" / "gossip_flap.toml"
 
@@ -127,14 +127,18 @@ def test_a_fault_that_also_ends_another() -> None:
 
 
 _TOO_FEW = EventCount(event_kind="Mutation", min=1)
-_LASTING = sim.swarm(
-    *(sim.CLOCK_OFFSET, sim.CLOCK_DRIFT, sim.PARTITION, sim.HEAL, sim.PEER_KILL, sim.PEER_RESURRECT, sim.LOSS_BURST)
+_LASTING = sim.faults(
+    *(sim.CLOCK_OFFSET, sim.CLOCK_DRIFT, sim.PARTITION, sim.HEAL, sim.PEER_KILL, sim.PEER_RESURRECT, sim.LOSS_BURST),
+    events=None,
 )
 
 
 @pytest.mark.slow
 @settings(max_examples=40, deadline=None, derandomize=True, database=None)
-@given(scenarios(sim.meshes("echo", peers=sim.ints(2, 4)), faults=_LASTING, duration_ms=300), st.data())
+@given(
+    whole_scenarios(sim.meshes("echo", peers=sim.ints(2, 4)), faults=_LASTING, max_duration_ms=300, max_steps=12),
+    st.data(),
+)
 def test_each_step_lowers_the_measure(scenario: Scenario, data: st.DataObject) -> None:
     """For any faults and limits, shrinking ends by itself, and each step gives a smaller scenario that fails (ruling K10)."""
     count = len(scenario.mutations)

@@ -44,7 +44,7 @@ class Pick(sim.SimulationMachine):
     scenarios = sim.meshes({NODE: 2})
     assertions = (sim.EventCount(event_kind="Wrong", max=0),)
     max_duration_ms = 2_000
-    budget = 5
+    max_examples = 5
 
 TestPick = Pick.TestCase
 """
@@ -194,7 +194,7 @@ import simharness as sim
 class Pick(sim.SimulationMachine):
     scenarios = sim.meshes("program", peers=1, config={"entry": "picking:main"})
     assertions = (sim.EventCount(event_kind="ProgramFailed", max=0),)
-    max_duration_ms, budget = 1_000, 2
+    max_duration_ms, max_examples = 1_000, 2
 
 TestPick = Pick.TestCase
 """

@@ -15,9 +15,8 @@ from msgspec.structs import replace
 from simharness import registry
 from simharness.cli.main import main
 from simharness.model.errors import InputError
-from simharness.model.rng import Root
 from simharness.properties.machine import property_named
-from simharness.properties.spaces import Space
+from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
@@ -52,30 +51,14 @@ def echo_file(path: Path, assertion: str) -> Path:
 
 
 @pytest.mark.parametrize("name", [name for name in registry.names("properties") if "_under_" not in name])
+@pytest.mark.slow
 def test_a_space_is_a_function_of_the_seed(name: str) -> None:
-    """Every space: the same scenario each time, another for another seed, numbers within their ranges, a file that loads."""
-    space = property_named(name).space
-    scenario = space.scenario(5)
-    assert scenario == space.scenario(5)
-    assert scenario != space.scenario(6)
-    assert (scenario.seed, scenario.name) == (5, name)
+    """Every space: the same scenario each time, another for another seed, a file that loads."""
+    examples = SeededExamples(name, property_named(name))
+    scenario = examples.example(5).scenario
+    assert scenario == examples.example(5).scenario != examples.example(6).scenario
     assert loads(emit(scenario), KINDS, name=name) == scenario
-    assert len(scenario.peers) in space.numbers["peers"]
     assert scenario.assertions
-
-
-def test_numbers_of_a_seed_come_from_its_mutation_stream() -> None:
-    """One draw each, in declared order, from the stream ("mutation", 0) under the seed (§7.2); the first worked value is pinned."""
-    assert Root(7).mutation(0).u64() == 0x556417CD298B3B71
-    taken: list[dict[str, int]] = []
-
-    def build(numbers):
-        taken.append(dict(numbers))
-        return noisy()
-
-    Space(name="s", numbers={"a": range(10), "b": (3, 5, 8), "c": range(0, 101, 10)}, build=build).scenario(7)
-    stream = Root(7).mutation(0)
-    assert taken == [{"a": stream.below(10), "b": (3, 5, 8)[stream.below(3)], "c": range(0, 101, 10)[stream.below(11)]}]
 
 
 def test_unknown_names_are_refused_with_the_choices() -> None:

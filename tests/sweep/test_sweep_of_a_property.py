@@ -9,7 +9,7 @@ from typing import ClassVar
 import pytest
 from hypothesis import strategies as st
 
-from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
+from simharness import PEER_KILL, EventCount, SimulationMachine, faults, meshes
 from simharness.model.checks import CheckResult, Trace, check, unique_per_key
 from simharness.model.errors import InputError
 from simharness.properties.seeded_examples import SeededExamples
@@ -21,11 +21,11 @@ from simharness.sweep.seed_run import row_of
 from tests.cli.support import Terminal
 
 _PROPERTY = """
-from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, swarm
+from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, faults
 
 class Busy(SimulationMachine):
     scenarios = meshes(peers=2)
-    faults = swarm(PEER_KILL)
+    faults = faults(PEER_KILL)
     assertions = (EventCount(event_kind="EchoReceived", max={most}),)
     max_duration_ms = 2_000
     max_dispatches = 10_000
@@ -36,7 +36,7 @@ _MORE = """
 import os
 import pytest
 from hypothesis.stateful import invariant
-from simharness import CheckResult, MessageSizeBounded, Space, SpaceMachine, check
+from simharness import CheckResult, MessageSizeBounded, check, space
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
 from tests.documents import ROOT
@@ -49,8 +49,8 @@ def loud(run):
     print("noise")
     return CheckResult(1, [])
 
-class Fixed(SpaceMachine):
-    space = Space(name="fixed", numbers={{"n": (0, 1)}}, build=lambda _: MESH)
+class Fixed(SimulationMachine):
+    scenarios = space(lambda _: MESH, n=(0, 1))
 
 class More({base}):
     {method}
@@ -134,7 +134,7 @@ def test_an_assert_of_a_property_fails_its_seed(simharness: Terminal, name: str,
         ("exit", "@invariant()\n    def leave(self): raise SystemExit(0)", "Busy"),
         ("os_exit", "@invariant()\n    def leave(self): os._exit(0)", "Busy"),
         ("skip", "@invariant()\n    def leave(self): pytest.skip()", "Busy"),
-        ("build", "space = Space(name='x', numbers={'n': (0,)}, build=lambda numbers: 1 // 0)", "Fixed"),
+        ("build", "scenarios = space(lambda numbers: 1 // 0, n=(0,))", "Fixed"),
     ],
 )
 def test_other_exceptions_are_refused(simharness: Terminal, name: str, method: str, base: str) -> None:
@@ -218,7 +218,7 @@ def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
     ("target", "rule"),
     [
         ("test_odd.py::Nothing", "has no attribute"),
-        ("test_odd.py::swarm", "is no property"),
+        ("test_odd.py::faults", "is no property"),
         ("test_odd.py", "test_x.py::TestX"),
     ],
 )
@@ -234,7 +234,7 @@ class Idle(SimulationMachine):
     """Counts how often an example begins."""
 
     scenarios = meshes(peers=2)
-    faults = swarm(PEER_KILL)
+    faults = faults(PEER_KILL)
     assertions = (EventCount(event_kind="EchoReceived", max=9_999),)
     max_duration_ms, max_steps = 500, 5
     _begun: ClassVar[list[int]] = []

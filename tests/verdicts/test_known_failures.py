@@ -29,9 +29,9 @@ class Host:
 KIND = sim.JsonKind("test_lost:KIND", Host, event_kinds=["Lost", "Other"])
 
 class NothingLost(sim.SimulationMachine):
-    scenarios, faults = sim.meshes(KIND, peers=1, config=dict(bug=True)), sim.swarm(sim.RESTART)
+    scenarios, faults = sim.meshes(KIND, peers=1, config=dict(bug=True)), sim.faults(sim.RESTART)
     assertions = (sim.EventCount(event_kind="Lost", max=0),)
-    max_duration_ms, budget = 2_000, 20
+    max_duration_ms, max_examples = 2_000, 20
     {change}
 """
 
@@ -49,14 +49,14 @@ def known(directory: Path) -> list[Path]:
 def test_a_known_failure_fails_until_the_code_is_fixed(tmp_path: Path) -> None:
     """A budget of one example has no faults, so no search would find it. Nor does another failure, name or directory hide it."""
     assert session(tmp_path, "", "--hypothesis-seed=1")[0] == 1
-    more = 'budget = 1; assertions += (sim.EventCount(event_kind="Other", max=0),)'
+    more = 'max_examples = 1; assertions += (sim.EventCount(event_kind="Other", max=0),)'
     assert "event_kind=Other" in session(tmp_path, more, BROKEN="1")[1]
     for options in ((), ("--hypothesis-seed=2",)):
         code, text = session(tmp_path, more, *options)
         assert (code, "event_count(event_kind=Lost, max=0) is Fail" in text) == (1, True)
         assert f"To forget it, remove {known(tmp_path)[0].relative_to(tmp_path)}" in text
     tmp_path.joinpath("sub").mkdir()
-    project(tmp_path, test_lost=_MODULE.format(change="budget = 1\nTestLost = NothingLost.TestCase"))
+    project(tmp_path, test_lost=_MODULE.format(change="max_examples = 1\nTestLost = NothingLost.TestCase"))
     assert "To forget it, remove ../.simharness/known/" in run_pytest(tmp_path / "sub", "-q", "..").stdout
     assert (session(tmp_path, FIXED="1")[0], known(tmp_path)) == (0, [])
 
@@ -66,7 +66,7 @@ def test_a_known_failure_fails_until_the_code_is_fixed(tmp_path: Path) -> None:
     [
         "scenarios = sim.meshes(KIND, peers=1, config=dict(bug=False))",
         'assertions = (sim.EventCount(event_kind="Lost", max=1),)',
-        "faults = sim.swarm()",
+        "faults = sim.faults()",
     ],
 )
 def test_a_failure_that_the_property_cannot_draw_is_dropped(tmp_path: Path, fix: str) -> None:
@@ -78,7 +78,7 @@ def test_a_failure_that_the_property_cannot_draw_is_dropped(tmp_path: Path, fix:
 def test_a_failure_without_a_file_repeats_its_seed(tmp_path: Path) -> None:
     """No scenario file holds an invariant. A session with a seed of its own leaves the record alone."""
     change = (
-        "faults = sim.swarm()\n    @invariant()\n    def lucky(self):\n"
+        "faults = sim.faults()\n    @invariant()\n    def lucky(self):\n"
         "        assert sim.properties.session_options.current().options.seed != 77"
     )
     assert session(tmp_path, change, "--hypothesis-seed=77")[0] == 1

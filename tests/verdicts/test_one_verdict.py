@@ -6,6 +6,7 @@ import shlex
 import orjson
 import pytest
 from hypothesis import find
+from msgspec.structs import replace
 
 import simharness as sim
 from simharness.cli import watch_command
@@ -40,12 +41,12 @@ if "PEER" not in os.environ:
     class Property(sim.SimulationMachine):
         scenarios = sim.meshes(KIND, peers=1)
         assertions = (sim.EventCount(event_kind="Wrong", max=0),)
-        max_duration_ms, budget = 1_000, 20
+        max_duration_ms, max_examples = 1_000, 20
         {change}
 """
 _CASES = {
     "sound": ("", 0, 0, None),
-    "host_raises": ("faults = sim.swarm(sim.RESTART)", 1, 4, 4),
+    "host_raises": ("faults = sim.faults(sim.RESTART)", 1, 4, 4),
     "program_dies": (
         "scenarios = sim.meshes('program', peers=1, config=dict(entry='test_program_dies:dies'))",
         1,
@@ -103,7 +104,7 @@ VOTER = sim.JsonKind("tests.verdicts.test_one_verdict:VOTER", Voter)
 def test_a_check_sees_an_event_as_it_was_recorded() -> None:
     """Ruling E28: a run in memory has the values of the bundle, and refuses what a bundle refuses."""
     plain, with_float = (
-        find(sim.scenarios(sim.meshes(VOTER, peers=1, config=config), duration_ms=500), lambda _: True)
+        replace(find(sim.meshes(VOTER, peers=1, config=config), lambda _: True), duration_ns=500_000_000)
         for config in ({}, {"float": True})
     )
     assert [line.event for line in sim.simulate(plain).trace.events] == [

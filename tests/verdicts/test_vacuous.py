@@ -36,7 +36,7 @@ NEVER_LOST = sim.EventCount(event_kind="Lost", max=0)
 class Sound(sim.SimulationMachine):
     scenarios = sim.meshes(KIND, peers=2)
     assertions = (NEVER_LOST,)
-    max_duration_ms, budget = 1_000, 6
+    max_duration_ms, max_examples = 1_000, 6
 
 
 @sim.check
@@ -46,9 +46,9 @@ def counted(run, event):
 
 
 def missed(**attributes):
-    ledger, error = explore(type("Changed", (Sound,), attributes))
+    stats, error = explore(type("Changed", (Sound,), attributes))
     assert error is None
-    return missed_goals(ledger.goals)
+    return missed_goals(stats.goals)
 
 
 @pytest.mark.parametrize(
@@ -61,8 +61,8 @@ def missed(**attributes):
                 sim.EventCount(event_kind="Started", peer="a", max=1),
             )
         },
-        {"faults": sim.swarm(sim.RESTART, sim.PARTITION, sim.HEAL, sim.MESSAGE_LOSS), "budget": 20},
-        {"faults": sim.swarm(sim.PEER_KILL, peers=["b"])},
+        {"faults": sim.faults(sim.RESTART, sim.PARTITION, sim.HEAL, sim.MESSAGE_LOSS), "max_examples": 20},
+        {"faults": sim.faults(sim.PEER_KILL, peers=["b"])},
     ],
 )
 def test_no_false_alarm(attributes):
@@ -87,11 +87,11 @@ def test_no_false_alarm(attributes):
             {"assertions": (NEVER_LOST, ConvergenceAfter.in_quiet_phase(within_ms=1))},
             "ConvergenceAfter.in_quiet_phase (assertions[1]) gave no assertion",
         ),
-        ({"faults": sim.swarm(sim.PARTITION, sim.HEAL)}, "no fault had an effect"),
-        ({"faults": sim.swarm(sim.HEAL)}, "no fault had an effect"),
+        ({"faults": sim.faults(sim.PARTITION, sim.HEAL)}, "no fault had an effect"),
+        ({"faults": sim.faults(sim.HEAL)}, "no fault had an effect"),
         ({"assertions": (sim.linearizable,), "scenarios": sim.meshes(UNANSWERED, peers=1)}, "found no case to judge"),
-        ({"faults": sim.swarm(sim.RESTART, sim.RELAY_KILL), "budget": 20}, "the fault relay_kill cannot apply"),
-        ({"faults": sim.swarm(sim.RESTART, peers=["a", "serevr"])}, "faults are limited to serevr"),
+        ({"faults": sim.faults(sim.RESTART, sim.RELAY_KILL), "max_examples": 20}, "the fault relay_kill cannot apply"),
+        ({"faults": sim.faults(sim.RESTART, peers=["a", "serevr"])}, "faults are limited to serevr"),
     ],
 )
 def test_what_was_not_tested_is_named(attributes, reason):
@@ -112,7 +112,7 @@ import simharness as sim
 from tests.verdicts.test_vacuous import NEVER_LOST, KIND, Sound
 
 class Base(sim.SimulationMachine):
-    scenarios, max_duration_ms, budget = sim.meshes(KIND, peers=2), 500, 2
+    scenarios, max_duration_ms, max_examples = sim.meshes(KIND, peers=2), 500, 2
 
 class WithoutLine(Base):
     assertions = (sim.EventCount(event_kind="Started", max=0),)

@@ -7,8 +7,7 @@ from hypothesis import strategies as st
 from simharness.model.links import LinkPolicy
 from simharness.model.scenario import MeshDecl, Scenario
 from simharness.model.units import NS_PER_MS
-from simharness.properties.number_strategies import ints, seeds
-from simharness.properties.topologies import PLACEHOLDER_NS, links, resolved_peers, use_kind
+from simharness.properties.strategies import DEFAULT_DURATION_NS, ints, links, resolved_peers, seeds, use_kind
 
 SERVERS = ("a", "b", "c")
 CLIENTS = ("x", "y")
@@ -33,7 +32,7 @@ def clusters(draw: st.DrawFn, link: st.SearchStrategy[LinkPolicy], bugs: Sequenc
     return Scenario(
         name="base",
         seed=draw(seeds()),
-        duration_ns=PLACEHOLDER_NS,
+        duration_ns=DEFAULT_DURATION_NS,
         default_tick_period_ns=TICK_NS,
         default_link=draw(link),
         peers=declared[0][: len(SERVERS)] + declared[1][len(SERVERS) :],

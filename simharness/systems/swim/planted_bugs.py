@@ -43,7 +43,7 @@ BUGS: Final = tuple(
         breaks=description(bug),
         searched_with=searched_with,
         found_by=(assertion,),
-        budget=property_named(searched_with).budget,
+        budget=property_named(searched_with).max_examples,
         max_faults=max_faults,
         max_peers=max_peers,
     )

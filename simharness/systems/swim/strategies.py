@@ -11,9 +11,7 @@ from simharness.model.links import LinkPolicy, LinkRef, Occupancy, RelayDecl
 from simharness.model.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
 from simharness.model.scenario import LinkDecl, MeshDecl, MeshShape, Scenario, SnapshotDecl
 from simharness.model.units import NS_PER_MS
-from simharness.properties.number_strategies import Number, value_of
-from simharness.properties.spaces import Numbers
-from simharness.properties.topologies import links, meshes, peer_ids, resolved_peer, use_kind
+from simharness.properties.strategies import Number, Numbers, links, meshes, peer_ids, resolved_peer, use_kind, value_of
 
 
 @st.composite

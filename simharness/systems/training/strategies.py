@@ -12,9 +12,8 @@ from simharness.model.host import PeerFacts
 from simharness.model.links import LinkPolicy
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.model.units import NS_PER_MS
-from simharness.properties.number_strategies import Number, ints, seeds, value_of
 from simharness.properties.session_options import with_session_options
-from simharness.properties.topologies import PLACEHOLDER_NS, use_kind
+from simharness.properties.strategies import DEFAULT_DURATION_NS, Number, ints, seeds, use_kind, value_of
 from simharness.scenario.kind_config import resolve_config
 from simharness.systems.training.assertions import (
     TRAINING_INVARIANTS,
@@ -39,7 +38,7 @@ def training_job(
     workers: int,
     seed: int = 0,
     link: LinkPolicy = LINK,
-    duration_ns: int = PLACEHOLDER_NS,
+    duration_ns: int = DEFAULT_DURATION_NS,
 ) -> Scenario:
     """Return a job of one hub and some workers, all linked to all, without faults and assertions.
 

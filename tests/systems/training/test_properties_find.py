@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from simharness.properties.machine import property_named
-from simharness.properties.number_strategies import ints
 from simharness.properties.planted_bugs import Found, with_file
-from simharness.properties.profiles import FIX
+from simharness.properties.session_options import FIX
+from simharness.properties.strategies import ints
 from simharness.registry import KINDS
 from simharness.shrink.shrinker import Shrinker
 from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job, training_jobs, workers_named

@@ -7,10 +7,10 @@ class NeverOverfull(sim.SimulationMachine):
     """No room holds more visitors than it may."""
 
     scenarios = sim.meshes("turnstile", peers=2)
-    faults = sim.swarm(sim.PEER_PAUSE)
+    faults = sim.faults(sim.PEER_PAUSE)
     assertions = (WithinCapacity(capacity=CAPACITY),)
     max_duration_ms = 1_000
-    budget = 5
+    max_examples = 5
 
 
 BUGS = (

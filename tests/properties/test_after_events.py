@@ -2,9 +2,9 @@
 
 import pytest
 
-from simharness import LOSS_BURST, MESSAGE_DELAY, SimulationMachine, after_events, ints, meshes, swarm
+from simharness import LOSS_BURST, MESSAGE_DELAY, SimulationMachine, after_events, faults, ints, meshes
 from simharness.checks.counts import EventCount
-from simharness.properties.profiles import FIX
+from simharness.properties.session_options import FIX
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.loader import loads
@@ -16,11 +16,11 @@ class OnlyAimed(SimulationMachine):
     """What is lost after a message was received leaves a gap. Only faults after events are injected."""
 
     scenarios = meshes(StreamKind(), peers=3)
-    faults = swarm(LOSS_BURST, after_events("Got"))
+    faults = faults(LOSS_BURST, after_events("Got"))
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 3_000
     max_steps = 10
-    budget = 60
+    max_examples = 60
 
     def loss_burst(self):
         """Stand in place of the rule that injects it at any time."""
@@ -29,13 +29,13 @@ class OnlyAimed(SimulationMachine):
 class AfterAnything(OnlyAimed):
     """The same without a name: the events are those that the run has seen."""
 
-    faults = swarm(LOSS_BURST, after_events())
+    faults = faults(LOSS_BURST, after_events())
 
 
 class OneKindDelayed(OnlyAimed):
     """Messages of one kind are late after an event, so that others overtake them."""
 
-    faults = swarm(MESSAGE_DELAY, after_events("Got"), duration_ms=ints(100, 1_000))
+    faults = faults(MESSAGE_DELAY, after_events("Got"), duration_ms=ints(100, 1_000))
 
     def message_delay(self):
         """Stand in place of the rule that injects it at any time."""

@@ -5,24 +5,24 @@ from hypothesis import find, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness import meshes, registry, scenarios, swarm
+from simharness import faults, meshes, registry
 from simharness.bundle.diff import first_divergence
 from simharness.bundle.digest import event_lines
 from simharness.checks.counts import EventCount
 from simharness.checks.named_check import NamedCheck
-from simharness.model.errors import InputError
-from simharness.model.mutations import Partition, PeerKill, kind_of
+from simharness.model.mutations import Partition, PeerKill, PeerResurrect, kind_of
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.properties.faults import FAULTS
 from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import examples_of_machine
-from simharness.properties.stepwise_run import Simulation
+from simharness.properties.simulation import Simulation
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.systems.swim.assertions import AllAliveAt, ConvergenceAfter, NoFlapWhileProbesOk, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes
+from tests.properties.running import whole_scenarios
 from tests.properties.stream_oracle import disagreements, stream
 
 MS = NS_PER_MS
@@ -39,7 +39,9 @@ def again(played):
 
 @settings(max_examples=25)
 @given(
-    whole=scenarios(meshes(peers=4, tick_ms=100), faults=swarm(*FAULTS), duration_ms=2_000, snapshot_every_ms=300),
+    whole=whole_scenarios(
+        meshes(peers=4, snapshot_every_ms=300), faults=faults(*FAULTS, events=None), max_duration_ms=2_000
+    ),
     pauses=st.lists(st.sampled_from((1, 50, 333, 1_000)), max_size=4),
 )
 @pytest.mark.slow
@@ -118,11 +120,18 @@ def test_the_quiet_phase():
     assert again(played).digest == played.digest
 
 
-def test_a_base_with_mutations_is_refused():
-    """Rules inject faults; a base that brings its own would be in nobody's book."""
-    whole = find(scenarios(meshes(), faults=swarm("peer_kill")), lambda drawn: drawn.mutations)
-    with pytest.raises(InputError, match="the base has none"):
-        Simulation(whole, KINDS, ())
+def test_the_faults_of_a_base_come_in_order_with_injected_ones():
+    """The file has all faults by time, and gives the same records."""
+    base = find(meshes(), lambda _: True)
+    kill, back = PeerKill(at_ns=100 * MS, peer="a"), PeerResurrect(at_ns=500 * MS, peer="a")
+    run = Simulation(replace(base, mutations=(back, kill)), KINDS, ())
+    run.advance(300 * MS)
+    assert not run.fault_state.is_up("a")
+    run.inject(other := PeerKill(at_ns=300 * MS, peer="b"))
+    run.advance(600 * MS)
+    finished = run.finish("scripted")
+    assert finished.scenario.mutations == (kill, other, back)
+    assert again(finished).digest == finished.digest
 
 
 def test_a_disagreement_is_seen():

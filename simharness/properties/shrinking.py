@@ -1,24 +1,25 @@
-"""What a property could have drawn in place of a failing example. The shrinker takes its candidates from here (ruling K11).
+"""Shrinks the failing example of a property to one that the property could have drawn (ruling K11).
 
-Peers, settings, links and the numbers of faults come from the property's own strategies, which are run again with other choices.
-So they are valid for any strategy, however it is written.
+Hypothesis' shrinker cannot keep a fault in place when an earlier one is removed, so it needs many more runs than ours. Peers,
+settings, links and the numbers of faults come from the property's own strategies, which run again with other choices. So they are
+valid for any strategy, however it is written.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
-from inspect import signature
-from typing import Any, Final, TypeVar
+from operator import attrgetter
+from typing import Any, Final
 
 from hypothesis import strategies as st
-from hypothesis.control import BuildContext
-from hypothesis.errors import StopTest
-from hypothesis.internal.conjecture.data import ConjectureData
 from msgspec import structs
 
 from simharness.checks.templates import Facts
 from simharness.model.assertions import Assertion
-from simharness.model.fault_ends import is_end
+from simharness.model.errors import InputError
+from simharness.model.execution import Limits
+from simharness.model.fault_ends import is_end, over_ns
+from simharness.model.host import KindRegistry
 from simharness.model.mutations import (
     DuplicateBurst,
     Mutation,
@@ -30,23 +31,21 @@ from simharness.model.mutations import (
     mutation_of,
 )
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.model.units import NS_PER_MS, U64_MAX
-from simharness.properties.declared_assertions import Declared, bound
+from simharness.model.units import NS_PER_MS
+from simharness.properties._hypothesis import draw_from
+from simharness.properties.declared_assertions import Declared, bound, deadline_ns
+from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import FAULTS, Swarm
-from simharness.properties.number_strategies import POOL
-from simharness.properties.spaces import Space, template_facts
+from simharness.properties.faults import FAULTS, Faults
+from simharness.properties.judge_run import aborted, first_difference_again
+from simharness.properties.session_options import Session
+from simharness.properties.strategies import POOL
 from simharness.registry import KINDS
-from simharness.run import kinds_of
+from simharness.run import kinds_of, simulate
 from simharness.shrink import passes
 from simharness.shrink.origin import Candidate, Choices, Origin
+from simharness.shrink.shrinker import Progress, Shrinker
 
-_T = TypeVar("_T")
-
-_PADDING: Final = (0,) * 256
-"""Choices for a strategy that asks for more than before. Hypothesis replaces one that does not fit by the simplest."""
-_CONTEXT: Final[dict[str, Any]] = {"wrapped_test": None} if "wrapped_test" in signature(BuildContext).parameters else {}
-"""Only newer versions of Hypothesis have this argument."""
 _NUMBERS: Final = {
     "duration_ns": "duration_ms",
     "delay_ns": "duration_ms",
@@ -57,76 +56,63 @@ _NUMBERS: Final = {
     "prob_ppm": "loss_ppm",
     "drift_ppm": "drift_ppm",
 }
-"""The fields of faults that may become smaller, each with the strategy of `Swarm` that draws it."""
-
-
-def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tuple[_T, Choices]]:
-    """Yield what a strategy draws with some choices, and the choices that it used. Yield nothing if it rejects them."""
-    data = ConjectureData.for_choices((*choices, *_PADDING))
-    try:
-        with BuildContext(data, **_CONTEXT):
-            value = data.draw(strategy)
-    except (StopTest, Exception):  # noqa: BLE001  # `assume` and filters raise, and so may the code of the strategy
-        return
-    yield value, tuple(data.choices)
-
-
-@dataclass(frozen=True, kw_only=True)
-class SpaceOrigin(Origin):
-    """A strategy of whole scenarios. Its faults belong together, so none may be removed or changed by itself."""
-
-    scenarios: st.SearchStrategy[Scenario]
-    declared: tuple[Declared, ...]
-    choices: Choices
-
-    def start(self, scenario: Scenario) -> Scenario:
-        """Return the whole scenario. The example may have ended at its failure."""
-        return next((whole for whole, _ in self.redrawn(scenario, self.choices)), self.with_limits(scenario))
-
-    def redrawn(self, scenario: Scenario, choices: Choices) -> Iterator[Candidate]:
-        """Yield the scenario of other choices."""
-        for drawn, used in draw_from(self.scenarios, choices):
-            whole = structs.replace(drawn, name=scenario.name, assertions=self.assertions(drawn))
-            yield Candidate(self.with_limits(whole), replace(self, choices=used))
-
-    def assertions(self, scenario: Scenario) -> tuple[Assertion, ...]:
-        """Return the assertions of the space for a scenario."""
-        return bound(self.declared, template_facts(scenario))
-
-    def with_limits(self, scenario: Scenario) -> Scenario:
-        """Allow nothing."""
-        return structs.replace(scenario, shrink=ShrinkLimits(faults=()))
-
-
-def origin_of_seed(space: Space, seed: int) -> SpaceOrigin:
-    """Return the origin of `space.scenario(seed)`. Its choices are the index of each number that can vary, and the seed."""
-    numbers = space.numbers_of(seed)
-    varying = {name: values for name, values in space.numbers.items() if len(values) > 1}
-
-    @st.composite
-    def scenarios(draw: st.DrawFn) -> Scenario:
-        drawn = {name: values[draw(st.integers(0, len(values) - 1))] for name, values in varying.items()}
-        return space.base({**numbers, **drawn}, draw(st.integers(0, U64_MAX)))
-
-    choices = (*[values.index(numbers[name]) for name, values in varying.items()], seed)
-    return SpaceOrigin(scenarios=scenarios(), declared=space.assertions, choices=choices)
+"""The fields of faults that may become smaller, each with the strategy of `Faults` that draws it."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class MachineOrigin(Origin):
-    """A strategy of base scenarios, and rules that inject faults. Times and the quiet phase stay as they are."""
+    """A strategy of base scenarios, and rules that inject faults. The times of these faults and the quiet phase stay as they are.
+
+    The faults of a base belong together. They change only when the base is drawn again.
+    """
 
     scenarios: st.SearchStrategy[Scenario]
     declared: tuple[Declared, ...]
     choices: Choices
     base: Scenario
-    faults: Swarm
+    faults: Faults
     """Its `kinds` are those that only the built-in rules have injected. Each of those rules could have been left out."""
+    is_whole: bool
+    """Whether an example lasts as long as its base says."""
     quiet_from_ns: int | None
 
     def start(self, scenario: Scenario) -> Scenario:
-        """Allow to remove every fault of the rules."""
-        return structs.replace(scenario, shrink=ShrinkLimits(faults=self.faults.kinds))
+        """Allow to remove every fault of the rules. Add the rest of the base, if the example has ended at its failure."""
+        whole = self._on_base(scenario, self.base, self._of_rules(scenario))
+        if whole.duration_ns != scenario.duration_ns:
+            whole = structs.replace(whole, assertions=self.assertions(whole))
+        return structs.replace(whole, shrink=ShrinkLimits(faults=self.faults.kinds))
+
+    def _of_rules(self, scenario: Scenario) -> list[Mutation | Triggered]:
+        """Return the faults that are not from the base."""
+        injected = list(faults_of(scenario))
+        for fault in faults_of(self.base):
+            if fault in injected:
+                injected.remove(fault)
+        return injected
+
+    def _on_base(self, scenario: Scenario, base: Scenario, injected: Sequence[Mutation | Triggered]) -> Scenario:
+        """Return a base with the faults of rules, and with the snapshots and the assertions of a scenario."""
+        mutations = sorted(
+            [fault for fault in (*base.mutations, *injected) if not isinstance(fault, Triggered)],
+            key=attrgetter("at_ns"),
+        )
+        triggered = [fault for fault in (*base.triggered, *injected) if isinstance(fault, Triggered)]
+        end_ns = base.duration_ns if self.is_whole and self.quiet_from_ns is None else scenario.duration_ns
+        end_ns = max([end_ns, *[mutation.at_ns for mutation in mutations]])
+        facts = Facts(scenario=base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(mutations))
+        end_ns = max([end_ns, *map(deadline_ns, bound(self.declared, facts))])
+        of_rules = [snapshot for snapshot in scenario.snapshots if snapshot not in self.base.snapshots]
+        return structs.replace(
+            base,
+            name=scenario.name,
+            duration_ns=end_ns,
+            mutations=tuple(mutations),
+            triggered=tuple(triggered),
+            snapshots=tuple([snapshot for snapshot in (*base.snapshots, *of_rules) if snapshot.at_ns <= end_ns]),
+            assertions=scenario.assertions,
+            shrink=scenario.shrink,
+        )
 
     def assertions(self, scenario: Scenario) -> tuple[Assertion, ...]:
         """Return the assertions that the property has for a scenario."""
@@ -148,23 +134,23 @@ class MachineOrigin(Origin):
 
     def redrawn(self, scenario: Scenario, choices: Choices) -> Iterator[Candidate]:
         """Yield the faults of a scenario on the base of other choices."""
-        own = [snapshot for snapshot in scenario.snapshots if snapshot not in self.base.snapshots]
+        injected = self._of_rules(scenario)
         for base, used in draw_from(self.scenarios, choices):
-            declared = [snapshot for snapshot in base.snapshots if snapshot.at_ns <= scenario.duration_ns]
-            kept = {field: getattr(scenario, field) for field in ("name", "duration_ns", "assertions", "shrink")}
-            empty = structs.replace(base, snapshots=(*declared, *own), **kept)
-            for ids in self._renamings(scenario, base):
-                moved = passes.with_mutations(empty, passes.renamed(faults_of(scenario), ids))
-                if self._is_possible(moved):
-                    yield Candidate(_without_idle_ends(moved), replace(self, choices=used, base=base))
+            if self.quiet_from_ns is not None and _timing(base) != _timing(self.base):
+                continue  # the quiet phase would begin at another time
+            for ids in self._renamings(scenario, injected, base):
+                moved = self._on_base(scenario, base, passes.renamed(injected, ids))
+                if not injected or self._is_possible(moved):
+                    yield Candidate(_without_idle_ends(moved, faults_of(base)), replace(self, choices=used, base=base))
 
-    def _renamings(self, scenario: Scenario, base: Scenario) -> list[dict[str, str | None]]:
+    def _renamings(
+        self, scenario: Scenario, injected: Sequence[Mutation | Triggered], base: Scenario
+    ) -> list[dict[str, str | None]]:
         """Return ways to give the faults of a scenario to the peers of a base.
 
         A peer takes the place of one that has its kind and that faults may hit alike. Either the first peers stay, or those
         that the most faults name.
         """
-        injected = faults_of(scenario)
         named = {peer.id: len(injected) - len(passes.renamed(injected, {peer.id: None})) for peer in scenario.peers}
         old, new = self._roles(scenario), self._roles(base)
         if [(role, len(ids)) for role, ids in new.items() if len(ids) > len(old.get(role, ()))]:
@@ -234,8 +220,71 @@ def _values(numbers: st.SearchStrategy[int]) -> list[int]:
     return sorted([value for value in drawn if drawn[value] == min(drawn.values())], key=abs)
 
 
-def _without_idle_ends(scenario: Scenario) -> Scenario:
+def _timing(base: Scenario) -> tuple[int, ...]:
+    return base.duration_ns, *map(over_ns, base.mutations)
+
+
+def _without_idle_ends(scenario: Scenario, kept: Collection[Mutation | Triggered]) -> Scenario:
     """Remove the ends whose fault has gone with its peer."""
     injected = faults_of(scenario)
-    idle = [fault for fault in passes.faults_with_ends(scenario) if is_end(mutation_of(injected[fault[0]]), scenario)]
+    firsts = [(injected[fault[0]], fault) for fault in passes.faults_with_ends(scenario)]
+    idle = [fault for first, fault in firsts if first not in kept and is_end(mutation_of(first), scenario)]
     return passes.without(scenario, idle)
+
+
+MAX_RUNS: Final = 1_000
+MAX_TOTAL_DISPATCHES: Final = 2_000_000
+"""The limits of one shrink. Two million dispatches take about half a minute."""
+_RERUNS: Final = 4
+"""How often a scenario is run twice, to see a difference that appears in some runs only."""
+
+
+def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: Limits) -> Failure:
+    """Return the failure with a smaller scenario, as far as the limits allow. The observer gets every smaller one.
+
+    Args:
+        failure: The failing example.
+        origin: What the property could have drawn instead.
+        session: Its observer is notified.
+        limits: The property's limits of one run.
+    """
+    kinds, best = session.kinds, failure
+
+    def update(progress: Progress) -> None:
+        nonlocal best
+        if progress.best != best.scenario:
+            best = _judged(progress.best, best, kinds, limits)
+        session.observer.shrinking(best, progress.percent)
+
+    def differs(scenario: Scenario) -> bool:
+        return any(first_difference_again(simulate(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
+
+    try:
+        shrunk = Shrinker(
+            failure.scenario,
+            kinds,
+            origin=origin,
+            max_runs=MAX_RUNS,
+            max_total_dispatches=MAX_TOTAL_DISPATCHES,
+            limits=limits,
+            differs=differs if failure.kind == "nondeterminism" else None,
+            progress=update,
+        ).run()
+    except InputError:  # one run of the file does not show the failure
+        return failure
+    except KeyboardInterrupt:
+        session.observer.interrupted(best)
+        raise
+    small = _judged(shrunk.scenario, best, kinds, limits)
+    return structs.replace(small, can_shrink_more=small.shown_by_file and not shrunk.complete)
+
+
+def _judged(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Limits) -> Failure:
+    """Return the failure of a smaller scenario, with its own time and evidence."""
+    if before.kind == "nondeterminism":
+        return structs.replace(before, scenario=scenario)
+    played = simulate(scenario, kinds, limits=limits, catch_abort=True)
+    if played.abort is not None:
+        return aborted(played.abort, scenario, test_id=before.test_id, limits=limits)
+    about = {"property_name": before.property_name, "scenario": scenario, "test_id": before.test_id}
+    return of_verdicts(played.verdicts, played.records, digest=played.digest, **about) or before

@@ -1,13 +1,15 @@
 """A run that advances step by step, and the equivalent scenario file."""
 
+from collections import deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from operator import attrgetter
 
 import msgspec
 
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.checks.templates import Facts
 from simharness.model.assertions import Verdict
-from simharness.model.errors import EngineAbort, InputError
+from simharness.model.errors import EngineAbort
 from simharness.model.execution import RUNAWAY, Limits, Termination
 from simharness.model.fault_ends import end_of, ends, is_end, over_ns
 from simharness.model.host import KindRegistry
@@ -26,7 +28,7 @@ class Simulation:
     """One running engine. At the caller's time `now_ns`, all entries before it are dispatched, and none at it.
 
     Args:
-        base: The scenario without faults; its duration is replaced by the real duration of the run.
+        base: The scenario to start from. Its faults are injected when their time comes; its duration is that of the run.
         kinds: The registry of its host kinds.
         declared: The property's assertions.
         delays: Counts effects of faults on deliveries during the run.
@@ -34,7 +36,7 @@ class Simulation:
         exposed: The ids and host kinds of the peers that faults may hit; () for all peers.
 
     Raises:
-        InputError: If the base declares a mutation, names an unknown kind, or has no peer that faults may hit.
+        InputError: If the base names an unknown kind, or has no peer that faults may hit.
     """
 
     def __init__(
@@ -46,8 +48,10 @@ class Simulation:
         limits: Limits = RUNAWAY,
         exposed: Collection[str] = (),
     ) -> None:
-        if base.mutations:
-            raise InputError(file="(strategy)", field="mutations", rule="rules inject faults; the base has none")
+        self._script = deque(sorted(base.mutations, key=attrgetter("at_ns")))
+        """The faults of the base that are not injected yet. `fault_state` has to see all faults in order of time."""
+        self.script_end_ns = self._script[-1].at_ns if self._script else 0
+        triggered, base = base.triggered, msgspec.structs.replace(base, mutations=(), triggered=())
         assertions = bound(declared, Facts(scenario=base))
         self._base = msgspec.structs.replace(
             base, assertions=assertions, early_terminate_on_all_assertions_resolved=False
@@ -67,6 +71,7 @@ class Simulation:
         self._followed = 0  # the number of records whose mutations are in `fault_state`
         self._snapshots: list[SnapshotDecl] = []
         self.quiet_from_ns: int | None = None
+        self.inject_after(*triggered)
 
     @property
     def base(self) -> Scenario:
@@ -84,6 +89,12 @@ class Simulation:
         Raises:
             EngineAbort: If the run is aborted. `now_ns` is `to_ns` even then, so that the scenario file lasts until the abort.
         """
+        while self._script and self._script[0].at_ns <= to_ns:
+            self._run_until(self._script[0].at_ns)
+            self.inject(self._script.popleft())
+        self._run_until(to_ns)
+
+    def _run_until(self, to_ns: int) -> None:
         self.now_ns = to_ns
         self._engine.run_until(to_ns)
         for record in self._sink.records[self._followed :]:
