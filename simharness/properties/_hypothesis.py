@@ -1,8 +1,9 @@
 """Every use of Hypothesis' private API. A new version of Hypothesis can break this module and no other."""
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from hashlib import shake_256
-from inspect import signature
+from inspect import getattr_static, signature
 from typing import Any, Final, TypeVar
 
 from hypothesis import HealthCheck, Verbosity, given, settings
@@ -11,7 +12,7 @@ from hypothesis.control import BuildContext, current_build_context
 from hypothesis.errors import StopTest
 from hypothesis.internal.conjecture.data import ConjectureData
 from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS, HypothesisProvider
-from hypothesis.stateful import RuleBasedStateMachine, get_state_machine_test
+from hypothesis.stateful import RULE_MARKER, RuleBasedStateMachine, get_state_machine_test
 
 from simharness.shrink.origin import Choices
 
@@ -50,6 +51,11 @@ def enable_every_rule(machine: RuleBasedStateMachine) -> None:
     machine._rules_strategy.enabled_rules_strategy = st.just(_EveryRule())  # type: ignore[arg-type]  # noqa: SLF001  # duck-typed
 
 
+def rule_names(machine: type[RuleBasedStateMachine]) -> set[str]:
+    """Return the names of the rules of a machine, without those of `@initialize`."""
+    return {name for name in dir(machine) if hasattr(getattr_static(machine, name), RULE_MARKER)}
+
+
 def draw_with_choices(draw: st.DrawFn, strategy: st.SearchStrategy[_T]) -> tuple[_T, Choices]:
     """Draw a value; return it with the choices from which it was built."""
     data = current_build_context().data
@@ -68,11 +74,11 @@ def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tup
     yield value, tuple(data.choices)
 
 
-def run_example(machine: type[RuleBasedStateMachine], chosen: settings, data: st.DataObject) -> None:
-    """Run one example of a machine inside a test that is running, with Hypothesis' own loop of rules and invariants."""
+def example_runner(machine: type[RuleBasedStateMachine], chosen: settings) -> Callable[[st.DataObject], object]:
+    """Return Hypothesis' loop of rules and invariants as a function. It runs one example inside another test."""
     test: Any = get_state_machine_test(machine, settings=chosen)
     takes_class = bool(signature(test).parameters)  # in older versions of Hypothesis
-    test.hypothesis.inner_test(*([machine] if takes_class else []), data)
+    return partial(test.hypothesis.inner_test, *([machine] if takes_class else []))
 
 
 def sampler(strategy: st.SearchStrategy[_T]) -> Callable[[str], list[_T]]:

@@ -25,7 +25,7 @@ from simharness.model.mutations import Mutation, Triggered, kind_of, mutation_of
 from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.properties import session_options
-from simharness.properties._hypothesis import BACKEND, draw_with_choices, enable_every_rule
+from simharness.properties._hypothesis import BACKEND, draw_with_choices, enable_every_rule, rule_names
 from simharness.properties.coverage import needs_observer
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
@@ -136,6 +136,8 @@ class SimulationMachine(RuleBasedStateMachine):
     """The property's name in reports; made from the class name if empty."""
 
     run: Simulation
+    _is_scripted = False
+    """Whether the drawn scenario is the whole example, with its own length, faults and snapshots. Steps only check it."""
 
     def __init_subclass__(cls) -> None:
         """Set the name and the Hypothesis settings of the class, and keep only the fault rules that it can use.
@@ -155,6 +157,8 @@ class SimulationMachine(RuleBasedStateMachine):
         if cls.after_event in (None, _AFTER_EVENT):
             is_aimed = cls.faults.events is not None and cls.faults.kinds
             cls.after_event = _AFTER_EVENT if is_aimed else None  # type: ignore[method-assign, assignment]  # None removes a rule
+        rules = rule_names(cls)
+        cls._is_scripted = cls.max_duration_ms is None and rules == {"advance", "idle", "snapshot"}
         cls.TestCase.machine = cls  # type: ignore[attr-defined]  # the plugin uses it to recognise the test of a machine
         cls.TestCase.settings = property(lambda _: machine_settings(cls))  # type: ignore[assignment]  # read when the test runs
 
@@ -205,7 +209,7 @@ class SimulationMachine(RuleBasedStateMachine):
         self._next_fault_ns = 0 if self._only_aimed else self._spacing_ns
 
     @precondition(lambda self: self.now_ns < self._last_ns)
-    @rule(ms=_own(lambda machine: machine.step_ms))
+    @rule(ms=_own(lambda machine: st.just(machine._last_ns) if machine._is_scripted else machine.step_ms))  # noqa: SLF001  # its own class
     def advance(self, ms: int) -> None:
         """Let time pass."""
         self._faults_now = 0
@@ -233,11 +237,6 @@ class SimulationMachine(RuleBasedStateMachine):
         self._count_fault()
         self._aimed += 1
         self.run.inject_after(*fault)
-
-    @property
-    def _is_scripted(self) -> bool:
-        """Whether the drawn scenario is the whole example, with its own length, faults and snapshots."""
-        return self.max_duration_ms is None and not self.faults.kinds
 
     @property
     def _aimable(self) -> tuple[str, ...]:
@@ -438,7 +437,7 @@ def machine_settings(machine: type[SimulationMachine]) -> settings:
             **seeded,
             "phases": phases,
             "verbosity": Verbosity.quiet,
-            "stateful_step_count": machine.max_steps,
+            "stateful_step_count": 1 + _MIN_STEPS if machine._is_scripted else machine.max_steps,  # noqa: SLF001  # of this module
         },
         backend=BACKEND,
     )

@@ -15,7 +15,7 @@ from simharness.model.execution import RUNAWAY, Limits
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
-from simharness.properties._hypothesis import run_example, sampler
+from simharness.properties._hypothesis import example_runner, sampler
 from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine, machine_settings
 from simharness.shrink.origin import Origin
@@ -92,13 +92,14 @@ class SeededExamples:
 def _examples(machine: type[SimulationMachine]) -> st.SearchStrategy[DrawnExample]:
     """Return the examples of a property, without a verdict. Each one runs while it is drawn."""
     recorder: Any = type(machine.__name__, (machine, _Recorder), {"name": machine.name})
+    run_example = example_runner(recorder, machine_settings(machine))
 
     @st.composite
     def examples(draw: st.DrawFn) -> DrawnExample:
         recorder.latest = None
         try:
             with suppress(_ExampleEndedError):
-                run_example(recorder, machine_settings(machine), draw(st.data()))
+                run_example(draw(st.data()))
         except _assert_errors() as error:
             if not hasattr(recorder.latest, "run"):
                 raise

@@ -114,7 +114,7 @@ def _few():
 
     from simharness.properties.session_options import DEV
 
-    return msgspec.structs.replace(DEV, most=10)
+    return msgspec.structs.replace(DEV, limit=10)
 
 
 @pytest.mark.slow

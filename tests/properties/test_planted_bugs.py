@@ -52,7 +52,7 @@ def test_a_search_leaves_the_property_alone() -> None:
 def test_what_is_wrong_with_a_result() -> None:
     """Another assertion, a scenario that is too large, and a file that shows something else."""
     strict = replace(PAUSE, found_by=("no_flap_while_probes_ok",), max_faults=0)
-    found = strict.search(strict.max_examples)
+    found = strict.search(strict.budget)
     assert [text.split(" ", 2)[1] for text in strict.problems(found)] == ["was", "shrank"]
     assert found.without_bug == "Pass"
     sound = replace(found, problems=())
@@ -63,7 +63,7 @@ def test_what_is_wrong_with_a_result() -> None:
 
 def test_a_file_that_fails_without_its_bug_is_wrong() -> None:
     """The claim is about the shrunk file as it is written (ruling K14)."""
-    found = PAUSE.search(PAUSE.max_examples)
+    found = PAUSE.search(PAUSE.budget)
     always = 'assertions = [\n    { kind = "event_count", event_kind = "MessageSent", max = 0 },'
     wrong = with_file(replace(found, scenario=found.scenario.replace("assertions = [", always)))
     assert PAUSE.problems(wrong) == (f"the shrunk file of {PAUSE.name} also fails without the bug",)

@@ -48,7 +48,11 @@ def test_a_base_passes_the_loader(shape, data):
 
 
 @settings(max_examples=15)
-@given(base=swim_meshes(peers=ints(1, 8), probe_timeout_ms=ints(50, 400, step=50), snapshot_every_ms=1_000))
+@given(
+    base=swim_meshes(
+        peers=ints(1, 8), probe_timeout_ms=ints(50, 400, step=50), snapshot_every_ms=1_000, snapshots_until_ms=9_000
+    )
+)
 def test_a_swim_base_passes_the_loader(base):
     """The kind's own validation has filled in its defaults, and validates them again unchanged."""
     assert loads(emit(base), KINDS) == base
