@@ -11,7 +11,6 @@ from simharness.checks.bounds import RelayQueueDepthBounded
 from simharness.model.links import RelayDecl
 from simharness.overrides import Overrides
 from simharness.properties import session_options
-from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.session_options import Options
 from simharness.properties.strategies import Numbers
 from simharness.registry import KINDS
@@ -87,12 +86,15 @@ def widened(scenario: sim.Scenario) -> sim.Scenario:
     return msgspec.structs.replace(scenario, relays=relays)
 
 
-@pytest.mark.parametrize("seed", [2, 3, 4, 7])  # in other scenarios of the space the relay is wide enough
-def test_late_probes_go_with_either_remedy(seed: int) -> None:
+@pytest.mark.parametrize(  # in other scenarios of the space the relay is wide enough
+    ("peers", "latency_ms", "egress_each_bps"), [(6, 40, 8_000), (6, 20, 7_000), (5, 40, 8_500), (5, 30, 7_500)]
+)
+def test_late_probes_go_with_either_remedy(peers: int, latency_ms: int, egress_each_bps: int) -> None:
     """Deployed messages make probes late behind the relay; a wide egress or bounded messages, each alone, do not (§1)."""
-    bounded = SeededExamples("relay_hol", RelayHol).example(seed).scenario
+    numbers = {"peers": peers, "latency_ms": latency_ms, "jitter_ms": 0, "egress_each_bps": egress_each_bps}
+    bounded = msgspec.structs.replace(_talkative(numbers), assertions=RelayHol.assertions)
     with session_options.using(DEPLOYED):
-        deployed = SeededExamples("relay_hol", RelayHol).example(seed).scenario
+        deployed = msgspec.structs.replace(_talkative(numbers), assertions=RelayHol.assertions)
     found = [failed(simulate(scenario, KINDS).verdicts) for scenario in (deployed, widened(deployed), bounded)]
     assert {"Ping", "Ack", "relay_queue_depth_bounded", "SwimProbeTimedOut"} <= found[0]
     assert found[1:] == [{"Ping", "Ack"}, set()]

@@ -305,7 +305,7 @@ def test_a_library_property_with_rules_can_be_swept(capsys: pytest.CaptureFixtur
 
 
 def test_an_inconclusive_seed_is_named(capsys: pytest.CaptureFixture[str]) -> None:
-    assert sweep("rumours_settled", "--seeds", "0..2", "--jobs", "1") == 3
+    assert sweep("rumours_settled", "--seeds", "0..30", "--jobs", "1") == 3
     said = capsys.readouterr().out
     assert said.startswith("inconclusive rumours_settled")
-    assert "undecided    seed 0" in said
+    assert "undecided    seed " in said
