@@ -9,16 +9,17 @@ if TYPE_CHECKING:
     from simharness.checks.bounds import MessageSizeBounded as MessageSizeBounded
     from simharness.checks.bounds import RelayQueueDepthBounded as RelayQueueDepthBounded
     from simharness.checks.checker import Checker as Checker
+    from simharness.checks.checker import EvidenceRef as EvidenceRef
+    from simharness.checks.checker import SnapshotView as SnapshotView
     from simharness.checks.checker import Subscription as Subscription
     from simharness.checks.counts import EventCount as EventCount
     from simharness.checks.counts import EventRate as EventRate
-    from simharness.checks.evidence_ref import EvidenceRef as EvidenceRef
     from simharness.checks.histories.models import Model as Model
     from simharness.checks.named_check import with_parameters as with_parameters
-    from simharness.checks.snapshot_view import SnapshotView as SnapshotView
     from simharness.checks.templates import Facts as Facts
     from simharness.checks.templates import Template as Template
     from simharness.model.assertions import Assertion as Assertion
+    from simharness.model.assertions import SafetyAssertion as SafetyAssertion
     from simharness.model.assertions import Verdict as Verdict
     from simharness.model.checks import CheckResult as CheckResult
     from simharness.model.checks import Event as Event

@@ -64,17 +64,33 @@ class Overrides(NamedTuple):
                     config = _replaced(config, option.fields[kind], [*listed, value])
         return config
 
-    def refuse_if_unused(self, scenarios: Iterable[Scenario]) -> None:
+    def applied_to(self, kind: str, config: Mapping[str, Any]) -> list[int]:
+        """Return the indices in `settings` of the bugs and options that are set in a peer's `kind_config`."""
+        return [
+            index
+            for index, group in enumerate(self.settings)
+            if any(value in _values(option, kind, config) for _, option, value in group)
+        ]
+
+    def applied_in(self, scenario: Scenario) -> list[int]:
+        """Return the indices in `settings` of the bugs and options that are set in any peer."""
+        return [index for peer in scenario.peers for index in self.applied_to(peer.kind, peer.kind_config)]
+
+    def refuse_if_unused(self, scenarios: Iterable[Scenario], applied: Iterable[int] = ()) -> None:
         """Refuse a bug or an option that applies to no peer. Else a run would pass that never had the bug.
+
+        Args:
+            scenarios: The scenarios, with the overrides in them.
+            applied: What `applied_to` returned for other peers.
 
         Raises:
             UsageError: If there is one.
         """
         if not self.settings:
             return
-        peers = [peer for scenario in scenarios for peer in scenario.peers]
+        used = {*applied, *[index for scenario in scenarios for index in self.applied_in(scenario)]}
         for index, group in enumerate(self.settings):
-            if all(_locate(option, peer.kind, peer.kind_config)[0] is None for _, option, _ in group for peer in peers):
+            if index not in used:
                 kinds = " or ".join([kind for setting in group for kind in setting.option.fields])
                 rule = f"no scenario here has a {kinds} peer to which {group[0].value} applies"
                 raise UsageError("--bug" if index < len(self.bugs) else "--option", rule)
@@ -83,12 +99,9 @@ class Overrides(NamedTuple):
 def bugs_switched_on(scenario: Scenario) -> tuple[str, ...]:
     """Return the planted bugs that any peer has switched on, sorted."""
     options = {kind: _bug_option(kind) for kind in dict.fromkeys([peer.kind for peer in scenario.peers])}
-    names: list[str] = []
-    for peer in scenario.peers:
-        table, field = _locate(options[peer.kind], peer.kind, peer.kind_config)
-        if table is not None and (value := table.get(field)):
-            names += [value] if isinstance(value, str) else value
-    return tuple(sorted(set(names)))
+    return tuple(
+        sorted({name for peer in scenario.peers for name in _values(options[peer.kind], peer.kind, peer.kind_config)})
+    )
 
 
 def without_bugs(kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -111,6 +124,15 @@ def _locate(option: Option, kind: str, config: Mapping[str, Any]) -> tuple[Mappi
     for name in path:
         table = table.get(name) if isinstance(table, Mapping) else None
     return table if isinstance(table, Mapping) else None, field
+
+
+def _values(option: Option, kind: str, config: Mapping[str, Any]) -> Sequence[Any]:
+    """Return the values that an option has in a peer's `kind_config`."""
+    table, field = _locate(option, kind, config)
+    value = None if table is None else table.get(field)
+    if isinstance(value, list | tuple):
+        return value
+    return [value] if value else []
 
 
 def _replaced(table: Mapping[str, Any], path: str, value: object) -> dict[str, Any]:

@@ -28,6 +28,7 @@ class Option(NamedTuple):
 
     Attributes:
         fields: The field of each kind. `node.profile` is a field of the table `node`; a peer without that table is left alone.
+            The kind must keep the field in the resolved `kind_config`, because that shows that the option was applied.
         choices: The valid values, or `module:attribute` of an iterable of them.
         is_list: Whether the field is a list. Then a value is appended, and the option may be repeated.
     """

@@ -3,20 +3,17 @@
 from collections.abc import Iterator
 from typing import ClassVar
 
-from simharness.checks.checker import Checker, Payload, Subscription, integer, mutation_of
-from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, integer, mutation_of
 from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.scenario import Scenario
 
 
-class MessageSizeBounded(Assertion, frozen=True, kw_only=True, tag="message_size_bounded"):
+class MessageSizeBounded(SafetyAssertion, frozen=True, kw_only=True, tag="message_size_bounded"):
     """No sent `message_kind` has a payload above `max_bytes` bytes.
 
     The kind is a type tag or its last part (ruling B11).
     """
-
-    allows_shorter_run: ClassVar[bool] = True
 
     message_kind: str
     max_bytes: int
@@ -29,10 +26,8 @@ class MessageSizeBounded(Assertion, frozen=True, kw_only=True, tag="message_size
         return _MessageSizeBoundedChecker(self)
 
 
-class RelayQueueDepthBounded(Assertion, frozen=True, kw_only=True, tag="relay_queue_depth_bounded"):
+class RelayQueueDepthBounded(SafetyAssertion, frozen=True, kw_only=True, tag="relay_queue_depth_bounded"):
     """The relay `relay` never holds more than `max_bytes` bytes, from `window_start_ns` on, until `window_end_ns`."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     relay: str
     max_bytes: int

@@ -6,13 +6,16 @@ snapshot and an event of one instant. A checker therefore judges an instant only
 """
 
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from functools import cached_property
+from traceback import walk_tb
+from typing import Any, Final, NamedTuple, get_args
 
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.checks.snapshot_view import SnapshotView
+import msgspec
+
 from simharness.model.assertions import Outcome
 from simharness.model.checks import Event  # noqa: TC001  # the router loads it anyway
 from simharness.model.errors import InputError
+from simharness.model.safe_repr import describe_exception, shown
 
 Payload = dict[str, Any]
 Handler = Callable[[int, str | None, Payload, int], None]
@@ -20,7 +23,52 @@ Handler = Callable[[int, str | None, Payload, int], None]
 
 
 WHOLE_STREAM: Final = -1
-"""The key of a mark that cites the whole event stream, because an expected event is missing."""
+"""The key of an `EvidenceRef` that cites the whole event stream, because an expected event is missing."""
+
+
+MISSING: Final = "Unknown"
+"""The state of a peer for which the observer has no entry."""
+
+
+class EvidenceRef(msgspec.Struct, frozen=True, order=True, gc=False):
+    """A record as evidence. References sort by time, then events before snapshots, then by host and key.
+
+    `key` is the run-wide sequence of a record while running; afterwards the line of an event or the number of a snapshot.
+    """
+
+    at_ns: int
+    host: str
+    """The host of a snapshot; empty for an event."""
+    key: int
+
+
+class SnapshotView:
+    """The snapshot of a host. `body` is the whole JSON object. A host that has a view of other peers lists them under `peers`."""
+
+    def __init__(self, body: dict[str, Any]) -> None:
+        self.body = body
+
+    @cached_property
+    def states(self) -> dict[str, str]:
+        """The states of the peers that the host has an entry for."""
+        peers = self.body.get("peers")
+        entries = peers if isinstance(peers, list) else []
+        return {
+            entry["peer"]: str(entry.get("state", MISSING))
+            for entry in entries
+            if isinstance(entry, dict) and type(entry.get("peer")) is str
+        }
+
+    def state(self, peer: str) -> str:
+        """Return the state of one peer."""
+        return self.states.get(peer, MISSING)
+
+
+class CheckerError(InputError):
+    """A checker raised an exception, or broke a rule of its protocol."""
+
+    def __init__(self, checker: object, rule: str) -> None:
+        super().__init__(file=type(checker).__qualname__, field="(checker)", rule=rule)
 
 
 class Subscription(NamedTuple):
@@ -35,7 +83,7 @@ class Subscription(NamedTuple):
     handler: Handler
 
 
-class Board:
+class SharedState:
     """Shared by the checkers of one evaluation: they report final outcomes here and request calls at given times."""
 
     def __init__(self) -> None:
@@ -43,9 +91,9 @@ class Board:
         """Indices of decided assertions, in the order in which they were decided."""
         self.wakes: list[tuple[int, int]] = []
         """Requests `(time, index)` that the event router has not read yet."""
-        self.stale = False
+        self.has_new_subscriptions = False
         """Whether a checker has changed its subscriptions."""
-        self.lines: list[Event] | None = None
+        self.events: list[Event] | None = None
         """Every event so far. The router keeps them if a checker has set this to a list."""
 
 
@@ -70,7 +118,7 @@ class Checker:
     """Whether the checker still needs records after its outcome is final, to improve the evidence."""
 
     def __init__(self) -> None:
-        self._board, self._index = Board(), 0
+        self._shared, self._index = SharedState(), 0
         self.outcome: Outcome | None = None
         self.evidence: tuple[EvidenceRef, ...] = ()
         self.note = ""
@@ -78,14 +126,14 @@ class Checker:
         self.failing_index = -1
         """Which record of the evidence is the failing one: -1 for the last, 0 for the first."""
 
-    def attach(self, board: Board, index: int) -> None:
-        """Join an evaluation as its assertion number `index`. What the constructor has requested moves to the shared board."""
-        board.wakes += [(at_ns, index) for at_ns, _ in self._board.wakes]
+    def attach(self, shared: SharedState, index: int) -> None:
+        """Join an evaluation as its assertion number `index`. What the constructor has requested moves to the shared state."""
+        shared.wakes += [(at_ns, index) for at_ns, _ in self._shared.wakes]
         if self.outcome is not None:
-            board.finals.append(index)
-        if board.lines is None:
-            board.lines = self._board.lines
-        self._board, self._index = board, index
+            shared.finals.append(index)
+        if shared.events is None:
+            shared.events = self._shared.events
+        self._shared, self._index = shared, index
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Return the events that this checker reads. A later call may not add a kind: a run may have stopped building it."""
@@ -99,11 +147,11 @@ class Checker:
         """Return the host whose first record this checker waits for."""
         return None
 
-    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
         """Handle a snapshot of one of the `snapshot_hosts`."""
         raise NotImplementedError  # a subclass that asks for this call defines it
 
-    def on_presence(self, mark: EvidenceRef) -> None:
+    def on_presence(self, ref: EvidenceRef) -> None:
         """Handle a record of the awaited host: its first one, and the others of that instant."""
         raise NotImplementedError  # a subclass that asks for this call defines it
 
@@ -122,28 +170,43 @@ class Checker:
 
     def wake(self, at_ns: int) -> None:
         """Request a call of `on_passed(at_ns)`."""
-        self._board.wakes.append((at_ns, self._index))
+        self._shared.wakes.append((at_ns, self._index))
 
     def resubscribe(self) -> None:
         """Make the router read the subscriptions again, from the next instant on."""
-        self._board.stale = True
+        self._shared.has_new_subscriptions = True
 
     def conclude(self, outcome: Outcome, *evidence: EvidenceRef) -> None:
-        """Make the outcome final."""
-        assert self.outcome is None
+        """Make the outcome final. A Fail needs evidence.
+
+        Raises:
+            InputError: If the outcome is unknown or was final already, or if the evidence is missing.
+        """
+        if self.outcome is not None:
+            raise CheckerError(self, "concluded twice; call `conclude` only while `outcome` is None")
+        if outcome not in get_args(Outcome):
+            raise CheckerError(self, f"concluded {shown(outcome)}; write Pass, Fail or Inconclusive")
         if outcome == "Fail" and not evidence:
             rule = "concluded Fail without evidence; pass the EvidenceRef of the record that is responsible"
-            raise InputError(file=type(self).__qualname__, field="(checker)", rule=rule)
+            raise CheckerError(self, rule)
         self.outcome, self.evidence = outcome, evidence
-        self._board.finals.append(self._index)
+        self._shared.finals.append(self._index)
         self.resubscribe()
 
-    def violated(self, mark: EvidenceRef) -> None:
-        """Fail because of the record `mark`. Of several violations in one instant, cite the one that sorts first."""
+    def violated(self, ref: EvidenceRef) -> None:
+        """Fail because of the record `ref`. Of several violations in one instant, cite the one that sorts first."""
         if self.outcome is None:
-            self.conclude("Fail", mark)
-        elif self.evidence and mark.at_ns == self.evidence[0].at_ns and mark < self.evidence[0]:
-            self.evidence = (mark,)
+            self.conclude("Fail", ref)
+        elif self.evidence and ref.at_ns == self.evidence[0].at_ns and ref < self.evidence[0]:
+            self.evidence = (ref,)
+
+
+def checker_raised(error: BaseException, caller: object) -> CheckerError:
+    """Return the error that reports an exception in a checker. It names the checker in the traceback, or else `caller`."""
+    # Read from the traceback, so that the router need not note the current checker for each event.
+    instances = (frame.f_locals.get("self") for frame, _ in walk_tb(error.__traceback__))
+    checker = next((instance for instance in instances if isinstance(instance, Checker)), caller)
+    return CheckerError(checker, f"raised {describe_exception(error)}")
 
 
 def whole_stream(at_ns: int) -> EvidenceRef:

@@ -4,20 +4,17 @@ from bisect import insort
 from collections import deque
 from collections.abc import Iterator, Mapping
 from itertools import islice
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
-from simharness.checks.checker import Checker, Payload, Subscription, whole_stream
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.model.assertions import Assertion
+from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, whole_stream
+from simharness.model.assertions import SafetyAssertion
 from simharness.model.scenario import Scenario
 
 _BACK_DATED: Final = "CacheStateChange"
 
 
-class EventCount(Assertion, frozen=True, kw_only=True, tag="event_count"):
+class EventCount(SafetyAssertion, frozen=True, kw_only=True, tag="event_count"):
     """Number of `event_kind` events: at least `min`, at most `max`. Only events of `peer` count."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     event_kind: str
     min: int | None = None
@@ -39,10 +36,8 @@ class EventCount(Assertion, frozen=True, kw_only=True, tag="event_count"):
         return _EventCountChecker(self)
 
 
-class EventRate(Assertion, frozen=True, kw_only=True, tag="event_rate"):
+class EventRate(SafetyAssertion, frozen=True, kw_only=True, tag="event_rate"):
     """No half-open window of `window_ns` that starts at an event `event_kind` contains more than `max_per_window` of them."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     event_kind: str
     window_ns: int
@@ -77,16 +72,16 @@ class _EventCountChecker(Checker):
 
     def on_event(self, at_ns: int, _host: str | None, _event: Payload, key: int) -> None:
         """Count one event."""
-        mark = EvidenceRef(at_ns, "", key)
+        ref = EvidenceRef(at_ns, "", key)
         if self.keeps_listening:
-            self._keep(mark)
+            self._keep(ref)
         elif self.outcome is None:
             self._count += 1
             if self._max is None:
                 if self._count == self._min:
                     self.conclude("Pass")  # back-dated events may change which event this is
             elif self._count > self._max:
-                self.conclude("Fail", mark)
+                self.conclude("Fail", ref)
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Decide the outcome: the maximum holds. Too few events are a Fail unless the run was cut short."""
@@ -98,10 +93,10 @@ class _EventCountChecker(Checker):
         else:
             self.conclude("Pass")
 
-    def _keep(self, mark: EvidenceRef) -> None:
+    def _keep(self, ref: EvidenceRef) -> None:
         """Keep the first `max + 1` marks in file order; with that many, the last of them is the evidence."""
         assert self._max is not None
-        insort(self._first, mark)
+        insort(self._first, ref)
         del self._first[self._max + 1 :]
         if len(self._first) > self._max:
             if self.outcome is None:

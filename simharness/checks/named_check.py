@@ -5,8 +5,7 @@ from typing import Any
 
 import msgspec
 
-from simharness.checks.checker import Checker, whole_stream
-from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.checker import Checker, EvidenceRef
 from simharness.model.assertions import Assertion
 from simharness.model.checks import CheckResult, Event, Trace
 from simharness.model.code_reference import reference_of
@@ -59,11 +58,11 @@ class _FunctionChecker(Checker):
         super().__init__()
         self._named, self._scenario = assertion, scenario
         self.failing_index = 0
-        self._board.lines = []
+        self._shared.events = []
 
     @property
-    def _lines(self) -> list[Event]:
-        return self._board.lines or []
+    def _events(self) -> list[Event]:
+        return self._shared.events or []
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Judge the run.
@@ -71,41 +70,41 @@ class _FunctionChecker(Checker):
         Raises:
             InputError: If the function raises or returns no `CheckResult`.
         """
-        del cut
-        judged, broken = self._found()
-        if broken:
-            marks = [EvidenceRef(line.at_ns, "", line.number) for line in broken[:_MAX_EVIDENCE]]
-            self.conclude("Fail", *(marks or [whole_stream(end_ns)]))
+        del end_ns, cut
+        checked, violations = self._result()
+        if violations:
+            evidence = [EvidenceRef(event.at_ns, "", event.number) for event in violations[:_MAX_EVIDENCE]]
+            self.conclude("Fail", *evidence)
         else:
-            self.conclude("Pass" if judged else "Inconclusive")
+            self.conclude("Pass" if checked else "Inconclusive")
 
-    def _found(self) -> CheckResult:
+    def _result(self) -> CheckResult:
         reference = self._named.kind
         function: Any = load_check(reference)
         try:
             with side_effects_limited():
-                found: Any = function(Trace(self._scenario, list(self._lines)), **self._named.parameters)
+                result: Any = function(Trace(self._scenario, list(self._events)), **self._named.parameters)
         except (InputError, KeyboardInterrupt):
             raise
         except BaseException as error:  # `SystemExit` included: a check must not end the command
             raise InputError(file=reference, field="(check)", rule=f"raised {describe_exception(error)}") from error
-        if not self._is_finding(found):
-            rule = f"returned {shown(found)}; a check returns CheckResult(checked, violations), with events of the run"
-            if isinstance(getattr(found, "violations", None), CheckResult):
+        if not self._is_valid(result):
+            rule = f"returned {shown(result)}; a check returns CheckResult(checked, violations), with events of the run"
+            if isinstance(getattr(result, "violations", None), CheckResult):
                 rule = "returned a CheckResult inside a CheckResult; write `return sim.unique_per_key(...)`"
             raise InputError(file=reference, field="(check)", rule=rule)
-        return CheckResult(*found)
+        return CheckResult(*result)
 
-    def _is_finding(self, found: Any) -> bool:
-        """Tell whether a check returned a `CheckResult` whose lines are lines of this run."""
-        if not isinstance(found, CheckResult):
+    def _is_valid(self, result: Any) -> bool:
+        """Tell whether a check returned a `CheckResult` whose violations are events of this run."""
+        if not isinstance(result, CheckResult):
             return False
-        judged: Any = found.checked
-        broken: Any = found.violations
-        own = {line.number: line for line in self._lines} if broken else {}
-        whole = type(judged) is int and judged >= 0
+        checked: Any = result.checked
+        violations: Any = result.violations
+        by_number = {event.number: event for event in self._events} if violations else {}
+        is_count = type(checked) is int and checked >= 0
         return (
-            whole
-            and isinstance(broken, Sequence)
-            and all(isinstance(line, Event) and own.get(line.number) == line for line in broken)
+            is_count
+            and isinstance(violations, Sequence)
+            and all(isinstance(event, Event) and by_number.get(event.number) == event for event in violations)
         )

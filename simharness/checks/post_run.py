@@ -4,6 +4,7 @@ from typing import Final
 
 from simharness.bundle.manifest import EVENTS, SCENARIO
 from simharness.bundle.reader import Bundle
+from simharness.checks.checker import CheckerError
 from simharness.checks.evaluation import Evaluation
 from simharness.checks.named_check import NamedCheck
 from simharness.model.assertions import Verdict
@@ -30,17 +31,22 @@ def evaluate(bundle: Bundle) -> tuple[Verdict, ...]:
     snapshot = next(snapshots, None)
     try:
         evaluation = Evaluation(scenario)
-        feed = evaluation.router
+        router = evaluation.router
         for line, at_ns, host, kind_tag, event in bundle.events():
             while snapshot is not None and snapshot.virtual_time_ns < at_ns:
-                feed.snapshot(snapshot.virtual_time_ns, snapshot.host_id, snapshot.snapshot, snapshot.number)
+                router.snapshot(snapshot.virtual_time_ns, snapshot.host_id, snapshot.snapshot, snapshot.number)
                 snapshot = next(snapshots, None)
-            feed.event(at_ns, host, kind_tag, event, line)
+            router.event(at_ns, host, kind_tag, event, line)
         while snapshot is not None:
-            feed.snapshot(snapshot.virtual_time_ns, snapshot.host_id, snapshot.snapshot, snapshot.number)
+            router.snapshot(snapshot.virtual_time_ns, snapshot.host_id, snapshot.snapshot, snapshot.number)
             snapshot = next(snapshots, None)
         end_ns, cut = _end(bundle)
-        feed.close(end_ns, cut=cut)
+        router.close(end_ns, cut=cut)
+    except CheckerError as error:
+        if not isinstance(error.__cause__, _UNREADABLE):
+            raise
+        rule = f"a check cannot read a record of this bundle: {error.problem.file} {error.problem.rule}"
+        raise bundle.malformed(EVENTS, f"line {line}", rule) from error
     except _UNREADABLE as error:
         rule = f"a check cannot read a record of this bundle: {describe_exception(error)}"
         raise bundle.malformed(EVENTS, f"line {line}", rule) from error
@@ -61,10 +67,10 @@ def write_verdicts(bundle: Bundle) -> tuple[Verdict, ...]:
 def _scenario(bundle: Bundle) -> Scenario:
     try:
         scenario = read_resolved(bundle.scenario_text)
-        for place, assertion in enumerate(scenario.assertions):
+        for index, assertion in enumerate(scenario.assertions):
             if isinstance(assertion, NamedCheck) and may_run_code_in(str(bundle.root), assertion.kind):
                 rule = "names code in this bundle, or the working directory lies in it; a bundle brings no code"
-                raise bundle.malformed(SCENARIO, f"assertions[{place}].kind", rule)
+                raise bundle.malformed(SCENARIO, f"assertions[{index}].kind", rule)
     except ValueError as error:
         raise bundle.malformed(SCENARIO, "(root)", str(error).splitlines()[0]) from None
     return scenario

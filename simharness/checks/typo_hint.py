@@ -41,12 +41,12 @@ def remark(name: str, near: Sequence[str], *, complete: bool) -> str:
     """
     from difflib import get_close_matches  # noqa: PLC0415  # slow to import, and rarely needed
 
-    said = f"no {name} occurred at all"
+    fact = f"no {name} occurred at all"
     close = get_close_matches(name, sorted(near), n=1)
     if close:
-        return f"{said}: was {close[0]} meant?"
+        return f"{fact}: was {close[0]} meant?"
     return (
-        f"{said}, and no host of this scenario records such a thing"
+        f"{fact}, and no host of this scenario records such a thing"
         if complete
-        else f"{said}: is that how it is spelt?"
+        else f"{fact}: is that how it is spelt?"
     )

@@ -9,10 +9,11 @@ from typing import Final, Literal, assert_never, cast
 
 from simharness.engine.disk_faults import DiskFaults
 from simharness.engine.host_runtime import HostRuntime, host_raised
-from simharness.engine.peer_state import NEVER, PeerState, Tick
+from simharness.engine.peer_state import NEVER, PeerState
 from simharness.engine.queue import (
     DELIVER,
     END,
+    ENVELOPE,
     FAILED,
     MUTATE,
     MUTATIONS,
@@ -25,7 +26,11 @@ from simharness.engine.queue import (
     TIMER,
     WAKE,
     Entry,
+    Tick,
     band,
+    deliveries,
+    mutations_in,
+    start_entry,
 )
 from simharness.model.disk import CrashableDisk, DiskFullError, PowerLostError
 from simharness.model.errors import EngineAbort, SimharnessError
@@ -64,7 +69,8 @@ from simharness.model.scenario import Scenario, SnapshotDecl
 SAME_INSTANT_LIMIT: Final = 1_000_000
 """Dispatches at one instant before a run counts as a zero-delay loop (ruling E20)."""
 
-_LOOK_MASK: Final = 4095
+_LIMIT_CHECK_MASK: Final = 4095
+"""The length of the queue is checked once in 4096 dispatches."""
 
 
 def _envelope_of(mutation: WorkerExit | ProcessExit | ProcessSignal) -> HostMessage:
@@ -125,7 +131,7 @@ class Engine(HostRuntime):
         """The peer and the time of each call in which a fault of its disk has crashed a host."""
         self._early = evaluator is not None and scenario.early_terminate_on_all_assertions_resolved
         self._max_dispatches, self._max_same_instant, self._max_pending = max_dispatches, max_same_instant, max_pending
-        self._by_id = tuple(self._slots[peer_id] for peer_id in sorted(self._slots))
+        self._by_id = tuple(self._peers[peer_id] for peer_id in sorted(self._peers))
         self._mutation_seq, self._snapshot_seq = band(MUTATIONS), band(SNAPSHOTS)
         self._end_seq = band(TERMINATE)
         self._mutations = 0
@@ -137,11 +143,11 @@ class Engine(HostRuntime):
         """Ticks that were enqueued in the order of their keys, as nearly all are. They need no heap."""
         self._last_tick_ns = 0  # the time of the last of them
         start_seq = band(STARTS)
-        for slot in [slot for slot in self._slots.values() if slot.starts]:
-            slot.held.append(slot.first_call(0))
-            heappush(self._heap, (0, next(start_seq), WAKE, slot))
-        for slot in [slot for slot in self._slots.values() if slot.ticked]:
-            heappush(self._heap, Tick(slot.first_tick_ns(), next(start_seq), slot).entry())
+        for peer in [peer for peer in self._peers.values() if peer.starts]:
+            peer.held.append(start_entry(peer, 0))
+            heappush(self._heap, (0, next(start_seq), WAKE, peer))
+        for peer in [peer for peer in self._peers.values() if peer.ticked]:
+            heappush(self._heap, Tick(peer.first_tick_ns(), next(start_seq), peer).entry())
         for mutation in scenario.mutations:
             self.inject(mutation)
         for triggered in scenario.triggered:
@@ -168,7 +174,7 @@ class Engine(HostRuntime):
 
     def dead_peers(self) -> tuple[str, ...]:
         """Return the killed peers that have not restarted, in id order."""
-        return tuple(slot.id for slot in self._by_id if slot.dead)
+        return tuple(peer.id for peer in self._by_id if peer.dead)
 
     def run(self) -> Termination:
         """Run to the scenario's `duration_ns`."""
@@ -194,7 +200,7 @@ class Engine(HostRuntime):
         if isinstance(item, SnapshotDecl):
             heappush(self._heap, (item.at_ns, next(self._snapshot_seq), SNAPSHOT))
             return
-        if isinstance(item, AimedMutation) and item.peer not in self._slots:
+        if isinstance(item, AimedMutation) and item.peer not in self._peers:
             raise EngineAbort(rule="unknown-peer", detail=f"mutation names {item.peer!r}", at_ns=self._now_ns)
         heappush(self._heap, (item.at_ns, next(self._mutation_seq), MUTATE, item, self._mutations))
         self._mutations += 1
@@ -206,7 +212,7 @@ class Engine(HostRuntime):
             EngineAbort: If the mutation is due before the last `run_until`.
         """
         first = next(self._triggered_seq)
-        numbers = range(first, first + len(self._slots))
+        numbers = range(first, first + len(self._peers))
         self._triggered_seq = count(numbers.stop)
         self._triggers.append((triggered, numbers))
         after = triggered.after
@@ -219,8 +225,11 @@ class Engine(HostRuntime):
     def forget_triggered(self) -> tuple[Triggered, ...]:
         """Drop the mutations whose event has not occurred, and return those whose event has."""
         number = self.event_counts.number
-        afters = [(one, one[0].after) for one in self._triggers]
-        self._triggers = [one for one, after in afters if after.nth <= number(after.event, after.peers)]
+        self._triggers = [
+            (triggered, sequences)
+            for triggered, sequences in self._triggers
+            if triggered.after.nth <= number(triggered.after.event, triggered.after.peers)
+        ]
         return tuple([triggered for triggered, _ in self._triggers])
 
     def applied_triggers(self) -> tuple[Triggered, ...]:
@@ -229,14 +238,14 @@ class Engine(HostRuntime):
 
     def not_applied(self) -> tuple[str, ...]:
         """Return a sentence for each mutation that was to follow an event and was not applied."""
-        reasons = [(one, "the peers on its two sides are the same") for one in self._without_target]
-        for one, _ in self._triggers:
-            number = self.event_counts.number(one.after.event, one.after.peers)
-            if number < one.after.nth:
-                reasons.append((one, f"the event occurred {'once' if number == 1 else f'{number} times'}"))
-            elif one not in self._without_target and all(one is not triggered for triggered, _ in self._aimed):
-                reasons.append((one, "the event occurred after its until_ns"))
-        waiting = [entry[3] for entry in self._heap if entry[2] == MUTATE]
+        reasons = [(triggered, "the peers on its two sides are the same") for triggered in self._without_target]
+        for triggered, _ in self._triggers:
+            number = self.event_counts.number(triggered.after.event, triggered.after.peers)
+            if number < triggered.after.nth:
+                reasons.append((triggered, f"the event occurred {'once' if number == 1 else f'{number} times'}"))
+            elif triggered not in self._without_target and all(triggered is not other for other, _ in self._aimed):
+                reasons.append((triggered, "the event occurred after its until_ns"))
+        waiting = mutations_in(self._heap)
         reasons += [
             (triggered, "it was due after the end of the run")
             for triggered, mutation in self._aimed
@@ -244,8 +253,9 @@ class Engine(HostRuntime):
         ]
         return tuple(
             [
-                f"{kind_of(one.mutation)} after event {one.after.nth} of kind {one.after.event} was not applied: {reason}"
-                for one, reason in reasons
+                f"{kind_of(triggered.mutation)} after event {triggered.after.nth} of kind {triggered.after.event} "
+                f"was not applied: {reason}"
+                for triggered, reason in reasons
             ]
         )
 
@@ -293,13 +303,13 @@ class Engine(HostRuntime):
         try:
             self._loop(before_ns)
         except (PowerLostError, DiskFullError):
-            slot = self._current
-            assert slot is not None, "only hosts change disks"
-            assert slot.disk_faults is not None, "without a fault no change is refused"
-            self._engine_event(slot.id, {"kind": CALL_INTERRUPTED})
-            self.interrupted_calls.append((slot.id, self._now_ns))
-            self._mutate(PeerKill(at_ns=self._now_ns, peer=slot.id), -1)
-            self._mutate_later(PeerResurrect(at_ns=slot.disk_faults.restart_ns, peer=slot.id))
+            peer = self._current
+            assert peer is not None, "only hosts change disks"
+            assert peer.disk_faults is not None, "without a fault no change is refused"
+            self._engine_event(peer.id, {"kind": CALL_INTERRUPTED})
+            self.interrupted_calls.append((peer.id, self._now_ns))
+            self._mutate(PeerKill(at_ns=self._now_ns, peer=peer.id), -1)
+            self._mutate_later(PeerResurrect(at_ns=peer.disk_faults.restart_ns, peer=peer.id))
             return False
         return True
 
@@ -308,8 +318,8 @@ class Engine(HostRuntime):
         evaluator = self._evaluator if self._early else None
         now_ns, dispatches = self._now_ns, self._dispatches
         # The dispatch at which the run is aborted if the clock has not advanced by then (ruling E20).
-        most, look_at = self._max_same_instant + 1, self._next_limit_check()
-        stop_at = self._before_this_instant + most
+        per_instant, check_at = self._max_same_instant + 1, self._next_limit_check()
+        stop_at = self._before_this_instant + per_instant
         first_tick = ticks[0] if ticks else None
         entry: Entry = ()
         while True:  # CPython 3.11 does not specialise a running loop that has a condition
@@ -334,29 +344,29 @@ class Engine(HostRuntime):
             if at_ns != now_ns:
                 self._now_ns = now_ns = at_ns
                 self._before_this_instant = dispatches
-                stop_at = dispatches + most
+                stop_at = dispatches + per_instant
             self._dispatches = dispatches = dispatches + 1
-            if dispatches >= stop_at or dispatches == look_at:
+            if dispatches >= stop_at or dispatches == check_at:
                 self._abort_if_over_limits(entry if tick is None else tick.entry())
-                look_at = self._next_limit_check()
+                check_at = self._next_limit_check()
             if operation == DELIVER:
                 if not lost or entry[6].message_id not in lost:
                     self._deliver(entry)
             elif operation == TICK:
                 if tick is None:
                     tick = cast("Tick", entry[4])
-                slot = tick.slot
-                if slot.life == tick.life:
-                    if slot.may_skip and at_ns < slot.idle_ticks.checked_until_ns:
-                        slot.idle_ticks.skipped += 1
-                    elif at_ns >= slot.no_ticks_before_ns:
-                        self._current, slot.may_skip = slot, True
-                        actions = slot.host.tick(at_ns)
+                peer = tick.peer
+                if peer.life == tick.life:
+                    if peer.may_skip and at_ns < peer.idle_ticks.checked_until_ns:
+                        peer.idle_ticks.skipped += 1
+                    elif at_ns >= peer.no_ticks_before_ns:
+                        self._current, peer.may_skip = peer, True
+                        actions = peer.host.tick(at_ns)
                         if actions != ():  # most ticks do nothing
-                            self._perform(slot, actions, in_recv=False)
-                    elif not slot.halted:
-                        self._suppressed(slot)
-                    tick.at_ns = next_ns = at_ns + slot.period_ns
+                            self._perform(peer, actions, in_recv=False)
+                    elif not peer.halted:
+                        self._suppressed(peer)
+                    tick.at_ns = next_ns = at_ns + peer.period_ns
                     tick.sequence = self._sequence = self._sequence + 1
                     if next_ns < self._last_tick_ns:  # peers have different periods
                         heappush(heap, tick.entry())
@@ -365,9 +375,9 @@ class Engine(HostRuntime):
                         self._last_tick_ns = next_ns
                 first_tick = ticks[0] if ticks else None
             elif operation == TIMER:
-                slot = entry[3]
-                if slot.instance == entry[4]:
-                    self._deliver_envelope(slot, TimerFired(entry[5]), entry)
+                peer = entry[3]
+                if peer.instance == entry[4]:
+                    self._deliver_envelope(peer, TimerFired(entry[5]), entry)
             elif operation == NOTICE:
                 self._fire_notice(entry[3], entry[4])
             elif operation == FAILED:
@@ -387,20 +397,20 @@ class Engine(HostRuntime):
 
     def _end(self, reason: Literal["duration", "early"]) -> None:
         """End the run now."""
-        for slot in self._by_id:
-            self._record_last_events(slot, is_killed=False)
+        for peer in self._by_id:
+            self._record_last_events(peer, is_killed=False)
         self._termination = Termination(reason=reason, at_ns=self._now_ns)
 
-    def _record_last_events(self, slot: PeerState, *, is_killed: bool) -> None:
+    def _record_last_events(self, peer: PeerState, *, is_killed: bool) -> None:
         """Record what a host knows only when it is stopped from outside (ruling H8)."""
-        if not slot.dead and hasattr(slot.host, "last_events"):
-            self._current = slot
-            self._perform(slot, slot.host.last_events(self._now_ns, is_killed=is_killed))
+        if not peer.dead and hasattr(peer.host, "last_events"):
+            self._current = peer
+            self._perform(peer, peer.host.last_events(self._now_ns, is_killed=is_killed))
 
     def _next_limit_check(self) -> int:
         """Return the dispatch before which the limits are checked next. It does not depend on how the caller drives the run."""
         budget = NEVER if self._max_dispatches is None else self._max_dispatches
-        return budget if self._max_pending is None else min(budget, (self._dispatches | _LOOK_MASK) + 1)
+        return budget if self._max_pending is None else min(budget, (self._dispatches | _LIMIT_CHECK_MASK) + 1)
 
     def _abort_if_over_limits(self, entry: Entry) -> None:
         """Abort a run that makes no progress or exceeds its limits (rulings E20, E26). The error names the host of `entry`."""
@@ -426,7 +436,7 @@ class Engine(HostRuntime):
         """Return the most frequent messages in the queue, which cause the flood, and the option that raises the limit."""
         attribute = option.replace("-", "_")
         hint = f"; --{option} raises the limit, in a property `{attribute}`"
-        waiting = Counter([(entry[5].tag, entry[3].id) for entry in self._heap if entry[2] == DELIVER])
+        waiting = Counter([(delivery.wire.tag, delivery.target.id) for delivery in deliveries(self._heap)])
         if not waiting:
             return hint
         (tag, host_id), count = max(waiting.items(), key=lambda item: (item[1], item[0]))
@@ -436,15 +446,15 @@ class Engine(HostRuntime):
 
     def _mutate(self, mutation: Mutation, index: int) -> None:
         """Record a mutation, then apply it: first dropped messages, then link notices, then the effect on the host."""
-        slot = self._slots[mutation.peer] if isinstance(mutation, AimedMutation) else None
-        if slot is not None:
-            self._check_aim(mutation, index, slot)
+        peer = self._peers[mutation.peer] if isinstance(mutation, AimedMutation) else None
+        if peer is not None:
+            self._check_aim(mutation, index, peer)
         self._write(MutationRecord(self._now_ns, self._records, index, mutation))
-        if isinstance(mutation, PeerKill) and slot is not None:
-            if slot.dead:
+        if isinstance(mutation, PeerKill) and peer is not None:
+            if peer.dead:
                 return  # a second kill of a dead peer changes nothing (ruling E8)
-            for _, _, _, _, source, _, _, sent_at_ns in [entry for entry in slot.held if entry[2] == DELIVER]:
-                self._drop_on_delivery(source, slot.id, "host_killed", sent_at_ns)
+            for delivery in deliveries(peer.held):
+                self._drop_on_delivery(delivery.source, peer.id, "host_killed", delivery.sent_at_ns)
         if isinstance(mutation, Restart):
             for step in mutation.steps():
                 self._mutate_later(step)
@@ -457,74 +467,74 @@ class Engine(HostRuntime):
             self._relay_bytes[effect.relay_emptied] = 0
         self._take_notices(effect.notices, -1)
         if isinstance(mutation, AimedMutation):
-            self._apply_to_peer(self._slots[mutation.peer], mutation)
+            self._apply_to_peer(self._peers[mutation.peer], mutation)
 
-    def _check_aim(self, mutation: Mutation, index: int, slot: PeerState) -> None:
+    def _check_aim(self, mutation: Mutation, index: int, peer: PeerState) -> None:
         """Abort on a mutation that the scenario loader would refuse (rulings E15, M1, M3)."""
-        if kind_of(mutation) not in slot.accepts:
-            detail = f"mutation {index} aims a {kind_of(mutation)} at a peer of kind {slot.tag!r}"
-            self._abort(f"{type(mutation).__name__}OnWrongKind", detail, slot)
+        if kind_of(mutation) not in peer.accepts:
+            detail = f"mutation {index} aims a {kind_of(mutation)} at a peer of kind {peer.tag!r}"
+            self._abort(f"{type(mutation).__name__}OnWrongKind", detail, peer)
         if isinstance(mutation, ClockOffset) and self._now_ns + mutation.offset_ns < 0:
-            self._abort("clock-before-zero", f"mutation {index} sets a clock to before 0", slot)
+            self._abort("clock-before-zero", f"mutation {index} sets a clock to before 0", peer)
 
-    def _apply_to_peer(self, slot: PeerState, mutation: AimedMutation) -> None:
+    def _apply_to_peer(self, peer: PeerState, mutation: AimedMutation) -> None:
         """Apply a mutation to a peer."""
         now_ns = self._now_ns
         match mutation:
             case PeerKill():
-                self._record_last_events(slot, is_killed=True)
-                self._current = slot
-                slot.kill()
+                self._record_last_events(peer, is_killed=True)
+                self._current = peer
+                peer.kill()
             case PeerResurrect(preserve_state=preserve_state):
-                self._resurrect(slot, preserve_state=preserve_state)
+                self._resurrect(peer, preserve_state=preserve_state)
             case WorkerExit() | ProcessExit() | ProcessSignal():
-                slot.ended = slot.ended or not slot.dead
+                peer.ended = peer.ended or not peer.dead
                 envelope = _envelope_of(mutation)
-                self._deliver_envelope(slot, envelope, (now_ns, 0, MUTATE, slot, slot.instance, envelope))
+                self._deliver_envelope(peer, envelope, (now_ns, 0, ENVELOPE, peer, peer.instance, envelope))
             case PeerPause(duration_ns=duration_ns, last_sender_first=order):
-                if not (slot.dead or slot.recv_halted) and now_ns + duration_ns > max(now_ns, slot.paused_until_ns):
-                    self._pause(slot, now_ns + duration_ns, last_sender_first=bool(order))
+                if not (peer.dead or peer.recv_halted) and now_ns + duration_ns > max(now_ns, peer.paused_until_ns):
+                    self._pause(peer, now_ns + duration_ns, last_sender_first=bool(order))
             case PeerSlow(factor_x100=factor_x100, duration_ns=duration_ns):
-                slot.slow(now_ns + duration_ns, factor_x100)
-                self._notify_slowdown(slot)
-                heappush(self._heap, (now_ns + duration_ns, next(self._wake_seq), WAKE, slot))
+                peer.slow(now_ns + duration_ns, factor_x100)
+                self._notify_slowdown(peer)
+                heappush(self._heap, (now_ns + duration_ns, next(self._wake_seq), WAKE, peer))
             case ClockOffset(offset_ns=offset_ns):
-                slot.set_clock(slot.clock.set_off(now_ns, offset_ns))
+                peer.set_clock(peer.clock.set_off(now_ns, offset_ns))
             case ClockDrift(drift_ppm=drift_ppm):
-                slot.set_clock(slot.clock.drifting(now_ns, drift_ppm))
+                peer.set_clock(peer.clock.drifting(now_ns, drift_ppm))
             case DiskCrash() | DiskFull():
-                self._disk_faults(slot).add(mutation)
+                self._disk_faults(peer).add(mutation)
             case _:
                 assert_never(mutation)
 
-    def _disk_faults(self, slot: PeerState) -> DiskFaults:
+    def _disk_faults(self, peer: PeerState) -> DiskFaults:
         """Return the faults of a peer's disk. Without any, its disk has no checks."""
-        if slot.disk_faults is None:
+        if peer.disk_faults is None:
 
             def report(change: str, reason: str) -> None:
-                self._engine_event(slot.id, {"kind": "DiskFault", "change": change, "reason": reason})
+                self._engine_event(peer.id, {"kind": "DiskFault", "change": change, "reason": reason})
 
-            slot.disk_faults = DiskFaults(lambda: self._now_ns, report)
-            slot.disk.before_change = slot.disk_faults.before_change
-        return slot.disk_faults
+            peer.disk_faults = DiskFaults(lambda: self._now_ns, report)
+            peer.disk.before_change = peer.disk_faults.before_change
+        return peer.disk_faults
 
-    def _resurrect(self, slot: PeerState, *, preserve_state: bool) -> None:
+    def _resurrect(self, peer: PeerState, *, preserve_state: bool) -> None:
         """Restart a dead or halted peer, with exactly one chain of ticks. A live peer does not change (rulings E8, E9)."""
-        if slot.dead or slot.halted:
-            self._current = slot
-            rebuilt = slot.resurrect(self._now_ns, preserve_state=preserve_state)
-            if slot.ticked:
-                heappush(self._heap, Tick(self._now_ns + slot.period_ns, self._next_sequence(), slot).entry())
-            if rebuilt and slot.starts:
-                slot.held.insert(0, slot.first_call(self._now_ns))
-            self._wake(slot)
+        if peer.dead or peer.halted:
+            self._current = peer
+            rebuilt = peer.resurrect(self._now_ns, preserve_state=preserve_state)
+            if peer.ticked:
+                heappush(self._heap, Tick(self._now_ns + peer.period_ns, self._next_sequence(), peer).entry())
+            if rebuilt and peer.starts:
+                peer.held.insert(0, start_entry(peer, self._now_ns))
+            self._wake(peer)
         else:
-            slot.restarts_at_halt = slot.ended  # as a service manager does, wait for a graceful shutdown (ruling M8)
+            peer.restarts_at_halt = peer.ended  # as a service manager does, wait for a graceful shutdown (ruling M8)
 
     def _take_snapshots(self) -> None:
         """Record one snapshot of every peer that is not dead, in id order (ruling E12)."""
-        for slot in self._by_id:
-            if not slot.dead:
-                self._current = slot
-                state = slot.host.snapshot()
-                self._write(SnapshotRecord(self._now_ns, self._records, slot.id, slot.tag, state))
+        for peer in self._by_id:
+            if not peer.dead:
+                self._current = peer
+                state = peer.host.snapshot()
+                self._write(SnapshotRecord(self._now_ns, self._records, peer.id, peer.tag, state))

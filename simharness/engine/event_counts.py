@@ -9,8 +9,8 @@ class _PeerCount:
     def __init__(self) -> None:
         self.number = 0
         self.latest_ns = 0
-        self.latest_place = 0
-        """The place of its latest event among all events."""
+        self.latest_index = 0
+        """The index of its latest event among all events."""
 
 
 class EventCounts:
@@ -28,7 +28,7 @@ class EventCounts:
             count = self._by_kind.setdefault(kind, {})[peer] = _PeerCount()
         count.number += 1
         count.latest_ns = at_ns
-        count.latest_place = self._events = self._events + 1
+        count.latest_index = self._events = self._events + 1
 
     def kinds(self) -> tuple[str, ...]:
         """Return the kinds of events that have occurred."""
@@ -40,7 +40,7 @@ class EventCounts:
 
     def latest(self, kind: str, peers: Container[str] | None = None) -> tuple[int, str]:
         """Return time and peer of the latest event of a kind that these peers have recorded, or any."""
-        peer, count = max(self._counts(kind, peers), key=lambda pair: pair[1].latest_place)
+        peer, count = max(self._counts(kind, peers), key=lambda pair: pair[1].latest_index)
         return count.latest_ns, peer
 
     def _counts(self, kind: str, peers: Container[str] | None) -> list[tuple[str, _PeerCount]]:

@@ -21,8 +21,12 @@ from simharness.engine.queue import (
     TRIGGERED,
     WAKE,
     WAKES,
+    Delivery,
     Entry,
     band,
+    deliveries,
+    operands_of,
+    operation_of,
 )
 from simharness.model import canonical_json
 from simharness.model.disk import CrashableDisk
@@ -58,8 +62,10 @@ def _last_sender_first(held: Sequence[Entry]) -> Sequence[Entry]:
 
     Messages of one peer keep their order. Everything else comes before them.
     """
-    last = {entry[4]: place for place, entry in enumerate(held) if entry[2] == DELIVER}
-    return sorted(held, key=lambda entry: -last[entry[4]] if entry[2] == DELIVER else -len(held))
+    last = {delivery.source: index for index, delivery in enumerate(deliveries(held))}
+    return sorted(
+        held, key=lambda entry: -last[Delivery(*entry).source] if operation_of(entry) == DELIVER else -len(held)
+    )
 
 
 def host_raised(error: BaseException, host_id: str | None, at_ns: int) -> EngineAbort:
@@ -115,24 +121,24 @@ class HostRuntime:
         self._write_record, self._wanted_events = sink.write_record, wanted_events
         self._dial = network.dial if scenario.dials_can_fail else None
         root = root or Root(scenario.seed)
-        self._slots: dict[str, PeerState] = {}
+        self._peers: dict[str, PeerState] = {}
         self._now_ns = 0
         self._clock = _SteadyClock(lambda: self._now_ns)
         with side_effects_limited():
-            for peer in scenario.peers:
-                if peer.kind not in kinds:
-                    raise EngineAbort(rule="unknown-kind", detail=f"no host kind {peer.kind!r}", host_id=peer.id)
+            for decl in scenario.peers:
+                if decl.kind not in kinds:
+                    raise EngineAbort(rule="unknown-kind", detail=f"no host kind {decl.kind!r}", host_id=decl.id)
                 try:
-                    kind, disk = kinds[peer.kind], disks[peer.id]
-                    self._slots[peer.id] = PeerState(
-                        peer, scenario, kind, root, disk, self._clock.read, observer, wanted_events
+                    kind, disk = kinds[decl.kind], disks[decl.id]
+                    self._peers[decl.id] = PeerState(
+                        decl, scenario, kind, root, disk, self._clock.read, observer, wanted_events
                     )
                 except (SimharnessError, KeyboardInterrupt):
                     self.close()
                     raise
                 except BaseException as error:  # a kind that raises, or cannot build its host
                     self.close()
-                    raise host_raised(error, peer.id, 0) from error
+                    raise host_raised(error, decl.id, 0) from error
         self._heap: list[Entry] = []
         self._relay_dequeue_seq, self._wake_seq = band(RELAY_DEQUEUES), band(WAKES)
         self._sequence = next(band(RUNTIME))
@@ -160,24 +166,24 @@ class HostRuntime:
         """
         self._clock.stop()
         with side_effects_limited(), ExitStack() as stack:
-            for slot in reversed(self._slots.values()):
-                stack.callback(self._close_host, slot)
+            for peer in reversed(self._peers.values()):
+                stack.callback(self._close_host, peer)
 
-    def _close_host(self, slot: PeerState) -> None:
+    def _close_host(self, peer: PeerState) -> None:
         try:
-            slot.close()
+            peer.close()
         except (EngineAbort, KeyboardInterrupt):
             raise
         except BaseException as error:
-            raise host_raised(error, slot.id, self._now_ns) from error
+            raise host_raised(error, peer.id, self._now_ns) from error
 
     def _next_sequence(self) -> int:
         """Return the next number of the band `RUNTIME`."""
         self._sequence += 1
         return self._sequence
 
-    def _abort(self, rule: str, detail: str, slot: PeerState | None = None) -> NoReturn:
-        raise EngineAbort(rule=rule, detail=detail, host_id=None if slot is None else slot.id, at_ns=self._now_ns)
+    def _abort(self, rule: str, detail: str, peer: PeerState | None = None) -> NoReturn:
+        raise EngineAbort(rule=rule, detail=detail, host_id=None if peer is None else peer.id, at_ns=self._now_ns)
 
     # --- records ---------------------------------------------------------------------------------------------------
 
@@ -194,40 +200,39 @@ class HostRuntime:
 
     def _deliver(self, entry: Entry) -> None:
         """Deliver a message to its host, or record why it was dropped (§4.4)."""
-        slot: PeerState = entry[3]
-        source, wire, sent_at_ns = entry[4], entry[5], entry[7]
+        peer: PeerState
+        _, _, _, peer, source, wire, arrive, sent_at_ns = entry  # a `Delivery`, which is too slow to build here
         now_ns = self._now_ns  # later than its arrival if a pause held the message
-        if now_ns < slot.no_calls_before_ns:
-            if slot.dead or slot.recv_halted:
-                self._drop_on_delivery(source, slot.id, "host_killed" if slot.dead else "host_halted", sent_at_ns)
+        if now_ns < peer.no_calls_before_ns:
+            if peer.dead or peer.recv_halted:
+                self._drop_on_delivery(source, peer.id, "host_killed" if peer.dead else "host_halted", sent_at_ns)
             else:
-                self._hold(slot, entry)
+                self._hold(peer, entry)
             return
-        self._current = slot
+        self._current = peer
         try:
-            message = slot.codec.decode(wire)
+            message = peer.codec.decode(wire)
         except ValueError as error:
             self._abort(
-                "undecodable-message", f"{wire.tag} of {len(wire.payload)} bytes from {source}: {text_of(error)}", slot
+                "undecodable-message", f"{wire.tag} of {len(wire.payload)} bytes from {source}: {text_of(error)}", peer
             )
         if self._observer is not None:
-            arrive: Arrive = entry[6]
-            self._observer.delivered(source, slot.id, wire.tag, sent_at_ns, arrive.at_ns, arrive.delay)
+            self._observer.delivered(source, peer.id, wire.tag, sent_at_ns, arrive.at_ns, arrive.delay)
             if arrive.is_copy:
-                self._observer.duplicated(source, slot.id, arrive.at_ns)
-        if slot.evidence and wire.tag in slot.evidence:
-            self._record_delivery(source, slot.id, wire, sent_at_ns)
-        self._receive(slot, Received(message, source))
+                self._observer.duplicated(source, peer.id, arrive.at_ns)
+        if peer.evidence and wire.tag in peer.evidence:
+            self._record_delivery(source, peer.id, wire, sent_at_ns)
+        self._receive(peer, Received(message, source))
 
-    def _receive(self, slot: PeerState, envelope: HostMessage) -> None:
+    def _receive(self, peer: PeerState, envelope: HostMessage) -> None:
         """Call `recv` of a host, which ends its idle time (ruling H6)."""
-        self._current = slot
-        slot.idle_ticks.checked_until_ns = 0
-        self._perform(slot, slot.host.recv(envelope, self._now_ns))
+        self._current = peer
+        peer.idle_ticks.checked_until_ns = 0
+        self._perform(peer, peer.host.recv(envelope, self._now_ns))
 
     def _record_delivery(self, source: str, target: str, wire: Wire, sent_at_ns: int) -> None:
         """Record a delivery, for the type tags in the `evidence_tags` of the receiving kind."""
-        byte_len = len(wire.payload) + self._slots[source].codec.frame_overhead(wire.tag)
+        byte_len = len(wire.payload) + self._peers[source].codec.frame_overhead(wire.tag)
         self._engine_event(target, delivered_event(source, target, wire, byte_len, sent_at_ns))
 
     def _drop_on_delivery(self, source: str, target: str, reason: str, sent_at_ns: int) -> None:
@@ -236,110 +241,109 @@ class HostRuntime:
 
     def _report_failure(self, entry: Entry) -> None:
         """Deliver `SendFailed` to the sender (§4.6), unless that instance was replaced or no longer receives."""
-        _, _, _, slot, instance, to, reason = entry
-        if slot.instance == instance:
-            if self._now_ns >= slot.no_calls_before_ns:
-                self._engine_event(slot.id, {"kind": "SendFailed", "from": slot.id, "to": to, "reason": reason})
-            self._deliver_envelope(slot, SendFailed(to, reason), entry)
+        _, _, _, peer, instance, to, reason = entry
+        if peer.instance == instance:
+            if self._now_ns >= peer.no_calls_before_ns:
+                self._engine_event(peer.id, {"kind": "SendFailed", "from": peer.id, "to": to, "reason": reason})
+            self._deliver_envelope(peer, SendFailed(to, reason), entry)
 
-    def _deliver_envelope(self, slot: PeerState, envelope: HostMessage, entry: Entry) -> None:
+    def _deliver_envelope(self, peer: PeerState, envelope: HostMessage, entry: Entry) -> None:
         """Deliver an envelope to its host, now or after its pause. A dead host, or one that stopped receiving, never gets it."""
-        if self._now_ns >= slot.no_calls_before_ns:
-            self._receive(slot, envelope)
-        elif not (slot.dead or slot.recv_halted):
-            self._hold(slot, entry)
+        if self._now_ns >= peer.no_calls_before_ns:
+            self._receive(peer, envelope)
+        elif not (peer.dead or peer.recv_halted):
+            self._hold(peer, entry)
 
     # --- pauses and slowness (ruling K2) ---------------------------------------------------------------------------
 
-    def _hold(self, slot: PeerState, entry: Entry) -> None:
-        slot.held.append(entry)
-        self._suppressed(slot)
+    def _hold(self, peer: PeerState, entry: Entry) -> None:
+        peer.held.append(entry)
+        self._suppressed(peer)
 
-    def _pause(self, slot: PeerState, until_ns: int, *, last_sender_first: bool = False) -> None:
-        slot.pause(until_ns, last_sender_first=last_sender_first)
-        heappush(self._heap, (until_ns, next(self._wake_seq), WAKE, slot))
+    def _pause(self, peer: PeerState, until_ns: int, *, last_sender_first: bool = False) -> None:
+        peer.pause(until_ns, last_sender_first=last_sender_first)
+        heappush(self._heap, (until_ns, next(self._wake_seq), WAKE, peer))
 
-    def _suppressed(self, slot: PeerState) -> None:
+    def _suppressed(self, peer: PeerState) -> None:
         """Notify the observer that a host call is suppressed."""
         if self._observer is not None:
-            self._observer.held(slot.id, self._now_ns)
+            self._observer.held(peer.id, self._now_ns)
 
-    def _wake(self, slot: PeerState) -> None:
+    def _wake(self, peer: PeerState) -> None:
         """Handle the start of a peer, or the end of a pause or a slowdown, unless another pause is still active."""
-        if self._now_ns >= slot.no_calls_before_ns:
-            held, slot.held = slot.held, []
-            for entry in _last_sender_first(held) if slot.last_sender_first else held:
+        if self._now_ns >= peer.no_calls_before_ns:
+            held, peer.held = peer.held, []
+            for entry in _last_sender_first(held) if peer.last_sender_first else held:
                 self._release(entry)
-            self._notify_slowdown(slot)
+            self._notify_slowdown(peer)
 
     def _release(self, entry: Entry) -> None:
-        """Dispatch an entry that a pause has delayed. The only mutation among them is `worker_exit`."""
-        operation, slot = entry[2], entry[3]
+        """Dispatch an entry that a pause has delayed."""
+        operation, (peer, *operands) = operation_of(entry), operands_of(entry)
         if operation == DELIVER:
             self._deliver(entry)
         elif operation == FAILED:
             self._report_failure(entry)
         elif operation == START:
-            self._start(slot)
+            self._start(peer)
         elif operation == DIAL:
-            self._engine_event(slot.id, entry[4])
-            self._current = slot
-            self._perform(slot, entry[5], in_recv=entry[6])
-        elif slot.instance == entry[4]:
-            self._deliver_envelope(slot, TimerFired(entry[5]) if operation == TIMER else entry[5], entry)
+            outcome, actions, in_recv = operands
+            self._engine_event(peer.id, outcome)
+            self._current = peer
+            self._perform(peer, actions, in_recv=in_recv)
+        else:
+            instance, content = operands
+            if peer.instance == instance:
+                self._deliver_envelope(peer, TimerFired(content) if operation == TIMER else content, entry)
 
-    def _start(self, slot: PeerState) -> None:
+    def _start(self, peer: PeerState) -> None:
         """Make the first call of an instance."""
-        self._current = slot
-        self._perform(slot, slot.host.start(self._now_ns), in_recv=False)  # type: ignore[attr-defined]  # `slot.starts`
+        self._current = peer
+        self._perform(peer, peer.host.start(self._now_ns), in_recv=False)  # type: ignore[attr-defined]  # `peer.starts`
 
-    def _notify_slowdown(self, slot: PeerState) -> None:
+    def _notify_slowdown(self, peer: PeerState) -> None:
         """Notify a host when its slowdown factor changes, if it is running."""
-        factor_x100 = slot.factor_x100(self._now_ns)
-        if factor_x100 != slot.told_x100 and self._now_ns >= slot.no_calls_before_ns:
-            slot.told_x100 = factor_x100
-            self._receive(slot, SlowedDown(factor_x100))
+        factor_x100 = peer.factor_x100(self._now_ns)
+        if factor_x100 != peer.notified_x100 and self._now_ns >= peer.no_calls_before_ns:
+            peer.notified_x100 = factor_x100
+            self._receive(peer, SlowedDown(factor_x100))
 
     # --- actions (§4.6) --------------------------------------------------------------------------------------------
 
-    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # a keyword makes each call slower
+    def _perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: C901, FBT001, FBT002  # calls and keywords are slow
         """Process a host's actions in returned order."""
         rest = iter(actions)
         for action in rest:
             kind = type(action)
             if kind is Send:
-                if self._dial is None or self._connect(slot, action, rest, in_recv=in_recv):  # type: ignore[arg-type]
-                    self._send(slot, action)  # type: ignore[arg-type]  # `kind is Send` narrows nothing for the checker
+                if self._dial is None or self._connect(peer, action, rest, in_recv=in_recv):  # type: ignore[arg-type]  # see below
+                    self._send(peer, action)  # type: ignore[arg-type]  # `kind is Send` narrows nothing for the checker
             elif kind is RecordEvent:
-                event = action.event  # type: ignore[union-attr]
+                event = action.event  # type: ignore[union-attr]  # as above
                 name = event.get("kind") if type(event) is dict else None
                 if not isinstance(name, str):
-                    self._abort("unwritable-event", f"{shown(event)} is not an object with a kind that is text", slot)
+                    self._abort("unwritable-event", f"{shown(event)} is not an object with a kind that is text", peer)
                 if self._wanted_events is None or name in self._wanted_events:
-                    self._write(EventRecord(self._now_ns, self._records, slot.id, slot.tag, self._copy_of(event, slot)))
-                    self.event_counts.add(name, slot.id, self._now_ns)
+                    try:  # the host may change its own object later, and checks must not see that (ruling E28)
+                        event = canonical_json.copy(event)
+                    except ValueError as error:
+                        self._abort("unwritable-event", str(error), peer)
+                    self._write(EventRecord(self._now_ns, self._records, peer.id, peer.tag, event))
+                    self.event_counts.add(name, peer.id, self._now_ns)
                     if self._triggers:
-                        self._enqueue_triggered(slot.id, name)
+                        self._enqueue_triggered(peer.id, name)
             elif kind is ScheduleTimer:
-                self._schedule(slot, action)  # type: ignore[arg-type]
+                self._schedule(peer, action)  # type: ignore[arg-type]  # as above
             elif kind is Halt:
-                self._halt(slot, recv_halted=in_recv and slot.ticked)
+                self._halt(peer, recv_halted=in_recv and peer.ticked)
             else:
-                self._abort("unknown-action", f"{shown(action)} is not an action of §4.6", slot)
+                self._abort("unknown-action", f"{shown(action)} is not an action of §4.6", peer)
 
-    def _halt(self, slot: PeerState, *, recv_halted: bool) -> None:
-        slot.halt(recv_halted=recv_halted)
-        if slot.restarts_at_halt:
-            slot.restarts_at_halt = False
-            self._mutate_later(PeerResurrect(at_ns=self._now_ns, peer=slot.id))
-
-    def _copy_of(self, event: dict[str, Any], slot: PeerState) -> dict[str, Any]:
-        """Return an event as its bundle has it. The host may change its own object later, and checks must not see that."""
-        try:
-            copy: dict[str, Any] = canonical_json.copy(event)
-        except ValueError as error:
-            self._abort("unwritable-event", str(error), slot)
-        return copy
+    def _halt(self, peer: PeerState, *, recv_halted: bool) -> None:
+        peer.halt(recv_halted=recv_halted)
+        if peer.restarts_at_halt:
+            peer.restarts_at_halt = False
+            self._mutate_later(PeerResurrect(at_ns=self._now_ns, peer=peer.id))
 
     def _enqueue_triggered(self, host_id: str, kind: str) -> None:
         """Enqueue the mutations that wait for the event which a host has just recorded."""
@@ -356,41 +360,41 @@ class HostRuntime:
 
     def _aim(self, triggered: Triggered, numbers: range, event_ns: int, host_id: str) -> None:
         """Enqueue the mutations that follow an event of a host."""
-        kinds = {peer: slot.decl.kind for peer, slot in self._slots.items()}
-        after_events = aimed(triggered.mutation, event_ns + triggered.after.delay_ns, host_id, kinds)
-        if not after_events:
+        kinds = {peer.id: peer.decl.kind for peer in self._peers.values()}
+        mutations = aimed(triggered.mutation, event_ns + triggered.after.delay_ns, host_id, kinds)
+        if not mutations:
             self._without_target.append(triggered)
-        for number, one in zip(numbers, after_events, strict=False):
-            heappush(self._heap, (one.at_ns, number, MUTATE, one, -1))
-            self._aimed.append((triggered, one))
-            self.triggered_until_ns = max(self.triggered_until_ns, one.at_ns)
+        for number, mutation in zip(numbers, mutations, strict=False):
+            heappush(self._heap, (mutation.at_ns, number, MUTATE, mutation, -1))
+            self._aimed.append((triggered, mutation))
+            self.triggered_until_ns = max(self.triggered_until_ns, mutation.at_ns)
 
     def _mutate_later(self, mutation: Mutation) -> None:
         """Enqueue a mutation that the scenario does not declare."""
         heappush(self._heap, (mutation.at_ns, next(self._consequence_seq), MUTATE, mutation, -1))
 
-    def _schedule(self, slot: PeerState, timer: ScheduleTimer) -> None:
+    def _schedule(self, peer: PeerState, timer: ScheduleTimer) -> None:
         if timer.at_ns < self._now_ns:
-            self._abort("timer-in-the-past", f"asked for {timer.at_ns}", slot)
-        heappush(self._heap, (timer.at_ns, self._next_sequence(), TIMER, slot, slot.instance, timer.token))
+            self._abort("timer-in-the-past", f"asked for {timer.at_ns}", peer)
+        heappush(self._heap, (timer.at_ns, self._next_sequence(), TIMER, peer, peer.instance, timer.token))
 
-    def _send(self, slot: PeerState, send: Send, refused: Drop | None = None) -> SendOutcome:
+    def _send(self, peer: PeerState, send: Send, refused: Drop | None = None) -> SendOutcome:
         """Pass a message to the network, unless its sender could not connect and it is `refused`. Return what happens to it."""
-        target = self._slots.get(send.to)
+        target = self._peers.get(send.to)
         if target is None:
-            self._abort("unknown-destination", f"{shown(send.to)} is not a peer", slot)
-        if target is slot:
-            self._abort("self-send", "a host may not send to itself", slot)
+            self._abort("unknown-destination", f"{shown(send.to)} is not a peer", peer)
+        if target is peer:
+            self._abort("self-send", "a host may not send to itself", peer)
         now_ns = self._now_ns
-        codec: Any = slot.codec  # without types, so that a compiled build reports wrong ones as below
+        codec: Any = peer.codec  # without types, so that a compiled build reports wrong ones as below
         wire: Any = send.wire or codec.encode(send.message)
         tag, payload = wire.tag, wire.payload
         overhead = codec.frame_overhead(tag)
         if type(payload) is not bytes or type(overhead) is not int or overhead < 0:
-            self._abort("kind-contract", _wrong_frame(slot.tag, tag, payload, overhead), slot)
-        if slot.sizes_wanted:  # for `message_size_bounded`, because the kind does not record its own sends
-            self._engine_event(slot.id, sent_event(target.id, wire))
-        outcome = refused or self._network.send(slot.id, target.id, len(payload) + overhead, now_ns, tag)
+            self._abort("kind-contract", _wrong_frame(peer.tag, tag, payload, overhead), peer)
+        if peer.sizes_wanted:  # for `message_size_bounded`, because the kind does not record its own sends
+            self._engine_event(peer.id, sent_event(target.id, wire))
+        outcome = refused or self._network.send(peer.id, target.id, len(payload) + overhead, now_ns, tag)
         if type(outcome) is Arrive:
             copy = outcome.duplicate
             if outcome.notices:
@@ -398,46 +402,46 @@ class HostRuntime:
             if copy is not None:
                 self._take_notices(copy.notices, copy.message_id)
             sequence = self._sequence = self._sequence + 1
-            heappush(self._heap, (outcome.at_ns, sequence, DELIVER, target, slot.id, wire, outcome, now_ns))
+            heappush(self._heap, (outcome.at_ns, sequence, DELIVER, target, peer.id, wire, outcome, now_ns))
             if type(copy) is Arrive:
                 sequence = self._next_sequence()
-                heappush(self._heap, (copy.at_ns, sequence, DELIVER, target, slot.id, wire, copy, now_ns))
+                heappush(self._heap, (copy.at_ns, sequence, DELIVER, target, peer.id, wire, copy, now_ns))
             elif type(copy) is Drop:
-                self._refuse(slot.id, target.id, copy.reason)  # the sender is not notified
+                self._refuse(peer.id, target.id, copy.reason)  # the sender is not notified
         else:
             assert isinstance(outcome, Drop)
             self._take_notices(outcome.notices, outcome.message_id)
-            self._refuse(slot.id, target.id, outcome.reason)
-            entry = (now_ns, self._next_sequence(), FAILED, slot, slot.instance, send.to, outcome.reason)
+            self._refuse(peer.id, target.id, outcome.reason)
+            entry = (now_ns, self._next_sequence(), FAILED, peer, peer.instance, send.to, outcome.reason)
             heappush(self._heap, entry)
         return outcome
 
-    def _connect(self, slot: PeerState, send: Send, rest: Iterator[Action], *, in_recv: bool) -> bool:
+    def _connect(self, peer: PeerState, send: Send, rest: Iterator[Action], *, in_recv: bool) -> bool:
         """Return whether a message can be sent now. If it needs a dial, the host is paused until the dial ends (ruling N27).
 
         The message and the `rest` of the actions follow then. Only timers are set at once, because their times are absolute.
         """
-        target = self._slots.get(send.to)
+        target = self._peers.get(send.to)
         if target is None or self._dial is None:
             return True  # `_send` reports an unknown target
-        generation, is_gone = slot.life + target.life, target.dead or target.recv_halted
-        dial = self._dial(slot.id, target.id, self._now_ns, generation=generation, is_gone=is_gone)
+        generation, is_gone = peer.life + target.life, target.dead or target.recv_halted
+        dial = self._dial(peer.id, target.id, self._now_ns, generation=generation, is_gone=is_gone)
         if dial is None:
             return True
         if isinstance(dial, Drop):
-            self._send(slot, send, dial)
+            self._send(peer, send, dial)
             return False
-        edge = {"from": slot.id, "to": target.id}
-        self._engine_event(slot.id, {"kind": "DialStart", **edge})
-        self._pause(slot, dial.until_ns)
+        edge = {"from": peer.id, "to": target.id}
+        self._engine_event(peer.id, {"kind": "DialStart", **edge})
+        self._pause(peer, dial.until_ns)
         later: list[Action] = [send]
         for action in rest:
             if type(action) is ScheduleTimer:
-                self._schedule(slot, action)
+                self._schedule(peer, action)
             else:
                 later.append(action)
         outcome = {"kind": "DialOutcome", **edge, "warm": dial.succeeds}
-        slot.held.append((self._now_ns, 0, DIAL, slot, outcome, later, in_recv))
+        peer.held.append((self._now_ns, 0, DIAL, peer, outcome, later, in_recv))
         return False
 
     def _refuse(self, source: str, target: str, reason: str) -> None:

@@ -5,7 +5,6 @@ from typing import Any, Final
 
 from simharness.engine.clocks import TRUE, WallClock, WallClockHost
 from simharness.engine.disk_faults import DiskFaults  # noqa: TC001  # the engine loads it anyway
-from simharness.engine.queue import START, TICK, Entry
 from simharness.model.disk import CrashableDisk
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import DeliveryObserver
@@ -18,7 +17,7 @@ from simharness.model.scenario import PeerDecl, Scenario
 NEVER: Final = 1 << 80
 """Later than every virtual time."""
 
-FULL_PACE: Final = 100
+FULL_SPEED: Final = 100
 """The slowdown factor of a peer at normal speed."""
 
 
@@ -26,7 +25,7 @@ class PeerState:
     """One peer of the run.
 
     Each queued tick stores `life`. A kill or a restart raises it, so that older ticks are discarded. In the same way timers and
-    `SendFailed` store `instance`, which rises when the host is built anew.
+    `SendFailed` store `instance`, which rises when the host is rebuilt.
 
     The host gets no tick before `no_ticks_before_ns`, and no other call before `no_calls_before_ns`. Each is 0, `NEVER`, or the end
     of its pause.
@@ -64,7 +63,7 @@ class PeerState:
         self.no_ticks_before_ns = self.no_calls_before_ns = self.paused_until_ns = 0
         self.held: list[tuple[Any, ...]] = []  # entries that a pause has delayed, in queue order
         self.last_sender_first = False
-        self.told_x100 = FULL_PACE  # the factor of the last notification
+        self.notified_x100 = FULL_SPEED  # the factor of the last notification
         self._slowings: list[tuple[int, int]] = []  # (end, factor), in the order of application
         self.clock = TRUE
         self.accepts = accepted(kind)
@@ -114,10 +113,6 @@ class PeerState:
         """Whether the host has a `start` method."""
         return hasattr(self._bare, "start")
 
-    def first_call(self, now_ns: int) -> tuple[Any, ...]:
-        """Return the queue entry of the host's `start`."""
-        return (now_ns, 0, START, self)
-
     def first_tick_ns(self) -> int:
         """Return the seed-derived offset of the first tick, in [0, period) (§4.3)."""
         return self._root.host(self.id, "tick_offset").u64() % self.period_ns
@@ -163,7 +158,7 @@ class PeerState:
         if rebuilt:
             self.close()
             self.instance += 1
-            self.told_x100 = FULL_PACE
+            self.notified_x100 = FULL_SPEED
             self._bare = self._build(now_ns)
             self.set_clock(self.clock)
         return rebuilt
@@ -180,7 +175,7 @@ class PeerState:
     def factor_x100(self, now_ns: int) -> int:
         """Return the current slowdown factor."""
         self._slowings = [slowing for slowing in self._slowings if now_ns < slowing[0]]
-        return self._slowings[-1][1] if self._slowings else FULL_PACE
+        return self._slowings[-1][1] if self._slowings else FULL_SPEED
 
     def set_clock(self, clock: WallClock) -> None:
         """Set the machine's wall clock. It outlives the process (ruling M3)."""
@@ -193,16 +188,3 @@ class PeerState:
 def _idle_ticks_of(host: Host) -> IdleTicks:
     own = getattr(host, "idle_ticks", None)
     return own if isinstance(own, IdleTicks) else IdleTicks()
-
-
-class Tick:
-    """The next tick of one life of a peer, with its key in the queue. The same object stands for each later tick."""
-
-    __slots__ = ("at_ns", "life", "sequence", "slot")
-
-    def __init__(self, at_ns: int, sequence: int, slot: PeerState) -> None:
-        self.at_ns, self.sequence, self.slot, self.life = at_ns, sequence, slot, slot.life
-
-    def entry(self) -> Entry:
-        """Return its entry for the heap."""
-        return self.at_ns, self.sequence, TICK, self.slot, self

@@ -6,9 +6,14 @@ enqueueing. A pause ends after the mutations of its last instant and before the 
 M2).
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
+
+from simharness.engine.peer_state import PeerState
+from simharness.model.host import Wire
+from simharness.model.mutations import Mutation
+from simharness.model.network import Arrive
 
 _WIDTH: Final = 1 << 40
 
@@ -36,12 +41,79 @@ WAKE: Final = 7
 END: Final = 8
 START: Final = 9
 DIAL: Final = 10
+ENVELOPE: Final = 11
 
 Entry = tuple[Any, ...]
 """(virtual time in ns, sequence, operation, operands...): plain tuples, because heap comparisons take most of the time.
 
-Two entries never share a sequence number, so no comparison reaches the operands.
+Two entries never share a sequence number, so no comparison reaches the operands. These are:
+
+    DELIVER   see `Delivery`
+    TICK      peer, `Tick`
+    TIMER     peer, instance, token
+    NOTICE    notice, message id
+    FAILED    peer, instance, target, reason
+    MUTATE    mutation, its index in the scenario or -1
+    WAKE      peer
+
+SNAPSHOT and END have none. The last three operations are only among the entries that a pause holds back:
+
+    START     peer
+    DIAL      peer, the event of its outcome, the remaining actions, whether they came from `recv`
+    ENVELOPE  peer, instance, envelope
 """
+
+
+class Delivery(NamedTuple):
+    """A DELIVER entry with named fields, for code outside the hot loop."""
+
+    at_ns: int
+    sequence: int
+    operation: int
+    target: PeerState
+    source: str
+    wire: Wire
+    arrival: Arrive
+    sent_at_ns: int
+
+
+class Tick:
+    """The next tick of one life of a peer, with its key in the queue. The same object stands for each later tick."""
+
+    __slots__ = ("at_ns", "life", "peer", "sequence")
+
+    def __init__(self, at_ns: int, sequence: int, peer: PeerState) -> None:
+        self.at_ns, self.sequence, self.peer, self.life = at_ns, sequence, peer, peer.life
+
+    def entry(self) -> Entry:
+        """Return its entry for the heap."""
+        return self.at_ns, self.sequence, TICK, self.peer, self
+
+
+def start_entry(peer: PeerState, now_ns: int) -> Entry:
+    """Return the entry of a host's `start`."""
+    return now_ns, 0, START, peer
+
+
+def operation_of(entry: Entry) -> int:
+    """Return the operation of an entry."""
+    operation: int = entry[2]
+    return operation
+
+
+def operands_of(entry: Entry) -> Entry:
+    """Return the operands of an entry."""
+    return entry[3:]
+
+
+def deliveries(entries: Iterable[Entry]) -> list[Delivery]:
+    """Return the deliveries among some entries, in their order."""
+    return [Delivery(*entry) for entry in entries if operation_of(entry) == DELIVER]
+
+
+def mutations_in(entries: Iterable[Entry]) -> list[Mutation]:
+    """Return the mutations of the MUTATE entries."""
+    return [operands_of(entry)[0] for entry in entries if operation_of(entry) == MUTATE]
 
 
 def band(number: int) -> Iterator[int]:

@@ -22,24 +22,24 @@ class MessageTracingEngine(Engine):
     def __init__(self, trace: CallTrace, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self._trace = trace
-        self._on_their_way: dict[int, Message] = {}
+        self._in_flight: dict[int, Message] = {}
         self._call = -1
         self._received: Message | None = None
 
-    def _send(self, slot: PeerState, send: Send, refused: Drop | None = None) -> SendOutcome:
+    def _send(self, peer: PeerState, send: Send, refused: Drop | None = None) -> SendOutcome:
         """Note the message, and its copy if the network duplicates it."""
         if self._trace.is_too_long:
-            return super()._send(slot, send, refused)
-        wire = send.wire or slot.codec.encode(send.message)
-        sent = super()._send(slot, send if send.wire else Send(send.to, send.message, wire), refused)
+            return super()._send(peer, send, refused)
+        wire = send.wire or peer.codec.encode(send.message)
+        sent = super()._send(peer, send if send.wire else Send(send.to, send.message, wire), refused)
         outcome: SendOutcome | None = sent
         while outcome is not None:
             stops = _stops(outcome.notices) if outcome.notices else ()
             message = Message(
-                source=slot.id,
+                source=peer.id,
                 target=send.to,
                 wire=wire,
-                kind=self._slots[send.to].kind,
+                kind=self._peers[send.to].kind,
                 sent_at_ns=self._now_ns,
                 sent_by=self._call,
                 ended_at_ns=stops[-1][1] if stops else self._now_ns,
@@ -48,38 +48,39 @@ class MessageTracingEngine(Engine):
             self._trace.messages.append(message)
             if isinstance(outcome, Arrive):
                 message.ended_at_ns = outcome.at_ns
-                self._on_their_way[outcome.message_id] = message
+                self._in_flight[outcome.message_id] = message
                 outcome = outcome.duplicate
             else:
                 message.lost = outcome.reason
                 outcome = None
         if self._trace.max_messages is not None and len(self._trace.messages) > self._trace.max_messages:
             self._trace.messages, self._trace.is_too_long = [], True
-            self._on_their_way.clear()
+            self._in_flight.clear()
         return sent
 
     def _deliver(self, entry: Entry) -> None:
-        message_id = entry[6].message_id
-        self._received = self._on_their_way.get(message_id)
+        _, _, _, _, _, _, arrival, _ = entry  # a `Delivery`, which is too slow to build for each message
+        message_id = arrival.message_id
+        self._received = self._in_flight.get(message_id)
         try:
             super()._deliver(entry)
             if self._received is not None and self._received.received_by is not None:
-                self._on_their_way.pop(message_id, None)  # it is gone if the trace has just become too long
+                self._in_flight.pop(message_id, None)  # it is gone if the trace has just become too long
         finally:  # a fault of its disk may crash the host
             self._received = None
 
-    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
+    def _perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
         if self._received is not None:
             self._received.ended_at_ns, self._received.received_by = self._now_ns, self._call
-        super()._perform(slot, actions, in_recv)
+        super()._perform(peer, actions, in_recv)
 
     def _drop_on_delivery(self, source: str, target: str, reason: str, sent_at_ns: int) -> None:
         """Note the loss of the first such message that is still on its way."""
-        for message_id, message in self._on_their_way.items():
+        for message_id, message in self._in_flight.items():
             if (message.source, message.target, message.sent_at_ns) == (source, target, sent_at_ns):
                 message.ended_at_ns, message.lost = self._now_ns, reason
                 message.stops = tuple(stop for stop in message.stops if stop[1] <= self._now_ns)
-                del self._on_their_way[message_id]
+                del self._in_flight[message_id]
                 break
         super()._drop_on_delivery(source, target, reason, sent_at_ns)
 
@@ -93,17 +94,17 @@ class CallTracingEngine(MessageTracingEngine):
         self._timers: dict[tuple[str, int, int], int] = {}
         self._cause: int | None = None
 
-    def _perform(self, slot: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
+    def _perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
         """Note the call before its actions. Ticks without an action are left out."""
         message, cause = self._received, self._cause
         if message is not None:
             cause = message.sent_by
         if actions or cause is not None:
-            previous = self._last_call.get(slot.id)
+            previous = self._last_call.get(peer.id)
             after = dict.fromkeys(call for call in (cause, previous) if call is not None)
-            self._call = self._last_call[slot.id] = len(self._trace.calls)
-            self._trace.calls.append(Call(slot.id, self._now_ns, tuple(after)))
-        super()._perform(slot, actions, in_recv)
+            self._call = self._last_call[peer.id] = len(self._trace.calls)
+            self._trace.calls.append(Call(peer.id, self._now_ns, tuple(after)))
+        super()._perform(peer, actions, in_recv)
         self._call = -1
 
     def _write(self, record: Record) -> None:
@@ -111,14 +112,14 @@ class CallTracingEngine(MessageTracingEngine):
             self._trace.call_of_record[record.sequence] = self._call
         super()._write(record)
 
-    def _schedule(self, slot: PeerState, timer: ScheduleTimer) -> None:
-        self._timers[slot.id, slot.instance, timer.token] = self._call
-        super()._schedule(slot, timer)
+    def _schedule(self, peer: PeerState, timer: ScheduleTimer) -> None:
+        self._timers[peer.id, peer.instance, timer.token] = self._call
+        super()._schedule(peer, timer)
 
-    def _deliver_envelope(self, slot: PeerState, envelope: HostMessage, entry: Entry) -> None:
+    def _deliver_envelope(self, peer: PeerState, envelope: HostMessage, entry: Entry) -> None:
         if isinstance(envelope, TimerFired):
-            self._cause = self._timers.get((slot.id, slot.instance, envelope.token))
+            self._cause = self._timers.get((peer.id, peer.instance, envelope.token))
         try:
-            super()._deliver_envelope(slot, envelope, entry)
+            super()._deliver_envelope(peer, envelope, entry)
         finally:
             self._cause = None

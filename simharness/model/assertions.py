@@ -24,8 +24,6 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
 
     reads_message_sizes: ClassVar[bool] = False
     """Whether the run must record a `MessageSent` event for each message."""
-    allows_shorter_run: ClassVar[bool] = False
-    """Whether an example, and its shrunk file, may end soon after a failure. Correct code must then pass every prefix of a run."""
 
     def checker(self, scenario: Any) -> Any:
         """Return a new `Checker` for one run of the `Scenario`. It holds all state, because runs share an assertion."""
@@ -45,6 +43,13 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     def presumed_peer(self) -> str | None:
         """Return the peer whose faults shrinking must keep, because correct code fails the assertion without them."""
         return None
+
+
+class SafetyAssertion(Assertion, frozen=True, kw_only=True):
+    """An assertion that correct code fails in no prefix of a run: where it is cut short, the outcome is Pass or Inconclusive.
+
+    So an example, and its shrunk file, may end soon after a failure. All built-in assertions are of this kind.
+    """
 
 
 Outcome = Literal["Pass", "Fail", "Inconclusive"]

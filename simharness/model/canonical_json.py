@@ -9,6 +9,7 @@ from simharness.model.safe_repr import shown
 from simharness.model.units import U64_MAX
 
 _PLAIN: Final = frozenset({str, bool, type(None)})
+_BINARY: Final = (bytes, bytearray, memoryview)
 _MIN_INTEGER: Final = -(2**63)
 
 
@@ -37,15 +38,18 @@ def copy(table: dict[str, Any]) -> Any:
     Raises:
         ValueError: If it is `unwritable`.
     """
-    for value in table.values():  # most objects are flat, and need no search for floats
+    is_flat = True  # as most objects are; they need no search for floats, and a shallow copy shares nothing
+    for value in table.values():
         if type(value) is not str and type(value) is not int and type(value) not in _PLAIN:
             if (reason := unwritable(table)) is not None:
                 raise ValueError(reason)
+            is_flat = False
             break
     try:
-        return orjson.loads(orjson.dumps(table))
+        encoded = orjson.dumps(table)
     except TypeError as error:  # an integer beyond 64 bits, a key that is no string, a lone surrogate
         raise ValueError(unwritable(table) or str(error)) from None
+    return table.copy() if is_flat else orjson.loads(encoded)
 
 
 def readable(value: Any) -> str:
@@ -53,7 +57,7 @@ def readable(value: Any) -> str:
     return str(value) if isinstance(value, str) or unwritable(value) else compact(value).decode()
 
 
-def unwritable(value: Any) -> str | None:
+def unwritable(value: Any) -> str | None:  # noqa: C901  # it runs for each nested event, so it calls no helpers
     """Return why `value` cannot be written to a bundle, or None if it can.
 
     A bundle holds strings, booleans, null, objects with string keys, arrays, and integers from -2**63 to 2**64-1 because every
@@ -64,15 +68,19 @@ def unwritable(value: Any) -> str | None:
         return None
     if kind is int:
         return None if _MIN_INTEGER <= value <= U64_MAX else f"integer {shown(value)} does not fit 64 bits"
-    if kind is dict or isinstance(value, Mapping):
+    if kind is dict or (kind is not list and kind is not tuple and isinstance(value, Mapping)):  # `isinstance` is slow
         for key, item in value.items():
             if type(key) is not str:
                 return f"object key {shown(key)} is not a string"
+            if type(item) is int and 0 <= item <= U64_MAX:
+                continue  # the most frequent item; a call would cost more than this test
             if type(item) not in _PLAIN and (reason := unwritable(item)) is not None:
                 return f"{key}: {reason}"
         return None
-    if kind is list or (isinstance(value, Sequence) and not isinstance(value, bytes | bytearray | memoryview)):
+    if kind is list or kind is tuple or (isinstance(value, Sequence) and not isinstance(value, _BINARY)):
         for index, item in enumerate(value):
+            if type(item) is int and 0 <= item <= U64_MAX:
+                continue  # the most frequent item; a call would cost more than this test
             if type(item) not in _PLAIN and (reason := unwritable(item)) is not None:
                 return f"[{index}]: {reason}"
         return None

@@ -141,6 +141,8 @@ class Session:
         self.observer = Observer()
         self.test_id = ""
         """Node id of the running test, if pytest runs it."""
+        self.applied_overrides: set[int] = set()
+        """The bugs and options that the running test has set in a peer, as indices of `Overrides.settings`."""
         self._by_name: dict[str, dict[str, PropertyStats]] = {}
 
     def stats(self, name: str) -> PropertyStats:
@@ -196,4 +198,7 @@ def using(options: Options) -> Iterator[Session]:
 
 def with_session_options(kind: str, raw: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return a raw `kind_config` with the session's bugs and options in it; for the loader's `reconfigure` too."""
-    return current().options.overrides.reconfigure(kind, raw)
+    session = current()
+    config = session.options.overrides.reconfigure(kind, raw)
+    session.applied_overrides.update(session.options.overrides.applied_to(kind, config))
+    return config

@@ -8,7 +8,7 @@ import msgspec
 
 from simharness.checks.streaming import StreamingEvaluator
 from simharness.checks.templates import Facts
-from simharness.model.assertions import Verdict
+from simharness.model.assertions import SafetyAssertion, Verdict
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import RUNAWAY, Limits, Termination
 from simharness.model.fault_ends import end_of, ends, is_end, over_ns
@@ -136,7 +136,11 @@ class Simulation:
         self._evaluator.all_final(self.now_ns)
         for place in self._evaluator.newly_final():
             verdict = self._evaluator.verdict(place)
-            if verdict is not None and verdict.outcome == "Fail" and self._base.assertions[place].allows_shorter_run:
+            if (
+                verdict is not None
+                and verdict.outcome == "Fail"
+                and isinstance(self._base.assertions[place], SafetyAssertion)
+            ):
                 return verdict
         return None
 

@@ -37,6 +37,8 @@ from simharness.run import Run, simulate
 from simharness.scenario.loader import load
 from simharness.sweep.process_comparison import Comparison, compare_processes
 
+_APPLIED: Final = "_simharness_applied"
+"""The attribute of a test report that lists the bugs and options that the test has applied."""
 _NO_EXAMPLE: Final = "no example was judged. An override of `teardown` must call `super().teardown()`"
 
 
@@ -62,8 +64,7 @@ def options_of(config: pytest.Config) -> Options:
     try:
         overrides = Overrides.parse(given("--bug") or (), given("--sim-option") or ())
     except RefusedError as error:
-        lines = [f"{each.field.replace('--option', '--sim-option')}: {each.rule}" for each in error.problems]
-        raise pytest.UsageError("; ".join(lines)) from None
+        raise pytest.UsageError(_usage_text(error)) from None
     return Options(
         profile=profile,
         twice=bool(given("--sim-check-determinism")),
@@ -73,6 +74,10 @@ def options_of(config: pytest.Config) -> Options:
         artefacts=given("--sim-artefacts") or ROOT,
         directory=str(config.invocation_params.dir),
     )
+
+
+def _usage_text(error: RefusedError) -> str:
+    return "; ".join(f"{field.replace('--option', '--sim-option')}: {rule}" for _, field, rule in error.problems)
 
 
 def _seed(config: pytest.Config, *, derandomize: bool) -> int | str:
@@ -96,6 +101,8 @@ class Recorder:
         self._own_fixtures: dict[str, None] = {}
         self._compared: list[str] = []
         """The tests of which an example has run in new processes."""
+        self._applied_overrides: set[int] = set()
+        """The bugs and options that a test of any worker has applied to a peer."""
 
     def scenario_file(self, path: Path, parent: pytest.Collector) -> pytest.Collector:
         """Return the collector of a scenario file."""
@@ -134,6 +141,7 @@ class Recorder:
         """Store the id of the running test. An earlier test may have started another session, as a sweep does."""
         session_options.start(self._session)
         self._session.test_id, self._session.options, self._observer.known = item.nodeid, self._options, None
+        self._session.applied_overrides.clear()
 
     @pytest.hookimpl(tryfirst=True, specname="pytest_runtest_call")
     def pytest_runtest_call_first(self, item: pytest.Item) -> None:
@@ -233,7 +241,16 @@ class Recorder:
             unused = () if machine is None else ENDS.difference(machine.faults.kinds, requires)
             found = [summary.summary_of(name, stats, requires, unused) for name, stats in by_name.items()]
             setattr(report, session_state.REPORTED, msgspec.to_builtins(found))
+        if self._options.overrides.settings:
+            # A scenario that was built at import did not get its overrides during this test.
+            examples = [stats.largest[1] for stats in by_name.values() if stats.largest[1] is not None]
+            in_examples = [index for scenario in examples for index in self._options.overrides.applied_in(scenario)]
+            setattr(report, _APPLIED, sorted({*self._session.applied_overrides, *in_examples}))
         return report
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Collect the bugs and options that a test has applied. With pytest-xdist, the controller gets all reports."""
+        self._applied_overrides.update(getattr(report, _APPLIED, ()))
 
     def _write(self, name: str, stats: session_options.PropertyStats) -> Iterator[tuple[str, str]]:
         """Write failures and rows; yield a report section for each failure, and for the first file that cannot be written."""
@@ -251,8 +268,15 @@ class Recorder:
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Fail the session if a required counter stayed zero."""
+        """Fail the session if a bug or an option applied to no peer, or if a required counter stayed zero."""
         reporter = session.config.pluginmanager.get_plugin("terminalreporter")
+        runs_tests = not (session.config.option.collectonly or session.config.option.setuponly)
+        if session.exitstatus == pytest.ExitCode.OK and runs_tests and not self._is_worker:
+            try:
+                self._options.overrides.refuse_if_unused((), self._applied_overrides)
+            except RefusedError as error:
+                session.exitstatus = pytest.ExitCode.USAGE_ERROR
+                sys.stderr.write(f"\nERROR: {_usage_text(error)}\n")
         if self._session.options.coverage and not self._is_worker and reporter is not None:
             silent = summary.silent_counters(summary.added_up(session_state.reported(reporter)))
             if silent and session.exitstatus == pytest.ExitCode.OK:

@@ -15,7 +15,7 @@ from msgspec.structs import asdict, replace
 from simharness.checks.counts import EventCount
 from simharness.checks.named_check import NamedCheck
 from simharness.engine.engine import Engine
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.errors import InputError, RefusedError
 from simharness.model.execution import RUNAWAY, Limits, Termination
 from simharness.model.host import KindRegistry
@@ -239,7 +239,7 @@ class Shrinker:
         correct code does later. So only a run whose failure is decided before its end gets shorter.
         """
         origin, decided_ns = self.best.origin, self.failure.decided_ns
-        if self.failure.assertion is not None and not self.failure.assertion.allows_shorter_run:
+        if self.failure.assertion is not None and not isinstance(self.failure.assertion, SafetyAssertion):
             decided_ns = None
         # Other assertions are Inconclusive until their precondition occurs. In correct code that may take a little longer.
         unit_ns = NS_PER_MS if isinstance(self.failure.assertion, EventCount | None) else NS_PER_S

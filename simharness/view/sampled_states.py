@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from simharness.bundle.event_encoding import snapshot_object
-from simharness.checks.snapshot_view import SnapshotView
+from simharness.checks.checker import SnapshotView
 from simharness.model.canonical_json import readable
 from simharness.model.host import KindRegistry
 from simharness.model.scenario import SnapshotDecl

@@ -102,6 +102,51 @@ def test_mistakes_are_reported(folder: Path, file: str, old: str, new: str, rule
         sim.load("lease.toml")
 
 
+FAULTY_CHECKER = """
+import sys
+import simharness as sim
+
+class Faulty(sim.Checker):
+    def subscriptions(self):
+        return (sim.Subscription("Held", "", "", self.on_event),)
+    def on_event(self, at_ns, host, event, key):
+        if self.outcome is None:
+            {on_event}
+    def on_end(self, end_ns, *, cut):
+        {on_end}
+
+class NoOverlap(sim.Assertion, frozen=True, tag="claiming:NoOverlap"):
+    peer: str
+    def checker(self, scenario):
+        return Faulty()
+"""
+
+
+@pytest.mark.parametrize(
+    ("on_event", "on_end", "rule"),
+    [
+        ("raise RuntimeError('no')", "pass", r"raised RuntimeError: no \(claiming.py, line 10\)"),
+        ("event['absent']", "pass", "raised KeyError"),
+        ("pass", "sys.exit(0)", "raised SystemExit"),
+        ("pass", "pass", "has no outcome at the end of the run"),
+        ("self.conclude('fail')", "pass", "write Pass, Fail or Inconclusive"),
+        ("self.conclude('Pass'); self.conclude('Pass')", "pass", "concluded twice"),
+        ("self.violated(sim.EvidenceRef(at_ns, '', 10**6))", "pass", "no record of this run"),
+        ("self.violated(sim.EvidenceRef(at_ns, host, key))", "pass", "no record of this run"),
+        ("self.violated(key)", "pass", "no record of this run"),
+    ],
+)
+def test_a_faulty_checker_is_one_error(folder: Path, on_event: str, on_end: str, rule: str) -> None:
+    """It names the checker: in memory, for a bundle, and during a run, where no host is blamed for it."""
+    folder.joinpath("claiming.py").write_text(FAULTY_CHECKER.format(on_event=on_event, on_end=on_end))
+    for head in ("", "early_terminate_on_all_assertions_resolved = true"):
+        folder.joinpath("lease.toml").write_text(head + SCENARIO)
+        with pytest.raises(InputError, match=f"(?s)Faulty.*{rule}"):
+            _ = sim.simulate("lease.toml").verdicts
+        with pytest.raises(InputError, match=f"(?s)Faulty.*{rule}"):
+            run_to_bundle(load("lease.toml", Kinds()), folder / f"out{len(head)}", Kinds())
+
+
 def test_a_property_refuses_a_class_that_no_file_can_name() -> None:
     """Its failure could be neither shrunk nor replayed."""
 

@@ -114,6 +114,18 @@ def test_pytest_switches_the_bug_on(tmp_path: Path, site: Path) -> None:
     assert run_pytest(root, *path, "--sim-option=turnstile.bug=off_by_one").returncode == pytest.ExitCode.TESTS_FAILED
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [(), ("-n", "1")])
+def test_pytest_refuses_a_bug_that_no_test_had(tmp_path: Path, site: Path, workers: tuple[str, ...]) -> None:
+    """The property passes, but that says nothing about the bug. An option that does apply is not named."""
+    root = project(tmp_path / "project", test_rooms=PROPERTY)
+    words = ("-o", f"pythonpath={site} {FOREIGN}", "--sim-profile=fix", "--sim-option=turnstile.crowd=small", *workers)
+    assert run_pytest(root, *words).returncode == pytest.ExitCode.OK
+    done = run_pytest(root, *words, "--bug", "vote_not_saved")
+    assert done.returncode == pytest.ExitCode.USAGE_ERROR
+    assert "--bug: no scenario here has a raft or raft_client peer to which vote_not_saved applies" in done.stderr
+
+
 def test_an_installed_kind_may_have_the_name_of_ours(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It wins. Our other kinds stay."""
     install(tmp_path, monkeypatch, mine='System(kinds={"raft": "turnstile.host:KIND"})')

@@ -1,29 +1,24 @@
 """The assertions about a job supervisor. They judge the last record of its world, which checks every invariant in every step."""
 
-from typing import ClassVar, Final
+from typing import Final
 
-from simharness.checks.checker import Checker, Payload, Subscription, integer
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.model.assertions import Assertion, Outcome
+from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, integer
+from simharness.model.assertions import Outcome, SafetyAssertion
 from simharness.model.scenario import Scenario
 
 _NO_END: Final = "the run ends before its quiet phase is over"
 
 
-class SupervisorInvariantsHold(Assertion, frozen=True, kw_only=True, tag="supervisor_invariants_hold"):
+class SupervisorInvariantsHold(SafetyAssertion, frozen=True, kw_only=True, tag="supervisor_invariants_hold"):
     """The invariants of the job supervisor hold after every step (supervisor design, section 12)."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         return _InvariantsChecker(scenario)
 
 
-class SupervisorSettlesWithin(Assertion, frozen=True, kw_only=True, tag="supervisor_settles_within"):
+class SupervisorSettlesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="supervisor_settles_within"):
     """The job ends within `steps` steps of the quiet phase (supervisor design, section 13)."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     steps: int
 

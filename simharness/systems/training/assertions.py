@@ -1,24 +1,22 @@
 """The assertions about a training job (training design, section 13).
 
 Each imports its checker from `checks/` when a run needs it.
-Those modules are compiled, and too slow to load for `simharness check`.
+Those modules are too slow to load for `simharness check`.
 """
 # ruff: noqa: PLC0415
 
-from typing import ClassVar, Final
+from typing import Final
 
 from simharness.checks.checker import Checker
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.scenario import Scenario
 
 
-class TrainUpdateMatchesReference(Assertion, frozen=True, kw_only=True, tag="train_update_matches_reference"):
+class TrainUpdateMatchesReference(SafetyAssertion, frozen=True, kw_only=True, tag="train_update_matches_reference"):
     """Invariant 1: every committed step equals the update that a single process computes from the same samples, within tolerance.
 
     Inconclusive if the steps could not reveal a known wrong weighting, or fewer than `min_discriminating` steps could.
     """
-
-    allows_shorter_run: ClassVar[bool] = True
 
     min_discriminating: int | None = None
 
@@ -29,10 +27,8 @@ class TrainUpdateMatchesReference(Assertion, frozen=True, kw_only=True, tag="tra
         return TrainUpdateMatchesReferenceChecker(scenario, self.min_discriminating or 0)
 
 
-class TrainReplicasIdentical(Assertion, frozen=True, kw_only=True, tag="train_replicas_identical"):
+class TrainReplicasIdentical(SafetyAssertion, frozen=True, kw_only=True, tag="train_replicas_identical"):
     """Invariant 2: all states reported for one generation and step are the same, byte for byte."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -41,10 +37,8 @@ class TrainReplicasIdentical(Assertion, frozen=True, kw_only=True, tag="train_re
         return TrainReplicasIdenticalChecker(scenario)
 
 
-class TrainSampleAccounting(Assertion, frozen=True, kw_only=True, tag="train_sample_accounting"):
+class TrainSampleAccounting(SafetyAssertion, frozen=True, kw_only=True, tag="train_sample_accounting"):
     """Invariant 3: in each epoch of the lineage every sample of the participating workers contributes exactly once."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -53,10 +47,8 @@ class TrainSampleAccounting(Assertion, frozen=True, kw_only=True, tag="train_sam
         return TrainSampleAccountingChecker(scenario)
 
 
-class TrainStepOrder(Assertion, frozen=True, kw_only=True, tag="train_step_order"):
+class TrainStepOrder(SafetyAssertion, frozen=True, kw_only=True, tag="train_step_order"):
     """Invariant 4: steps are committed and applied in order, one at a time, and no step is rolled back without need."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -65,10 +57,8 @@ class TrainStepOrder(Assertion, frozen=True, kw_only=True, tag="train_step_order
         return TrainStepOrderChecker(scenario)
 
 
-class TrainWeights(Assertion, frozen=True, kw_only=True, tag="train_weights"):
+class TrainWeights(SafetyAssertion, frozen=True, kw_only=True, tag="train_weights"):
     """Invariant 5: the weight of a contribution matches its number of samples, and the weights of a step add up to one."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -77,10 +67,8 @@ class TrainWeights(Assertion, frozen=True, kw_only=True, tag="train_weights"):
         return TrainWeightsChecker(scenario)
 
 
-class TrainProvenance(Assertion, frozen=True, kw_only=True, tag="train_provenance"):
+class TrainProvenance(SafetyAssertion, frozen=True, kw_only=True, tag="train_provenance"):
     """Invariant 6: each contribution to a committed step was computed for that step by a member, and had reached the hub."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -89,10 +77,8 @@ class TrainProvenance(Assertion, frozen=True, kw_only=True, tag="train_provenanc
         return TrainProvenanceChecker(scenario)
 
 
-class TrainProgress(Assertion, frozen=True, kw_only=True, tag="train_progress"):
+class TrainProgress(SafetyAssertion, frozen=True, kw_only=True, tag="train_progress"):
     """At least `min_steps` steps are committed in (after, after + within], unless the job is complete."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     after_ns: int
     within_ns: int

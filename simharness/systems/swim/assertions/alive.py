@@ -5,22 +5,18 @@ view. A rebuilt peer has none until its first snapshot. If a view is missing and
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any, ClassVar
+from typing import Any
 
-from simharness.checks.checker import Checker, Payload, Subscription
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.checks.snapshot_view import SnapshotView
+from simharness.checks.checker import Checker, EvidenceRef, Payload, SnapshotView, Subscription
 from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.scenario import Scenario
 from simharness.systems.swim.assertions.members import ALIVE, Cluster, single_peer
 from simharness.systems.swim.assertions.membership_view import Views
 
 
-class AllAliveAt(Assertion, frozen=True, kw_only=True, tag="all_alive_at"):
+class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at"):
     """At `at_ns` each of `peers` holds the others Alive."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     at_ns: int
     peers: tuple[str, ...]
@@ -36,10 +32,8 @@ class AllAliveAt(Assertion, frozen=True, kw_only=True, tag="all_alive_at"):
         return _AllAliveAtChecker(self, Cluster(scenario))
 
 
-class AllAliveThroughout(Assertion, frozen=True, kw_only=True, tag="all_alive_throughout"):
+class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_throughout"):
     """In the whole window each of `peers` holds the others Alive."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     window_start_ns: int
     window_end_ns: int

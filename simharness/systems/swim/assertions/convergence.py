@@ -5,13 +5,11 @@ counts from its first snapshot after the rebuild. Dead and halted peers do not c
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, ClassVar
+from typing import Any
 
-from simharness.checks.checker import Checker, Payload, Subscription
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.checks.snapshot_view import MISSING, SnapshotView
+from simharness.checks.checker import MISSING, Checker, EvidenceRef, Payload, SnapshotView, Subscription
 from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.mutations import PeerKill, PeerResurrect
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
@@ -19,10 +17,8 @@ from simharness.systems.swim.assertions.members import ALIVE, DEAD, Cluster, sin
 from simharness.systems.swim.assertions.peer_liveness import Lives
 
 
-class ConvergenceAfter(Assertion, frozen=True, kw_only=True, tag="convergence_after"):
+class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="convergence_after"):
     """Within `within_ns` after `after_ns` the peers `peers` agree on the state of every peer (ruling V5)."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     after_ns: int
     within_ns: int
@@ -51,10 +47,8 @@ class ConvergenceAfter(Assertion, frozen=True, kw_only=True, tag="convergence_af
         return _ConvergenceAfterChecker(self, Cluster(scenario))
 
 
-class PeerDetectedDeadWithin(Assertion, frozen=True, kw_only=True, tag="peer_detected_dead_within"):
+class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="peer_detected_dead_within"):
     """At some snapshot instant of (after, after + within] every other live host shows `peer` Dead."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     after_ns: int

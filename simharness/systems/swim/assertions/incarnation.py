@@ -1,21 +1,16 @@
 """`self_incarnation_bounded`: a node refutes suspicions only so often."""
 
 from collections.abc import Iterator
-from typing import ClassVar
 
-from simharness.checks.checker import Checker, Payload, Subscription, integer
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.checks.snapshot_view import SnapshotView
+from simharness.checks.checker import Checker, EvidenceRef, Payload, SnapshotView, Subscription, integer
 from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.scenario import Scenario
 from simharness.systems.swim.assertions.members import Cluster
 
 
-class SelfIncarnationBounded(Assertion, frozen=True, kw_only=True, tag="self_incarnation_bounded"):
+class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="self_incarnation_bounded"):
     """The incarnation number of `peer` never exceeds `max_value` (ruling V7)."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     max_value: int

@@ -7,9 +7,7 @@ newer.
 
 from typing import NamedTuple
 
-from simharness.checks.checker import Payload
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.checks.snapshot_view import MISSING, SnapshotView
+from simharness.checks.checker import MISSING, EvidenceRef, Payload, SnapshotView
 from simharness.systems.swim.assertions.members import Cluster
 from simharness.systems.swim.assertions.peer_liveness import Change, Lives
 

@@ -10,12 +10,11 @@ A rebuilt observer starts without memory, so its earlier records do not count. A
 """
 
 from collections.abc import Iterator
-from typing import ClassVar, Final
+from typing import Final
 
-from simharness.checks.checker import Checker, Payload, Subscription
-from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription
 from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.scenario import Scenario
 from simharness.systems.swim.assertions.members import ALIVE, DEAD, SUSPECT, Cluster
 from simharness.systems.swim.assertions.peer_liveness import Lives
@@ -23,50 +22,35 @@ from simharness.systems.swim.assertions.peer_liveness import Lives
 _NEVER: Final = -1
 
 
-class NoFlapWhileProbesOk(Assertion, frozen=True, kw_only=True, tag="no_flap_while_probes_ok"):
-    """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways (ruling V4)."""
-
-    allows_shorter_run: ClassVar[bool] = True
+class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
+    """The parameters of both assertions."""
 
     peer: str
     window_start_ns: int
     window_end_ns: int
 
-    @staticmethod
-    def each_peer(*, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> Template:
+    @classmethod
+    def each_peer(cls, *, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> Template:
         """One for each peer, over a window of the run."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             start, end = facts.window(from_ms, until_ms)
             for peer in facts.peers(kind):
-                yield NoFlapWhileProbesOk(peer=peer, window_start_ns=start, window_end_ns=end)
+                yield cls(peer=peer, window_start_ns=start, window_end_ns=end)
 
         return Template(bind)
+
+
+class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_flap_while_probes_ok"):
+    """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways (ruling V4)."""
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         return _NoFlapWhileProbesOkChecker(self, Cluster(scenario))
 
 
-class NoDeadWhenProbesOk(Assertion, frozen=True, kw_only=True, tag="no_dead_when_probes_ok"):
+class NoDeadWhenProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_dead_when_probes_ok"):
     """No observer declares `peer` Dead while probes succeed both ways (ruling V4)."""
-
-    allows_shorter_run: ClassVar[bool] = True
-
-    peer: str
-    window_start_ns: int
-    window_end_ns: int
-
-    @staticmethod
-    def each_peer(*, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> Template:
-        """One for each peer, over a window of the run."""
-
-        def bind(facts: Facts) -> Iterator[Assertion]:
-            start, end = facts.window(from_ms, until_ms)
-            for peer in facts.peers(kind):
-                yield NoDeadWhenProbesOk(peer=peer, window_start_ns=start, window_end_ns=end)
-
-        return Template(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""

@@ -1,25 +1,21 @@
 """`dead_peer_resurrects_within`: each observer that held the peer Dead holds it Alive at the deadline (ruling V5)."""
 
 from collections.abc import Iterator
-from typing import ClassVar
 
-from simharness.checks.checker import Checker, Payload, Subscription
-from simharness.checks.snapshot_view import SnapshotView
+from simharness.checks.checker import Checker, Payload, SnapshotView, Subscription
 from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.assertions.members import ALIVE, DEAD, Cluster
 from simharness.systems.swim.assertions.membership_view import Views
 
 
-class DeadPeerResurrectsWithin(Assertion, frozen=True, kw_only=True, tag="dead_peer_resurrects_within"):
+class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="dead_peer_resurrects_within"):
     """Every observer that held `peer` Dead at any time before after + within holds it Alive at that time.
 
     Observers that a partition separates from `peer` at that time do not count.
     """
-
-    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     after_ns: int

@@ -1,21 +1,16 @@
 """`worker_alive_throughout` and `name_resolves_within`: stages and their names."""
 
 from collections.abc import Iterator
-from typing import ClassVar
 
-from simharness.checks.checker import Checker, Payload, Subscription, mutation_of
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.checks.snapshot_view import SnapshotView
+from simharness.checks.checker import Checker, EvidenceRef, Payload, SnapshotView, Subscription, mutation_of
 from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
 
 
-class WorkerAliveThroughout(Assertion, frozen=True, kw_only=True, tag="worker_alive_throughout"):
+class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="worker_alive_throughout"):
     """The stage `peer` is Running in the whole window, both ends included."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     peer: str
     window_start_ns: int
@@ -38,10 +33,8 @@ class WorkerAliveThroughout(Assertion, frozen=True, kw_only=True, tag="worker_al
         return _WorkerAliveThroughoutChecker(self)
 
 
-class NameResolvesWithin(Assertion, frozen=True, kw_only=True, tag="name_resolves_within"):
+class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_resolves_within"):
     """Each of `observers` shows `name` in a snapshot of [from, from + within]."""
-
-    allows_shorter_run: ClassVar[bool] = True
 
     name: str
     observers: tuple[str, ...]

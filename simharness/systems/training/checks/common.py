@@ -7,9 +7,9 @@ committed nothing, or that was cut short, is Inconclusive (rulings V3, J7).
 from collections.abc import Callable
 from typing import Final
 
-from simharness.checks.checker import Checker, Handler, Payload, Subscription
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.model.native import Fields
+import msgspec
+
+from simharness.checks.checker import Checker, EvidenceRef, Handler, Payload, Subscription
 from simharness.model.scenario import Scenario
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Place, place
@@ -32,7 +32,7 @@ _METHODS: Final = {
 """Kind of record to the method that handles it."""
 
 
-class Entry(Fields):
+class Entry(msgspec.Struct, gc=False):
     """A record of the job."""
 
     host: str

@@ -7,8 +7,7 @@ a host's own report.
 import struct
 from typing import Final
 
-from simharness.checks.checker import Subscription, integer
-from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.checker import EvidenceRef, Subscription, integer
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (

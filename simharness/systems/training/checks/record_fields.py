@@ -8,9 +8,9 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import Any, Final
 
-from simharness.checks.checker import Payload, integer
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.model.native import Fields
+import msgspec
+
+from simharness.checks.checker import EvidenceRef, Payload, integer
 
 DIGEST_BYTES: Final = 16
 _U32: Final = 2**32 - 1
@@ -19,7 +19,7 @@ Place = tuple[int, int]
 """Generation and step."""
 
 
-class Contribution(Fields):
+class Contribution(msgspec.Struct, gc=False):
     """A worker's part in a committed step."""
 
     worker: str
@@ -33,7 +33,7 @@ class Contribution(Fields):
         return self.worker, self.incarnation, self.seq
 
 
-class Gradient(Fields):
+class Gradient(msgspec.Struct, gc=False):
     """A gradient as its worker reported it."""
 
     generation: int
@@ -49,7 +49,7 @@ class Gradient(Fields):
         return self.generation, self.view, self.step
 
 
-class Parts(Fields):
+class Parts(msgspec.Struct, gc=False):
     """The digests of a state, in hex."""
 
     weights: str

@@ -2,8 +2,7 @@
 
 from typing import NamedTuple
 
-from simharness.checks.checker import integer
-from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.checker import EvidenceRef, integer
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (

@@ -2,9 +2,8 @@
 
 from typing import NamedTuple
 
-from simharness.checks.checker import Payload, integer
+from simharness.checks.checker import EvidenceRef, Payload, integer
 from simharness.checks.evaluation import Evaluation
-from simharness.checks.evidence_ref import EvidenceRef
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (

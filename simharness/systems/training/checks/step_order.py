@@ -5,9 +5,9 @@ Progress is checked because a system that does nothing violates no safety rule.
 
 from bisect import bisect_right
 
-from simharness.checks.checker import Checker, Payload, Subscription, integer, mutation_of, whole_stream
-from simharness.checks.evidence_ref import EvidenceRef
-from simharness.model.native import Fields
+import msgspec
+
+from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, integer, mutation_of, whole_stream
 from simharness.model.scenario import Scenario
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.hub_connectivity import Reach
@@ -15,7 +15,7 @@ from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Lineage, Place, parts, word
 
 
-class _Held(Fields):
+class _Held(msgspec.Struct, gc=False):
     """A state that a worker holds, by its digest."""
 
     generation: int

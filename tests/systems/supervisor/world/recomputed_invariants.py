@@ -7,8 +7,7 @@ show the invariants 3, 8, 9 and L; for these it takes the result of the world.
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.checks.checker import Checker, Handler, Payload, Subscription, integer
-from simharness.checks.evidence_ref import EvidenceRef
+from simharness.checks.checker import Checker, EvidenceRef, Handler, Payload, Subscription, integer
 from simharness.model.scenario import Scenario
 from tests.systems.supervisor.world.recomputed_history import (
     EVENT,
