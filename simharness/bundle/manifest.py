@@ -31,7 +31,7 @@ class End(TypedDict):
     source: NotRequired[str]
 
 
-class Source(TypedDict):
+class SourceEntry(TypedDict):
     """A scenario file of the run: its path relative to the scenario tree, and its SHA-256 in hex (ruling B5)."""
 
     path: str
@@ -44,7 +44,7 @@ class Manifest(TypedDict):
     simulator_version: str
     scenario_path: str
     scenario_sha256: _Sha256
-    source: list[Source]
+    source: list[SourceEntry]
     seed: _Count
     duration_ns: _Count
     time_unit: Literal["ns"]
@@ -64,7 +64,7 @@ class RunFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     simulator_version: str
     scenario_path: str
-    source: tuple[Source, ...]
+    source: tuple[SourceEntry, ...]
     seed: int
     duration_ns: int
     host_architecture: str

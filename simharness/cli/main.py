@@ -42,7 +42,7 @@ COMMANDS: Final = {
     ),
     "explain": Command(
         "simharness.cli.explain_command",
-        "show which faults a failure needs, and when it became certain",
+        "show which faults cause a failure, and from when",
         "0 explained, 2 bad input, or nothing fails",
     ),
     "sweep": Command(

@@ -35,12 +35,12 @@ _REPLAY: Final = re.compile(r"## Replay\s+(?:PYTHONHASHSEED=(?P<hash_seed>\d+) )
 """In the report of a failure that one run of its file shows."""
 _TESTS_FAILED: Final = (1, 2)
 """Exit codes of pytest if a test fails, or a test module cannot be imported."""
-_SLOWER: Final = 10
+_MAX_SLOWDOWN: Final = 10
 _MIN_LIMIT_S: Final = 60
 """The tests may take a minute, and ten times as long as without a patch. Then they count as failed."""
 
 
-class Tested(NamedTuple):
+class PatchResult(NamedTuple):
     """The result of the tests."""
 
     failed: bool
@@ -68,7 +68,7 @@ def run(args: argparse.Namespace) -> int:
             raise UsageError(option, "is for planted bugs, not for PATCH_DIR")
     patches = _patches(Path(args.patches))
     limit_s = _check_project(patches, args.tests)
-    rows: list[tuple[Path, Tested]] = []
+    rows: list[tuple[Path, PatchResult]] = []
     width = max(len(patch.name) for patch in patches)
     if not args.json:
         print(f"{'patch':<{width}}  noticed  seconds  detail")
@@ -92,7 +92,7 @@ def run(args: argparse.Namespace) -> int:
     return PASSED if noticed_count == len(rows) and not any(tested.is_wrong for _, tested in rows) else FAILED
 
 
-def _as_json(patch: Path, tested: Tested) -> dict[str, object]:
+def _as_json(patch: Path, tested: PatchResult) -> dict[str, object]:
     return {
         "patch": str(patch),
         "noticed": tested.failed,
@@ -124,9 +124,11 @@ def _check_project(patches: Sequence[Path], tests: Sequence[str]) -> int:
     """
     with _copy() as copy:
         problems = [
-            Problem(str(patch), "(patch)", f"does not apply: {said}{_HINT if _WRONG_PATH.search(said) else ''}")
+            Problem(
+                str(patch), "(patch)", f"does not apply: {git_error}{_HINT if _WRONG_PATH.search(git_error) else ''}"
+            )
             for patch in patches
-            if (said := _git(copy, "apply", "--check", *_depth(patch), str(patch)))
+            if (git_error := _git(copy, "apply", "--check", *_depth(patch), str(patch)))
         ]
         if problems:
             raise RefusedError(problems)
@@ -137,7 +139,7 @@ def _check_project(patches: Sequence[Path], tests: Sequence[str]) -> int:
         raise InputError(file="(tests)", field="pytest", rule=f"cannot run the tests: {tested.detail}")
     if tested.failed:
         raise InputError(file="(tests)", field=tested.detail, rule="fails without a patch; the tests must pass")
-    return _MIN_LIMIT_S + _SLOWER * tested.seconds
+    return _MIN_LIMIT_S + _MAX_SLOWDOWN * tested.seconds
 
 
 @contextmanager
@@ -167,8 +169,8 @@ def _git(copy: Path, *words: str) -> str:
     environment |= {"GIT_CEILING_DIRECTORIES": str(copy.parent.resolve()), "LC_ALL": "C"}
     argv = ["git", *words]
     with structured_io(Path("git")):
-        done = subprocess.run(argv, cwd=copy, env=environment, capture_output=True, text=True, check=False)  # noqa: S603  # no shell
-    return "" if done.returncode == 0 else done.stderr.strip().partition("\n")[0].removeprefix("error: ")
+        child = subprocess.run(argv, cwd=copy, env=environment, capture_output=True, text=True, check=False)  # noqa: S603  # no shell
+    return "" if child.returncode == 0 else child.stderr.strip().partition("\n")[0].removeprefix("error: ")
 
 
 def _depth(patch: Path) -> tuple[str, ...]:
@@ -181,8 +183,8 @@ def _depth(patch: Path) -> tuple[str, ...]:
         return ("-p0",)
     with structured_io(Path("git")):
         words = ["git", "rev-parse", "--show-prefix"]
-        done = subprocess.run(words, capture_output=True, text=True, check=False)  # noqa: S603  # no shell
-    prefix = done.stdout.strip()
+        child = subprocess.run(words, capture_output=True, text=True, check=False)  # noqa: S603  # no shell
+    prefix = child.stdout.strip()
     begins_there = bool(prefix) and any(name.startswith(f"b/{prefix}") for name in names)
     return (f"-p{1 + prefix.count('/')}",) if begins_there else ()
 
@@ -193,16 +195,16 @@ def _patched(patch: Path) -> list[str]:
         return re.findall(r"^\+\+\+ ([^\t\n]+)", patch.read_text("utf-8", errors="replace"), re.MULTILINE)
 
 
-def _test_patch(patch: Path, tests: Sequence[str], limit_s: int) -> Tested:
+def _test_patch(patch: Path, tests: Sequence[str], limit_s: int) -> PatchResult:
     """Run the tests with a patch, and keep what a failed property has written."""
-    place = Path(".simharness", "bugs", patch.name)
+    artefacts = Path(".simharness", "bugs", patch.name)
     with _copy() as copy:
         _git(copy, "apply", *_depth(patch), str(patch))
         progress.step(f"running the tests with {patch.name}")
-        tested = _test(copy, tests, limit_s, place)
+        tested = _test(copy, tests, limit_s, artefacts)
         progress.step("")
         if tested.failed:
-            return tested._replace(view=_keep_failure(copy, place), shrunk=_check_shrunk(copy, place, limit_s))
+            return tested._replace(view=_keep_failure(copy, artefacts), shrunk=_check_shrunk(copy, artefacts, limit_s))
         return tested._replace(detail=_unused(copy, patch)) if tested.ran else tested
 
 
@@ -220,10 +222,10 @@ def _check_shrunk(copy: Path, artefacts: Path, limit_s: int) -> str:
         environment = _environment(project) | ({"PYTHONHASHSEED": hash_seed} if hash_seed else {})
         scratch = str(project.parent)
         try:
-            done = run_module(*words, scratch=scratch, directory=project, environment=environment, limit_s=limit_s)
+            child = run_module(*words, scratch=scratch, directory=project, environment=environment, limit_s=limit_s)
         except subprocess.TimeoutExpired:
             return ABORTED
-        return done.returncode
+        return child.returncode
 
     progress.step("replaying the shrunk file with the patch and without it")
     with _copy() as correct:
@@ -250,14 +252,14 @@ def _environment(copy: Path) -> dict[str, str]:
     }
 
 
-def _test(copy: Path, tests: Sequence[str], limit_s: int | None, place: Path | None = None) -> Tested:
+def _test(copy: Path, tests: Sequence[str], limit_s: int | None, artefacts: Path | None = None) -> PatchResult:
     """Run pytest in the copy. Failed properties write their files to `place`, if pytest has our plugin."""
     options: tuple[str, ...] = ("-x", "-q", "-rfE", "--tb=no", "--hypothesis-seed=0")
-    if place is not None and entry_points(group="pytest11", name="simharness"):
-        options += ("--sim-artefacts", str(place))
+    if artefacts is not None and entry_points(group="pytest11", name="simharness"):
+        options += ("--sim-artefacts", str(artefacts))
     started = time.monotonic_ns()
     try:
-        done = run_module(
+        child = run_module(
             "pytest",
             *options,
             *tests,
@@ -267,29 +269,29 @@ def _test(copy: Path, tests: Sequence[str], limit_s: int | None, place: Path | N
             limit_s=limit_s,
         )
     except subprocess.TimeoutExpired:
-        return Tested(failed=True, detail=f"no end after {limit_s} s", seconds=limit_s or 0)
+        return PatchResult(failed=True, detail=f"no end after {limit_s} s", seconds=limit_s or 0)
     seconds = (time.monotonic_ns() - started) // NS_PER_S
-    if done.returncode == 0:
-        return Tested(failed=False, detail="", seconds=seconds)
-    output = (done.stdout + done.stderr).decode(errors="replace")
+    if child.returncode == 0:
+        return PatchResult(failed=False, detail="", seconds=seconds)
+    output = (child.stdout + child.stderr).decode(errors="replace")
     first = _FAILED.search(output)
-    if done.returncode in _TESTS_FAILED and first is not None:
-        return Tested(failed=True, detail=first[1], seconds=seconds)
-    last = (output.strip().splitlines() or [f"exit code {done.returncode}"])[-1]
-    return Tested(failed=_NO_TEST.search(last) is None, detail=last, seconds=seconds, ran=False)
+    if child.returncode in _TESTS_FAILED and first is not None:
+        return PatchResult(failed=True, detail=first[1], seconds=seconds)
+    last = (output.strip().splitlines() or [f"exit code {child.returncode}"])[-1]
+    return PatchResult(failed=_NO_TEST.search(last) is None, detail=last, seconds=seconds, ran=False)
 
 
-def _keep_failure(copy: Path, place: Path) -> str:
+def _keep_failure(copy: Path, artefacts: Path) -> str:
     """Copy the files of a failed property to the same place in the project. Return its page, or its folder, or nothing."""
-    found = next(iter(sorted(copy.joinpath(place, "failures").glob("*"))), None)
-    if found is None:
+    failure = next(iter(sorted(copy.joinpath(artefacts, "failures").glob("*"))), None)
+    if failure is None:
         return ""
-    folder = found.relative_to(copy)
+    folder = failure.relative_to(copy)
     try:
-        put_folder(folder, {}, lambda partial: shutil.copytree(found, partial, dirs_exist_ok=True))
+        put_folder(folder, {}, lambda new: shutil.copytree(failure, new, dirs_exist_ok=True))
     except RefusedError as error:
         return not_written(error)
-    return str(folder / VIEW if found.joinpath(VIEW).exists() else folder)
+    return str(folder / VIEW if failure.joinpath(VIEW).exists() else folder)
 
 
 def _unused(copy: Path, patch: Path) -> str:

@@ -25,7 +25,7 @@ from simharness.model.program_events import PROGRAM_KIND, PROGRAM_WAITING, progr
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
-from simharness.model.topology import Direct, Topology
+from simharness.model.topology import DirectRoute, Topology
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds
@@ -365,7 +365,7 @@ class LinkWaits:
         route = self._topology.route(source, target)
         if route is None:
             return False
-        legs = (route.policy,) if isinstance(route, Direct) else (route.inbound, route.outbound)
+        legs = (route.policy,) if isinstance(route, DirectRoute) else (route.inbound, route.outbound)
         return any(leg.occupancy == "arrival" for leg in legs)
 
     def duplicated(self, source: str, target: str, at_ns: int) -> None:

@@ -65,31 +65,31 @@ def run(args: argparse.Namespace) -> int:
             "watch a scenario file, or a property by its pytest id such as properties/swim/test_flap.py::TestGossipFlap"
         )
         raise InputError(file=args.target, field="TARGET", rule=rule)
-    turn = _scenario_turn if file.endswith(".toml") else _property_turn
-    tell = _print_json if args.json else _print_text
+    run_target = _run_scenario if file.endswith(".toml") else _run_property
+    print_report = _print_json if args.json else _print_text
     known: Verdicts | None = None
-    for changed in _changes(_places(file)):
+    for changed in _changes(_watched_directories(file)):
         if not args.json:
             print(f"running      {printable(args.target)}", flush=True)
-        found = turn(args.target)
+        result = run_target(args.target)
         if reader_is_gone():
             break
-        if found.trouble and not found.verdicts:  # compare the next turn with the last one that had verdicts
-            tell(Turn(changed, found.verdicts, [], found.trouble))
+        if result.trouble and not result.verdicts:  # compare the next run with the last one that had verdicts
+            print_report(WatchReport(changed, result.verdicts, [], result.trouble))
             continue
-        first = [f"{what}: {outcome}" for what, outcome in found.verdicts.items()]
-        new = first if known is None else changes(known, found.verdicts)
-        tell(Turn(changed, found.verdicts, new, found.trouble))
-        if _ABORT not in found.verdicts:  # an aborted run has none either
-            known = found.verdicts
+        first = [f"{what}: {outcome}" for what, outcome in result.verdicts.items()]
+        new = first if known is None else changes(known, result.verdicts)
+        print_report(WatchReport(changed, result.verdicts, new, result.trouble))
+        if _ABORT not in result.verdicts:  # an aborted run has none either
+            known = result.verdicts
     return PASSED
 
 
-def _changes(places: Sequence[Path]) -> Iterator[tuple[str, ...]]:
-    """Yield an empty tuple when the watcher has started, so that changes during the first turn are seen; then yield each change."""
+def _changes(directories: Sequence[Path]) -> Iterator[tuple[str, ...]]:
+    """Yield an empty tuple when the watcher has started, so that changes during the first run are seen; then yield each change."""
     begun = False
     watcher = watch(
-        *places,
+        *directories,
         watch_filter=_Sources(),
         debounce=_SETTLE_MS,
         step=_SETTLE_MS,
@@ -98,85 +98,88 @@ def _changes(places: Sequence[Path]) -> Iterator[tuple[str, ...]]:
     )
     for changed in watcher:
         if changed or not begun:
-            yield tuple(sorted({_shown(Path(path)) for _, path in changed}))
+            yield tuple(sorted({_short_path(Path(path)) for _, path in changed}))
         begun = True
 
 
-def _shown(path: Path) -> str:
+def _short_path(path: Path) -> str:
     """Return the path of a file below the working directory, else its name with its folder, since names can repeat."""
-    here = Path.cwd()
-    return str(path.relative_to(here)) if path.is_relative_to(here) else str(Path(path.parent.name, path.name))
+    cwd = Path.cwd()
+    return str(path.relative_to(cwd)) if path.is_relative_to(cwd) else str(Path(path.parent.name, path.name))
 
 
-class Found(NamedTuple):
+class _RunResult(NamedTuple):
     """The verdicts of one run, or the reason why there are none."""
 
     verdicts: Verdicts
     trouble: str = ""
 
 
-class Turn(NamedTuple):
-    """One turn of the loop."""
+class WatchReport(NamedTuple):
+    """What is printed after one run."""
 
     changed: tuple[str, ...]
-    """The files that were changed; none for the first turn."""
+    """The files that were changed; none for the first run."""
     verdicts: Verdicts
     new: list[str]
     trouble: str
 
 
-def _print_text(turn: Turn) -> None:
-    if turn.changed:
-        print(f"changed      {', '.join(turn.changed)}")
-    for line in turn.new or (() if turn.trouble else ("no verdict changed",)):
+def _print_text(report: WatchReport) -> None:
+    if report.changed:
+        print(f"changed      {', '.join(report.changed)}")
+    for line in report.new or (() if report.trouble else ("no verdict changed",)):
         print(f"  {line}")
-    if turn.verdicts:
-        print(f"verdicts     {counted(turn.verdicts)}")
-    if turn.trouble:
-        print(turn.trouble)
+    if report.verdicts:
+        print(f"verdicts     {count_outcomes(report.verdicts)}")
+    if report.trouble:
+        print(report.trouble)
     sys.stdout.flush()
 
 
-def _print_json(turn: Turn) -> None:
-    print(canonical_json.compact(turn._asdict()).decode(), flush=True)
+def _print_json(report: WatchReport) -> None:
+    print(canonical_json.compact(report._asdict()).decode(), flush=True)
 
 
-def _places(file: str) -> tuple[Path, ...]:
+def _watched_directories(file: str) -> tuple[Path, ...]:
     """Return the watched directories: the working directory, that of the target, and that of the package. None contains another."""
-    places = {Path.cwd(), Path(file).resolve().parent, Path(__file__).resolve().parents[1]}
-    return tuple(sorted(place for place in places if not any(other in place.parents for other in places)))
+    directories = {Path.cwd(), Path(file).resolve().parent, Path(__file__).resolve().parents[1]}
+    return tuple(
+        sorted(directory for directory in directories if not any(other in directory.parents for other in directories))
+    )
 
 
-def _scenario_turn(target: str) -> Found:
+def _run_scenario(target: str) -> _RunResult:
     """Run a scenario; return its verdicts, or the reason why it did not run. For an abort, return the text of `run` too."""
     with TemporaryDirectory(prefix=_SCRATCH) as scratch:
         bundle = str(Path(scratch, "bundle"))
-        done = run_module("simharness", "run", target, "--json", "--out", bundle, scratch=scratch)
+        child = run_module("simharness", "run", target, "--json", "--out", bundle, scratch=scratch)
     try:
-        report = canonical_json.parse(done.stdout)
+        report = canonical_json.parse(child.stdout)
     except ValueError:
-        return Found({}, done.stderr.decode(errors="replace").strip())
+        return _RunResult({}, child.stderr.decode(errors="replace").strip())
     if "runs" not in report:
-        return Found({}, done.stderr.decode(errors="replace").strip())
+        return _RunResult({}, child.stderr.decode(errors="replace").strip())
     run = report["runs"][0]
-    return Found(of_run(run), done.stderr.decode(errors="replace").strip() if "error" in run else "")
+    return _RunResult(verdicts_of_run(run), child.stderr.decode(errors="replace").strip() if "error" in run else "")
 
 
-def _property_turn(target: str) -> Found:
+def _run_property(target: str) -> _RunResult:
     """Run a property. Its verdict is the exit code of pytest, whose text is shown unless that is 0.
 
     The run uses the usual output directory, so that it shares known failures with other sessions.
     """
     before = _row_files()
     with TemporaryDirectory(prefix=_SCRATCH) as scratch:
-        done = run_module("pytest", target, "-q", "--tb=short", "-p", "no:cacheprovider", scratch=scratch)
+        child = run_module("pytest", target, "-q", "--tb=short", "-p", "no:cacheprovider", scratch=scratch)
     files = [file for file, version in _row_files().items() if before.get(file) != version]
     rows = [canonical_json.parse(line) for file in files for line in file.read_bytes().splitlines()]
-    text = (done.stdout + done.stderr).decode(errors="replace").strip()
-    if done.returncode not in (PASSED, FAILED) or not (files or done.returncode):  # it could not run, or was skipped
-        return Found({}, text)
-    return Found(
-        {**of_property(rows), "pytest": "Fail" if done.returncode else "Pass"}, text if done.returncode else ""
+    text = (child.stdout + child.stderr).decode(errors="replace").strip()
+    if child.returncode not in (PASSED, FAILED) or not (files or child.returncode):  # it could not run, or was skipped
+        return _RunResult({}, text)
+    return _RunResult(
+        {**verdicts_of_property(rows), "pytest": "Fail" if child.returncode else "Pass"},
+        text if child.returncode else "",
     )
 
 
@@ -186,22 +189,22 @@ def _row_files() -> dict[Path, tuple[int, int]]:
     return {file: (file.stat().st_ino, file.stat().st_mtime_ns) for file in files}
 
 
-def of_run(report: Mapping[str, Any]) -> Verdicts:
+def verdicts_of_run(report: Mapping[str, Any]) -> Verdicts:
     """Return the verdicts of one run from the report of `simharness run --json`."""
     if "error" in report:
-        return {_ABORT: f"aborted: {report['error']['rule']}"}  # the full text is in the turn
-    found = {}
+        return {_ABORT: f"aborted: {report['error']['rule']}"}  # the full text is in the report
+    outcomes = {}
     for verdict in report["verdicts"]:
-        about = ", ".join(f"{name}={value}" for name, value in verdict["parameters"].items() if name in _SUBJECTS)
-        found[f"{verdict['name']} {verdict['kind']}({about})"] = verdict["outcome"]
-    return found
+        subject = ", ".join(f"{name}={value}" for name, value in verdict["parameters"].items() if name in _SUBJECTS)
+        outcomes[f"{verdict['name']} {verdict['kind']}({subject})"] = verdict["outcome"]
+    return outcomes
 
 
-def of_property(rows: Iterable[Mapping[str, Any]]) -> Verdicts:
+def verdicts_of_property(rows: Iterable[Mapping[str, Any]]) -> Verdicts:
     """Return the verdicts of a property from its rows: for each kind, the worst outcome of any example."""
     worst: dict[str, str] = {}
-    for one in rows:
-        kind, outcome = one["kind"], one["outcome"]
+    for row in rows:
+        kind, outcome = row["kind"], row["outcome"]
         worst[kind] = min(outcome, worst.get(kind, outcome), key=_WORST_FIRST.index)
     return worst
 
@@ -216,8 +219,8 @@ def changes(before: Verdicts, after: Verdicts) -> list[str]:
     return lines + [f"{what}: gone, was {outcome}" for what, outcome in before.items() if what not in after]
 
 
-def counted(verdicts: Verdicts) -> str:
+def count_outcomes(verdicts: Verdicts) -> str:
     """Return the number of verdicts with each outcome."""
     outcomes = list(verdicts.values())
-    shown = [*_WORST_FIRST, *dict.fromkeys(outcome for outcome in outcomes if outcome not in _WORST_FIRST)]
-    return ", ".join(f"{outcomes.count(outcome)} {outcome}" for outcome in shown if outcome in outcomes) or "no verdict"
+    order = [*_WORST_FIRST, *dict.fromkeys(outcome for outcome in outcomes if outcome not in _WORST_FIRST)]
+    return ", ".join(f"{outcomes.count(outcome)} {outcome}" for outcome in order if outcome in outcomes) or "no verdict"

@@ -10,13 +10,13 @@ from simharness.model.native import Fields
 from simharness.model.scenario import MeshDecl, Scenario
 
 
-class Direct(Fields):
+class DirectRoute(Fields):
     """A route of one leg."""
 
     policy: LinkPolicy
 
 
-class Relayed(Fields):
+class RelayedRoute(Fields):
     """A route of two legs, `source -> relay` and `relay -> target`."""
 
     relay: str
@@ -24,7 +24,7 @@ class Relayed(Fields):
     outbound: LinkPolicy
 
 
-Route = Direct | Relayed
+Route = DirectRoute | RelayedRoute
 
 
 class _Mesh:
@@ -141,7 +141,7 @@ class Topology:
         """Return the one route of an ordered host pair, or None. The loader refuses ambiguous routes."""
         policy = self.direct(source, target)
         if policy is not None:
-            return Direct(policy)
+            return DirectRoute(policy)
         relays = self.relays_joining(source, target)
         if not relays or source == target:
             return None
@@ -149,14 +149,14 @@ class Topology:
         inbound, outbound = self.leg(source, relay), self.leg(relay, target)
         assert inbound is not None
         assert outbound is not None
-        return Relayed(relay, inbound, outbound)
+        return RelayedRoute(relay, inbound, outbound)
 
     def legs_named(self, ref: LinkRef) -> tuple[tuple[str, str], ...]:
         """Return the legs that a mutation's link reference means: the leg itself, or both legs of a relayed pair (N17)."""
         if self.leg(ref.source, ref.target) is not None:
             return ((ref.source, ref.target),)
         route = self.route(ref.source, ref.target)
-        if isinstance(route, Relayed):
+        if isinstance(route, RelayedRoute):
             return ((ref.source, route.relay), (route.relay, ref.target))
         return ()
 

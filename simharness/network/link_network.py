@@ -45,7 +45,7 @@ from simharness.model.network import (
 )
 from simharness.model.rng import Root, Stream
 from simharness.model.scenario import Scenario
-from simharness.model.topology import Direct, Topology
+from simharness.model.topology import DirectRoute, Topology
 from simharness.model.units import PPM
 from simharness.network.connections import Connections, Way
 from simharness.network.in_flight import Cuts, Inbox, InFlight
@@ -242,7 +242,7 @@ class LinkNetwork:
         if found is None:
             return None
         route: Link | Relayed
-        if isinstance(found, Direct):
+        if isinstance(found, DirectRoute):
             route = Link(source, target, found.policy, self._root, from_host=True, splits_delays=self._splits_delays)
         else:
             relay = self._relays[found.relay]

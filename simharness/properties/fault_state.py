@@ -17,7 +17,7 @@ from simharness.model.mutations import (
     WorkerExit,
 )
 from simharness.model.scenario import Scenario
-from simharness.model.topology import Relayed, Topology
+from simharness.model.topology import RelayedRoute, Topology
 
 _DOWN = (PeerKill, WorkerExit, ProcessExit, ProcessSignal)
 
@@ -79,7 +79,7 @@ class FaultState:
     def through(self, relay: str, source: str) -> tuple[str, ...]:
         """Return the peers that `source` reaches through `relay`."""
         routes = ((peer, self._topology.route(source, peer)) for peer in self.peers if peer != source)
-        return tuple(peer for peer, route in routes if isinstance(route, Relayed) and route.relay == relay)
+        return tuple(peer for peer, route in routes if isinstance(route, RelayedRoute) and route.relay == relay)
 
     @property
     def is_cut(self) -> bool:

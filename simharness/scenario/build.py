@@ -37,7 +37,7 @@ from simharness.model.scenario import (
 from simharness.registry import assertion_class, assertion_table
 from simharness.scenario.default_assertions import default_assertions
 from simharness.scenario.error_text import shown, type_word, unknown
-from simharness.scenario.host_ids import Names, PeerIds
+from simharness.scenario.host_ids import DeclaredIds, PeerIds
 from simharness.scenario.merged_tables import SCALARS, Document
 from simharness.scenario.peer_groups import Groups, find_kind, validate_peer
 from simharness.scenario.routes import Routes, mesh_size
@@ -79,7 +79,7 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
     """
     _check_limits(document)
     head = _head(document)
-    names = Names(document)
+    names = DeclaredIds(document)
     peers, peer_kinds = _peers(document, kinds, names, head.tick_ns, reconfigure)
     relays = tuple(_relays(document))
     routes = _routes(document, names, head.link)
@@ -175,7 +175,7 @@ def _rows(document: Document, key: str) -> Iterator[tuple[int, dict[str, Any], C
 
 
 def _peers(
-    document: Document, kinds: KindRegistry, names: Names, tick_ns: int | None, reconfigure: Reconfigure | None
+    document: Document, kinds: KindRegistry, names: DeclaredIds, tick_ns: int | None, reconfigure: Reconfigure | None
 ) -> tuple[tuple[PeerDecl, ...], dict[str, Kind]]:
     """Return the valid peers, and the kind of every peer whose kind is known."""
     spec, peer_ids = spec_of(PeerDecl), PeerIds(names.peers)
@@ -240,7 +240,7 @@ def _relays(document: Document) -> Iterator[RelayDecl]:
             yield RelayDecl(**values)
 
 
-def _routes(document: Document, names: Names, default_link: LinkPolicy | None) -> Routes:
+def _routes(document: Document, names: DeclaredIds, default_link: LinkPolicy | None) -> Routes:
     routes = Routes(document, names, default_link)
     spec = spec_of(MeshDecl)
     for index, entry, complain in _rows(document, "meshes"):
@@ -278,7 +278,7 @@ def _type_of(
     return cls
 
 
-def _after(entry: dict[str, Any], names: Names, complain: Complain) -> tuple[After, bool]:
+def _after(entry: dict[str, Any], names: DeclaredIds, complain: Complain) -> tuple[After, bool]:
     """Read the event that a mutation waits for. Tell whether it is valid."""
     table, unknown_event = entry["after"], After(event="")
     if not isinstance(table, dict):
@@ -301,7 +301,7 @@ def _not_text(value: Any) -> str:
 
 
 def _mutations(
-    document: Document, names: Names, routes: Routes, kind_of: dict[str, Kind], duration_ns: int | None
+    document: Document, names: DeclaredIds, routes: Routes, kind_of: dict[str, Kind], duration_ns: int | None
 ) -> Iterator[Mutation | Triggered]:
     peers_by_kind = _by_tag(kind_of)
     for _, entry, complain in _rows(document, "mutations"):
@@ -401,7 +401,7 @@ def _snapshots(document: Document, duration_ns: int | None) -> Iterator[Snapshot
             yield SnapshotDecl(**values)
 
 
-def _assertions(document: Document, names: Names, duration_ns: int | None) -> Iterator[Assertion]:
+def _assertions(document: Document, names: DeclaredIds, duration_ns: int | None) -> Iterator[Assertion]:
     for _, entry, complain in _rows(document, "assertions"):
         cls = _type_of(entry, complain, "assertion", assertion_class, assertion_table)
         if cls is not None and cls.__struct_config__.tag is None:  # a reference to a user's code

@@ -24,7 +24,7 @@ class PeerIds(tuple[str, ...]):  # noqa: SLOT001  # a tuple cannot have slots
         return name in self._known
 
 
-class Names:
+class DeclaredIds:
     """Every declared id, including malformed ones. So a malformed id is reported once and not at each use."""
 
     def __init__(self, document: Document) -> None:

@@ -20,7 +20,7 @@ class _Tick(msgspec.Struct, frozen=True):
     period_ns: int = 0
 
 
-class _Document(msgspec.Struct):
+class _ResolvedFile(msgspec.Struct):
     """A resolved scenario file. Links, meshes and assertions are read in a second step."""
 
     default_link: LinkPolicy
@@ -45,7 +45,7 @@ def read_resolved(text: str) -> Scenario:
         ValueError: If the text is not TOML or not such a scenario; one line says why.
     """
     try:
-        document = msgspec.convert(tomllib.loads(text), _Document)
+        document = msgspec.convert(tomllib.loads(text), _ResolvedFile)
     except RecursionError:
         raise ValueError("nested too deeply") from None
     return Scenario(

@@ -10,7 +10,7 @@ from simharness.model.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
 from simharness.model.topology import Topology
 from simharness.scenario.error_text import shown
-from simharness.scenario.host_ids import Names
+from simharness.scenario.host_ids import DeclaredIds
 from simharness.scenario.merged_tables import Document
 from simharness.scenario.schema import Complain
 
@@ -28,7 +28,7 @@ def mesh_size(shape: object, members: int) -> int:
 class Routes:
     """Collects links and meshes one by one, then checks them together."""
 
-    def __init__(self, document: Document, names: Names, default_link: LinkPolicy | None) -> None:
+    def __init__(self, document: Document, names: DeclaredIds, default_link: LinkPolicy | None) -> None:
         self._document = document
         self._names = names
         self._default_link = default_link

@@ -8,7 +8,7 @@ from typing import Any
 import orjson
 
 from simharness.cli.main import COMMANDS, build_parser
-from simharness.cli.watch_command import Turn
+from simharness.cli.watch_command import WatchReport
 from simharness.properties.planted_bugs import BugRow
 from simharness.registry import names
 from tests.cli.support import BREAKS, HOLDS, SWIM, Terminal
@@ -164,4 +164,4 @@ def test_sweep(simharness: Terminal) -> None:
 def test_bugs_and_watch() -> None:
     """A planted bug and a turn of the watch loop, without a search and without watching."""
     assert [*BugRow.__struct_fields__] == [*documented("bugs")[0]]
-    assert [*Turn((), {}, [], "")._asdict()] == [*documented("watch")]
+    assert [*WatchReport((), {}, [], "")._asdict()] == [*documented("watch")]

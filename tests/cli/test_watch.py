@@ -12,7 +12,7 @@ import orjson
 import pytest
 
 from simharness.cli.main import main
-from simharness.cli.watch_command import changes, counted, of_property, of_run
+from simharness.cli.watch_command import changes, count_outcomes, verdicts_of_property, verdicts_of_run
 from tests.documents import ROOT
 
 RULE = "if claim < self.self_incarnation or"
@@ -29,9 +29,9 @@ def test_changes() -> None:
 
 def test_counted() -> None:
     """The worst first; an abort is an outcome of its own."""
-    assert counted({"a": "Pass", "b": "Fail", "c": "Pass"}) == "1 Fail, 2 Pass"
-    assert counted({"engine": "aborted: self-send"}) == "1 aborted: self-send"
-    assert counted({}) == "no verdict"
+    assert count_outcomes({"a": "Pass", "b": "Fail", "c": "Pass"}) == "1 Fail, 2 Pass"
+    assert count_outcomes({"engine": "aborted: self-send"}) == "1 aborted: self-send"
+    assert count_outcomes({}) == "no verdict"
 
 
 def test_verdicts_of_reports() -> None:
@@ -42,10 +42,10 @@ def test_verdicts_of_reports() -> None:
         "outcome": "Fail",
         "parameters": {"kind": "event_count", "peer": "b", "max": 3},
     }
-    assert of_run({"verdicts": [verdict]}) == {"a1 event_count(peer=b)": "Fail"}
-    assert of_run({"error": {"rule": "self-send"}, "bundle": None}) == {"engine": "aborted: self-send"}
+    assert verdicts_of_run({"verdicts": [verdict]}) == {"a1 event_count(peer=b)": "Fail"}
+    assert verdicts_of_run({"error": {"rule": "self-send"}, "bundle": None}) == {"engine": "aborted: self-send"}
     rows = [{"kind": "x", "outcome": outcome} for outcome in ("Pass", "Inconclusive", "Pass")]
-    assert of_property(rows) == {"x": "Inconclusive"}
+    assert verdicts_of_property(rows) == {"x": "Inconclusive"}
 
 
 @pytest.mark.parametrize("target", ["missing.toml", "missing.py::TestX", "."])

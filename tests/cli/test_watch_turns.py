@@ -51,8 +51,8 @@ def test_a_turn_says_that_it_runs_and_why_it_broke_off(simharness: Terminal) -> 
 def test_a_change_is_named_with_its_folder(simharness: Terminal) -> None:
     """Every package has an `__init__.py`: below the working directory the whole way is shown, elsewhere the folder."""
     here = simharness.directory
-    assert watch_command._shown(here / "systems" / "swim" / "__init__.py") == "systems/swim/__init__.py"
-    assert watch_command._shown(Path("/elsewhere/systems/swim/__init__.py")) == "swim/__init__.py"
+    assert watch_command._short_path(here / "systems" / "swim" / "__init__.py") == "systems/swim/__init__.py"
+    assert watch_command._short_path(Path("/elsewhere/systems/swim/__init__.py")) == "swim/__init__.py"
 
 
 @pytest.mark.usefixtures("one_turn")

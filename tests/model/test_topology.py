@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from simharness.model.links import LinkOverrides, LinkRef
 from simharness.model.scenario import LinkDecl, MeshDecl, MeshShape, Scenario
-from simharness.model.topology import Direct, Relayed, Topology
+from simharness.model.topology import DirectRoute, RelayedRoute, Topology
 from tests.network.build import link, relay, scenario
 
 SHAPES: list[MeshShape] = ["full", "ring", "star", "chain"]
@@ -69,7 +69,7 @@ def test_precedence_of_policies() -> None:
 def test_undeclared_pairs_have_no_route() -> None:
     """An ordered pair without an edge is cut for good, the reverse of an edge and a peer to itself included (§5.1)."""
     found = topology(link("a", "b"))
-    assert isinstance(found.route("a", "b"), Direct)
+    assert isinstance(found.route("a", "b"), DirectRoute)
     assert [found.route(*pair) for pair in ("ba", "aa", "bc", "aR", "xb")] == [None] * 5
 
 
@@ -77,7 +77,7 @@ def test_via_serves_only_the_pair_that_names_it() -> None:
     """Ruling R12: legs made by `via` do not join other pairs; each carries the full policy of the entry (R16)."""
     found = topology(link("a", "b", "R", latency_ns=7), link("c", "d", "R"))
     route = found.route("a", "b")
-    assert isinstance(route, Relayed)
+    assert isinstance(route, RelayedRoute)
     assert (route.relay, route.inbound.latency_ns, route.outbound.latency_ns) == ("R", 7, 7)
     assert [found.route(*pair) for pair in ("ad", "cb", "ba", "dc")] == [None] * 4
 
@@ -88,7 +88,7 @@ def test_explicit_legs_join_every_pair_they_connect() -> None:
     routes = {a + b for a in "abcde" for b in "abcde" if found.route(a, b) is not None}
     assert routes == {"ab", "ac", "bc"}
     route = found.route("a", "b")
-    assert isinstance(route, Relayed)
+    assert isinstance(route, RelayedRoute)
     assert (route.inbound.latency_ns, route.outbound.latency_ns) == (1, 2)
 
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from simharness.model.checks import CheckResult, Event, Trace, check
 from simharness.model.scenario import PeerDecl, Scenario
-from simharness.model.topology import Direct, Topology
+from simharness.model.topology import DirectRoute, Topology
 
 _Probe = tuple[str | None, str, int]
 """A probe: observer, target, sequence number."""
@@ -458,7 +458,9 @@ def _round_trips(scenario: Scenario) -> dict[tuple[str, str], int]:
 def _least_ns(topology: Topology, source: str, target: str) -> int:
     """Return the shortest possible delay of a route; 0 if there is none."""
     route = topology.route(source, target)
-    legs = [] if route is None else [route.policy] if isinstance(route, Direct) else [route.inbound, route.outbound]
+    legs = (
+        [] if route is None else [route.policy] if isinstance(route, DirectRoute) else [route.inbound, route.outbound]
+    )
     return sum(max(0, leg.latency_ns - _DEEPEST_SIGMAS * leg.jitter_stddev_ns) for leg in legs)
 
 

@@ -59,7 +59,7 @@ SYSTEM: Final = System(
     commands={
         "swim": Command(
             "simharness.systems.swim.commands.swim",
-            "SWIM: comparison with captured runs, production's archives and tables",
+            "SWIM: calibrate, export and render runs",
             "those of the command below it, 2 bad input",
         )
     },

@@ -8,7 +8,7 @@ from simharness.bundle.manifest import SCENARIO
 from simharness.model.errors import InputError
 from simharness.model.links import LinkPolicy
 from simharness.model.scenario import Scenario
-from simharness.model.topology import Direct, Topology
+from simharness.model.topology import DirectRoute, Topology
 from simharness.systems.training.checks.record_fields import Parts, cursor_digest, digest, mask
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, per_worker
 from simharness.systems.training.kind import resolve
@@ -98,5 +98,5 @@ def job_of(scenario: Scenario) -> TrainingFacts | None:
         workers=tuple(workers),
         config=config,
         ticks_ns={peer: ticks_ns[peer] for peer in (hub.id, *workers)},
-        links={worker: route.policy for worker, route in routes.items() if isinstance(route, Direct)},
+        links={worker: route.policy for worker, route in routes.items() if isinstance(route, DirectRoute)},
     )
