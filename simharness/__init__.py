@@ -10,15 +10,22 @@ if TYPE_CHECKING:
     from simharness.checks.bounds import RelayQueueDepthBounded as RelayQueueDepthBounded
     from simharness.checks.checker import Checker as Checker
     from simharness.checks.checker import EvidenceRef as EvidenceRef
+    from simharness.checks.checker import Handler as Handler
+    from simharness.checks.checker import Payload as Payload
     from simharness.checks.checker import SnapshotView as SnapshotView
     from simharness.checks.checker import Subscription as Subscription
+    from simharness.checks.checker import int_field as int_field
+    from simharness.checks.checker import mutation_of as mutation_of
+    from simharness.checks.checker import whole_stream as whole_stream
     from simharness.checks.counts import EventCount as EventCount
     from simharness.checks.counts import EventRate as EventRate
     from simharness.checks.histories.models import Model as Model
     from simharness.checks.named_check import with_parameters as with_parameters
     from simharness.checks.templates import Facts as Facts
     from simharness.checks.templates import Template as Template
+    from simharness.model import mutations as mutations
     from simharness.model.assertions import Assertion as Assertion
+    from simharness.model.assertions import Outcome as Outcome
     from simharness.model.assertions import SafetyAssertion as SafetyAssertion
     from simharness.model.assertions import Verdict as Verdict
     from simharness.model.checks import CheckResult as CheckResult
@@ -29,6 +36,8 @@ if TYPE_CHECKING:
     from simharness.model.disk import DiskFullError as DiskFullError
     from simharness.model.disk import append as append
     from simharness.model.disk import write_atomically as write_atomically
+    from simharness.model.errors import EngineAbort as EngineAbort
+    from simharness.model.errors import InputError as InputError
     from simharness.model.host import Action as Action
     from simharness.model.host import Codec as Codec
     from simharness.model.host import ConfigError as ConfigError
@@ -53,8 +62,21 @@ if TYPE_CHECKING:
     from simharness.model.host import Wire as Wire
     from simharness.model.host import WorkerExited as WorkerExited
     from simharness.model.idle_ticks import IdleTicks as IdleTicks
+    from simharness.model.links import LinkPolicy as LinkPolicy
+    from simharness.model.links import LinkRef as LinkRef
+    from simharness.model.links import Occupancy as Occupancy
+    from simharness.model.links import RelayDecl as RelayDecl
+    from simharness.model.rng import HostRng as HostRng
+    from simharness.model.rng import Stream as Stream
+    from simharness.model.scenario import LinkDecl as LinkDecl
+    from simharness.model.scenario import MeshDecl as MeshDecl
+    from simharness.model.scenario import MeshShape as MeshShape
     from simharness.model.scenario import PeerDecl as PeerDecl
     from simharness.model.scenario import Scenario as Scenario
+    from simharness.model.scenario import SnapshotDecl as SnapshotDecl
+    from simharness.model.topology import Topology as Topology
+    from simharness.model.units import NS_PER_MS as NS_PER_MS
+    from simharness.model.units import NS_PER_S as NS_PER_S
     from simharness.properties.conformance import HostKindConformance as HostKindConformance
     from simharness.properties.consistency import linearizable as linearizable
     from simharness.properties.consistency import sequentially_consistent as sequentially_consistent
@@ -89,15 +111,20 @@ if TYPE_CHECKING:
     from simharness.properties.machine import SimulationMachine as SimulationMachine
     from simharness.properties.planted_bugs import PlantedBug as PlantedBug
     from simharness.properties.seeded_examples import scenarios as scenarios
+    from simharness.properties.strategies import Number as Number
     from simharness.properties.strategies import chains as chains
+    from simharness.properties.strategies import declare_peers as declare_peers
     from simharness.properties.strategies import ints as ints
     from simharness.properties.strategies import links as links
     from simharness.properties.strategies import meshes as meshes
+    from simharness.properties.strategies import peer_ids as peer_ids
     from simharness.properties.strategies import relayed as relayed
     from simharness.properties.strategies import relays as relays
     from simharness.properties.strategies import rings as rings
+    from simharness.properties.strategies import seeds as seeds
     from simharness.properties.strategies import space as space
     from simharness.properties.strategies import stars as stars
+    from simharness.properties.strategies import value_of as value_of
     from simharness.run import Run as Run
     from simharness.run import load as load
     from simharness.run import simulate as simulate
@@ -119,13 +146,11 @@ else:  # hidden from type checkers, which accept every name of a module that has
 
     def __getattr__(name: str) -> object:
         """Import a public name."""
-        from importlib import import_module  # noqa: PLC0415  # it is no public name
-
         if name == "__all__":
             return __dir__()
         if name.startswith("_") or name not in _modules():
             raise AttributeError(f"module 'simharness' has no attribute {name!r}")
-        value = getattr(import_module(_modules()[name]), name)
+        value = getattr(__import__(_modules()[name], fromlist=[name]), name)  # `fromlist` loads a submodule too
         globals()[name] = value  # hosts use names such as `sim.Send` for each message
         return value
 

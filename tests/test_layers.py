@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 import pytest
 
+import simharness as sim
 from tests.lint.check import ROOT, package_files
 
 _TABLE: Final = tomllib.loads(Path(__file__).with_name("layers.toml").read_text("utf-8"))
@@ -66,7 +67,8 @@ def _allowed_in_system(first: str, target: list[str], *, system: str, modules: l
     if first != "simharness":
         return first in SYSTEMS["third_party_of_the_rest" if connects else "third_party_of_algorithms"]
     if target[:1] != ["systems"]:
-        return connects
+        is_public = not target or (len(target) == 1 and target[0] in sim.__all__)
+        return connects and (is_public or set(SYSTEMS["uses_public_api"]).isdisjoint(modules))
     return target[1:2] == [system] and (connects or connecting.isdisjoint(target[2:]))
 
 
@@ -126,8 +128,14 @@ def test_no_module_imports_itself_through_others() -> None:
         ("systems/swim/node.py", "from simharness.systems.raft import raft", False),
         ("systems/swim/node.py", "from simharness.model.units import PPM", False),
         ("systems/swim/node.py", "import hypothesis", False),
-        ("systems/swim/kind.py", "from simharness.systems.swim.config import resolve", True),
-        ("systems/swim/kind.py", "from simharness.engine.engine import Engine", True),
+        ("systems/swim/kind.py", "from simharness.systems.swim.config import Bug", True),
+        ("systems/swim/kind.py", "from simharness import Kind", True),
+        ("systems/swim/kind.py", "import simharness as sim", True),
+        ("systems/swim/kind.py", "from simharness import engine", False),
+        ("systems/swim/kind.py", "from simharness.model.host import Kind", False),
+        ("systems/swim/assertions/alive.py", "from simharness.checks.checker import Checker", False),
+        ("systems/swim/node.py", "from simharness import Send", False),
+        ("systems/swim/commands/swim.py", "from simharness.engine.engine import Engine", True),
         ("systems/swim/kind.py", "from simharness.systems.raft import raft", False),
         ("scenario/loader.py", "from simharness.checks import checker", False),
         ("run.py", "from simharness.engine.engine import Engine", True),

@@ -9,13 +9,12 @@ import pytest
 import simharness as sim
 from simharness.checks.templates import Facts, Template
 from simharness.model.assertions import Assertion
-from simharness.model.host import PeerFacts
 from simharness.model.links import LinkPolicy
 from simharness.model.mutations import WorkerExit
-from simharness.model.scenario import MeshDecl, PeerDecl, SnapshotDecl
+from simharness.model.scenario import MeshDecl, SnapshotDecl
 from simharness.model.units import NS_PER_MS
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.properties.strategies import Numbers, resolved_peer, use_kind
+from simharness.properties.strategies import Numbers
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
 from simharness.systems.swim.assertions import (
@@ -43,13 +42,6 @@ def dead_everywhere_ms(peers: int) -> int:
     return peers * max(_INTERVAL_MS, 2 * _TIMEOUT_MS) + 2 * _SUSPICION_MS
 
 
-def _peer(kind: str, peer_id: str, raw: Mapping[str, Any], ids: tuple[str, ...]) -> PeerDecl:
-    """Return a peer whose configuration the kind has resolved, under the session's SWIM options."""
-    initial_state = "alive" if kind == "swim" else "cold"
-    facts = PeerFacts(id=peer_id, initial_state=initial_state, tick_period_ns=_TICK_MS * NS_PER_MS, peer_ids=ids)
-    return resolved_peer(use_kind(kind), raw, facts)
-
-
 def _dying(numbers: Numbers) -> sim.Scenario:
     stages = tuple(f"stage-{place}" for place in range(numbers["peers"] - 1))
     ids = (_ORCHESTRATOR, *stages)
@@ -66,10 +58,9 @@ def _dying(numbers: Numbers) -> sim.Scenario:
         cache_invalidate_after_idle_ns=30_000 * NS_PER_MS,
         occupancy="wire",
     )
-    peers = [_peer("swim", _ORCHESTRATOR, _SWIM, ids)]
+    peers: dict[str, tuple[str, Mapping[str, Any]]] = {_ORCHESTRATOR: ("swim", _SWIM)}
     for stage in stages:
-        raw = {"name": f"pp-{stage}", "address": f"{stage}:7700", "node": _SWIM}
-        peers.append(_peer("stage", stage, raw, ids))
+        peers[stage] = "stage", {"name": f"pp-{stage}", "address": f"{stage}:7700", "node": _SWIM}
     victim = stages[numbers["victim"] % len(stages)]
     fault = WorkerExit(
         at_ns=exit_ms * NS_PER_MS, peer=victim, reason="worker process exited", status_code=numbers["code"]
@@ -80,7 +71,7 @@ def _dying(numbers: Numbers) -> sim.Scenario:
         duration_ns=end_ms * NS_PER_MS,
         default_tick_period_ns=_TICK_MS * NS_PER_MS,
         default_link=policy,
-        peers=tuple(peers),
+        peers=sim.declare_peers(peers, tick_ns=_TICK_MS * NS_PER_MS),
         meshes=(MeshDecl(),),
         mutations=(fault,),
         snapshots=tuple(SnapshotDecl(at_ns=at_ms * NS_PER_MS) for at_ms in range(1_000, end_ms + 1, 1_000)),

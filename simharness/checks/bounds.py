@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import ClassVar
 
-from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, integer, mutation_of
+from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, int_field, mutation_of
 from simharness.checks.templates import Facts, Template
 from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.scenario import Scenario
@@ -67,7 +67,7 @@ class _MessageSizeBoundedChecker(Checker):
         tag = str(event.get("message_kind"))
         if self._kind in (tag, tag.rpartition("::")[2]):
             self._sent = True
-            if integer(event, "size") > self._max:
+            if int_field(event, "size") > self._max:
                 self.violated(EvidenceRef(at_ns, "", key))
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
@@ -105,9 +105,9 @@ class _RelayQueueDepthBoundedChecker(Checker):
         """Add or take away one message."""
         self._reached = True
         if event.get("kind") == "RelayDequeue":
-            self._set(self._depth - integer(event, "byte_len"))
+            self._set(self._depth - int_field(event, "byte_len"))
             return
-        self._set(self._depth + integer(event, "byte_len"), EvidenceRef(at_ns, "", key))
+        self._set(self._depth + int_field(event, "byte_len"), EvidenceRef(at_ns, "", key))
         inside = self._start_ns <= at_ns and (self._end_ns is None or at_ns <= self._end_ns)
         if inside and self._depth > self._max:
             self.violated(EvidenceRef(at_ns, "", key))

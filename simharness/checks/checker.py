@@ -26,10 +26,6 @@ WHOLE_STREAM: Final = -1
 """The key of an `EvidenceRef` that cites the whole event stream, because an expected event is missing."""
 
 
-MISSING: Final = "Unknown"
-"""The state of a peer for which the observer has no entry."""
-
-
 class EvidenceRef(msgspec.Struct, frozen=True, order=True, gc=False):
     """A record as evidence. References sort by time, then events before snapshots, then by host and key.
 
@@ -45,6 +41,9 @@ class EvidenceRef(msgspec.Struct, frozen=True, order=True, gc=False):
 class SnapshotView:
     """The snapshot of a host. `body` is the whole JSON object. A host that has a view of other peers lists them under `peers`."""
 
+    UNKNOWN: Final = "Unknown"
+    """The state of a peer for which the host has no entry."""
+
     def __init__(self, body: dict[str, Any]) -> None:
         self.body = body
 
@@ -54,14 +53,14 @@ class SnapshotView:
         peers = self.body.get("peers")
         entries = peers if isinstance(peers, list) else []
         return {
-            entry["peer"]: str(entry.get("state", MISSING))
+            entry["peer"]: str(entry.get("state", self.UNKNOWN))
             for entry in entries
             if isinstance(entry, dict) and type(entry.get("peer")) is str
         }
 
     def state(self, peer: str) -> str:
         """Return the state of one peer."""
-        return self.states.get(peer, MISSING)
+        return self.states.get(peer, self.UNKNOWN)
 
 
 class CheckerError(InputError):
@@ -220,7 +219,7 @@ def mutation_of(event: Payload) -> Payload:
     return mutation if isinstance(mutation, dict) else {}
 
 
-def integer(event: Payload, field: str) -> int:
+def int_field(event: Payload, field: str) -> int:
     """Return an integer field of an event; 0 if a third-party host kind left it out."""
     value = event.get(field)
     return value if type(value) is int else 0

@@ -137,6 +137,13 @@ class Topology:
         pair = (source, target)
         return self._relay_legs.get(pair) or self._via_legs.get(pair) or self.direct(source, target)
 
+    def legs(self, source: str, target: str) -> tuple[LinkPolicy, ...]:
+        """Return the policies of the links on a route: one if it is direct, two through a relay, and none without a route."""
+        route = self.route(source, target)
+        if route is None:
+            return ()
+        return (route.policy,) if isinstance(route, DirectRoute) else (route.inbound, route.outbound)
+
     def route(self, source: str, target: str) -> Route | None:
         """Return the one route of an ordered host pair, or None. The loader refuses ambiguous routes."""
         policy = self.direct(source, target)

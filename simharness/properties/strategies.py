@@ -359,33 +359,36 @@ def _declared(
     counts: Mapping[Kind, int], ids: tuple[str, ...], raw: Mapping[str, Any], *, initial_state: str, tick_ns: int
 ) -> tuple[PeerDecl, ...]:
     """Return the peers of all kinds, one kind after the other."""
-    peers: list[PeerDecl] = []
-    for kind, count in counts.items():
-        declared = resolved_peers(kind, ids, raw, initial_state=initial_state, tick_ns=tick_ns)
-        peers += declared[len(peers) : len(peers) + count]
-    return tuple(peers)
+    kinds = [kind for kind, count in counts.items() for _ in range(count)]
+    peers = {peer: (kind, raw) for peer, kind in zip(ids, kinds, strict=True)}
+    return declare_peers(peers, tick_ns=tick_ns, initial_state=initial_state)
 
 
-def resolved_peers(
-    kind: Kind, ids: tuple[str, ...], raw: Mapping[str, Any], *, initial_state: str, tick_ns: int
+def declare_peers(
+    peers: Mapping[str, tuple[Kind | str, Mapping[str, Any]]], *, tick_ns: int, initial_state: str | None = None
 ) -> tuple[PeerDecl, ...]:
-    """Return the peers with their configuration checked and resolved by the kind (ruling B5).
+    """Return the `peers` of a `Scenario` that a strategy builds by hand. Each kind validates and resolves its configuration.
+
+    The bugs and options of the test session are applied too.
+
+    Args:
+        peers: The kind and the `kind_config` of each peer, by its id.
+        tick_ns: Their tick period.
+        initial_state: Their initial state; by default that of each kind.
 
     Raises:
-        ScenarioError: If the kind refuses a peer. The error lists every mistake of the first such peer.
+        ScenarioError: If a kind refuses a peer. The error lists every mistake of the first such peer.
+
+    Example:
+        >>> sim.declare_peers({"a": (SERVER, {"quorum": 2}), "x": (CLIENT, {})}, tick_ns=50 * sim.NS_PER_MS)
     """
-    facts = [PeerFacts(id=peer, initial_state=initial_state, tick_period_ns=tick_ns, peer_ids=ids) for peer in ids]
-    return tuple([resolved_peer(kind, raw, of) for of in facts])
-
-
-def resolved_peer(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> PeerDecl:
-    """Return a peer with its configuration checked and resolved by the kind, under the session's bugs and options.
-
-    Raises:
-        ScenarioError: If the kind refuses it. The error lists every mistake.
-    """
-    config, complaints = resolve_config(kind, with_session_options(kind.kind_tag, raw), facts)
-    if complaints:
-        place = facts.peer_ids.index(facts.id)
-        raise ScenarioError(Problem("(strategy)", f"peers[{place}].{item.field}", item.rule) for item in complaints)
-    return PeerDecl(id=facts.id, kind=kind.kind_tag, initial_state=facts.initial_state, kind_config=config)
+    ids, declared = tuple(peers), list[PeerDecl]()
+    for index, (peer, (kind_or_name, raw)) in enumerate(peers.items()):
+        kind = use_kind(kind_or_name)
+        state = initial_state or kind.initial_state
+        facts = PeerFacts(id=peer, initial_state=state, tick_period_ns=tick_ns, peer_ids=ids)
+        config, errors = resolve_config(kind, with_session_options(kind.kind_tag, raw), facts)
+        if errors:
+            raise ScenarioError(Problem("(strategy)", f"peers[{index}].{field}", rule) for field, rule in errors)
+        declared.append(PeerDecl(id=peer, kind=kind.kind_tag, initial_state=state, kind_config=config))
+    return tuple(declared)

@@ -5,18 +5,9 @@ from struct import Struct
 from typing import Final
 
 import msgspec
+import orjson
 
-from simharness.model import canonical_json
-from simharness.model.host import (
-    Action,
-    HostContext,
-    HostMessage,
-    Received,
-    RecordEvent,
-    Send,
-    SendFailed,
-    Wire,
-)
+from simharness import Action, HostContext, HostMessage, Received, RecordEvent, Send, SendFailed, Wire
 
 _TAGS: Final = {"echo::Ping": False, "echo::Pong": True}
 _HEADER: Final = Struct(">QB")
@@ -110,4 +101,4 @@ class EchoHost:
     def snapshot(self) -> bytes:
         """Return the counters."""
         counters = {"ticks": self._ticks, "pings": self._pings, "pongs": self._pongs, "failures": self._failures}
-        return canonical_json.compact(counters)
+        return orjson.dumps(counters)

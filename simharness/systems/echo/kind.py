@@ -5,13 +5,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from simharness.model.host import (
-    Host,
-    HostContext,
-    Kind,
-    PeerFacts,
-    Validated,
-)
+from simharness import Host, HostContext, Kind, PeerFacts, Validated
 from simharness.systems.echo.host import EchoCodec, EchoHost
 
 _MAX_PAYLOAD: Final = 1 << 20

@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
+import orjson
 
-from simharness.model import canonical_json
-from simharness.model.host import (
+from simharness import (
     Action,
     Host,
     HostContext,
@@ -63,7 +63,7 @@ class ParityHost:
         """Record the tick, then send to the peers in listed order."""
         self._ticks += 1
         record = RecordEvent({"kind": "tick_record", "tick": self._ticks, "now_ns": now_ns, "from": self.id})
-        message = canonical_json.compact({"kind": "ping", "tick": self._ticks})
+        message = orjson.dumps({"kind": "ping", "tick": self._ticks})
         return [record, *(Send(peer, message) for peer in self._peers)]
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
@@ -84,7 +84,7 @@ class ParityHost:
     def snapshot(self) -> bytes:
         """Return the counters in the published form."""
         counters = {"tick_count": self._ticks, "recv_count": self._received}
-        return canonical_json.compact({"members": {}, "self_incarnation": 0} | counters)
+        return orjson.dumps({"members": {}, "self_incarnation": 0} | counters)
 
 
 class ParityKind(Kind):

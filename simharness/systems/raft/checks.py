@@ -1,7 +1,6 @@
 """Checks of Raft: what its paper promises, judged from the events of a run."""
 
-from simharness.model.checks import CheckResult, Event, Trace, check, unique_per_key
-from simharness.model.units import NS_PER_MS
+from simharness import NS_PER_MS, CheckResult, Event, Trace, check, unique_per_key
 
 
 @check

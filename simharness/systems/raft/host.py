@@ -1,7 +1,8 @@
 """Connects a server or a client of the store to the simulator."""
 
-from simharness.model import canonical_json
-from simharness.model.host import Action, HostMessage, Received, RecordEvent, Send
+import orjson
+
+from simharness import Action, HostMessage, Received, RecordEvent, Send
 from simharness.systems.raft.client import Client
 from simharness.systems.raft.raft import Outgoing
 from simharness.systems.raft.store import Store
@@ -35,4 +36,4 @@ class RaftHost:
 
     def snapshot(self) -> bytes:
         """Return the state of the node."""
-        return canonical_json.compact(self._node.view())
+        return orjson.dumps(self._node.view())

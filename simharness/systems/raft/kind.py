@@ -5,9 +5,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from simharness.model.host import GroupConfigError, HostContext, Kind, Wire
-from simharness.model.scenario import PeerDecl
-from simharness.model.units import NS_PER_MS
+from simharness import NS_PER_MS, GroupConfigError, HostContext, Kind, PeerDecl, Wire
 from simharness.systems.raft.bugs import Bug, with_bugs
 from simharness.systems.raft.client import Client
 from simharness.systems.raft.host import RaftHost

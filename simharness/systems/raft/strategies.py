@@ -4,10 +4,7 @@ from collections.abc import Sequence
 
 from hypothesis import strategies as st
 
-from simharness.model.links import LinkPolicy
-from simharness.model.scenario import MeshDecl, Scenario
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import DEFAULT_DURATION_NS, ints, links, resolved_peers, seeds, use_kind
+from simharness import NS_PER_MS, NS_PER_S, LinkPolicy, MeshDecl, Scenario, declare_peers, ints, links, seeds
 
 SERVERS = ("a", "b", "c")
 CLIENTS = ("x", "y")
@@ -17,7 +14,6 @@ TICK_NS = 50 * NS_PER_MS
 @st.composite
 def clusters(draw: st.DrawFn, link: st.SearchStrategy[LinkPolicy], bugs: Sequence[str] = ()) -> Scenario:
     """Three servers and two clients."""
-    peers = SERVERS + CLIENTS
     config = {
         "bugs": list(bugs),
         "snapshot_every": draw(st.sampled_from((10, 3))),
@@ -25,17 +21,14 @@ def clusters(draw: st.DrawFn, link: st.SearchStrategy[LinkPolicy], bugs: Sequenc
         "timeout_ns": 300 * NS_PER_MS,
         "pause_ns": 100 * NS_PER_MS,
     }
-    declared = [
-        resolved_peers(use_kind(kind), peers, config, initial_state="ready", tick_ns=TICK_NS)
-        for kind in ("raft", "raft_client")
-    ]
+    peers = dict.fromkeys(SERVERS, ("raft", config)) | dict.fromkeys(CLIENTS, ("raft_client", config))
     return Scenario(
         name="base",
         seed=draw(seeds()),
-        duration_ns=DEFAULT_DURATION_NS,
+        duration_ns=20 * NS_PER_S,
         default_tick_period_ns=TICK_NS,
         default_link=draw(link),
-        peers=declared[0][: len(SERVERS)] + declared[1][len(SERVERS) :],
+        peers=declare_peers(peers, tick_ns=TICK_NS),
         meshes=(MeshDecl(),),
     )
 

@@ -2,9 +2,7 @@
 
 from typing import Final
 
-from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, integer
-from simharness.model.assertions import Outcome, SafetyAssertion
-from simharness.model.scenario import Scenario
+from simharness import Checker, EvidenceRef, Outcome, Payload, SafetyAssertion, Scenario, Subscription, int_field
 
 _NO_END: Final = "the run ends before its quiet phase is over"
 
@@ -85,6 +83,6 @@ class _SettlingChecker(_WorldChecker):
     def on_settled(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Compare the length of the quiet phase."""
         del host
-        steps = integer(event, "steps")
+        steps = int_field(event, "steps")
         self.note = f"{steps} quiet steps"
         self._end("Pass" if steps <= self._most else "Fail", EvidenceRef(at_ns, "", key))

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
+import orjson
 
-from simharness.model import canonical_json
-from simharness.model.errors import EngineAbort
-from simharness.model.host import (
+from simharness import (
     Action,
     ConfigError,
+    EngineAbort,
     Halt,
     Host,
     HostContext,
@@ -113,7 +113,7 @@ class SupervisorHost:
 
     def snapshot(self) -> bytes:
         """Return the fold of the record, the object table, the parked calls and the counters."""
-        return canonical_json.compact({} if self._world is None else self._world.snapshot())
+        return orjson.dumps({} if self._world is None else self._world.snapshot())
 
     def trace_hash(self) -> str:
         """Return the trace hash so far; empty before the first tick."""

@@ -7,9 +7,7 @@ include one extra tick, because an event can occur while a tick is running.
 from collections import Counter
 from typing import Final
 
-from simharness.model.checks import CheckResult, Event, Trace, check
-from simharness.model.scenario import PeerDecl, Scenario
-from simharness.model.topology import DirectRoute, Topology
+from simharness import CheckResult, Event, PeerDecl, Scenario, Topology, Trace, check
 
 _Probe = tuple[str | None, str, int]
 """A probe: observer, target, sequence number."""
@@ -457,10 +455,7 @@ def _round_trips(scenario: Scenario) -> dict[tuple[str, str], int]:
 
 def _least_ns(topology: Topology, source: str, target: str) -> int:
     """Return the shortest possible delay of a route; 0 if there is none."""
-    route = topology.route(source, target)
-    legs = (
-        [] if route is None else [route.policy] if isinstance(route, DirectRoute) else [route.inbound, route.outbound]
-    )
+    legs = topology.legs(source, target)
     return sum(max(0, leg.latency_ns - _DEEPEST_SIGMAS * leg.jitter_stddev_ns) for leg in legs)
 
 

@@ -5,10 +5,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from simharness.model.errors import EngineAbort
-from simharness.model.host import (
+from simharness import (
+    NS_PER_MS,
     Action,
+    EngineAbort,
     HostMessage,
+    IdleTicks,
+    PeerDecl,
     Received,
     RecordEvent,
     ScheduleTimer,
@@ -18,9 +21,6 @@ from simharness.model.host import (
     TimerFired,
     Wire,
 )
-from simharness.model.idle_ticks import IdleTicks
-from simharness.model.scenario import PeerDecl
-from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.bugs import node_class
 from simharness.systems.swim.config import config_from
 from simharness.systems.swim.diagnostics import (

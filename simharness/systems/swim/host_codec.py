@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from simharness.model.host import Wire
+from simharness import Wire
 from simharness.systems.swim import wire as swim_wire
 from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.members import STATE_NAMES

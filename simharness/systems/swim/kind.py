@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
 
-from simharness.model.host import HostContext, Kind, PeerFacts, Validated
+from simharness import HostContext, Kind, PeerFacts, Validated
 from simharness.systems.swim.config import (
     MAX_INCARNATION,
     MAX_TEXT_BYTES,
@@ -19,7 +19,7 @@ from simharness.systems.swim.config import (
 )
 
 if TYPE_CHECKING:
-    from simharness.model.host import Codec, Host
+    from simharness import Codec, Host
 
 EVENT_KINDS: Final = (
     *("Error", "GossipReceived", "MessageReceived", "MessageSent", "SwimIncarnationBumped", "SwimProbeAcked"),

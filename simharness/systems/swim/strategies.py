@@ -6,12 +6,25 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.model.host import PeerFacts
-from simharness.model.links import LinkPolicy, LinkRef, Occupancy, RelayDecl
-from simharness.model.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
-from simharness.model.scenario import LinkDecl, MeshDecl, MeshShape, Scenario, SnapshotDecl
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import Number, Numbers, links, meshes, peer_ids, resolved_peer, use_kind, value_of
+from simharness import (
+    NS_PER_MS,
+    LinkDecl,
+    LinkPolicy,
+    LinkRef,
+    MeshDecl,
+    MeshShape,
+    Number,
+    Occupancy,
+    RelayDecl,
+    Scenario,
+    SnapshotDecl,
+    declare_peers,
+    links,
+    meshes,
+    mutations,
+    peer_ids,
+    value_of,
+)
 
 
 @st.composite
@@ -82,7 +95,7 @@ def swim_meshes(
 
 
 def swim_cluster(
-    numbers: Numbers,
+    numbers: Mapping[str, int],
     *,
     duration_ms: int,
     cold_dial_ms: int = 0,
@@ -94,7 +107,7 @@ def swim_cluster(
     config: Mapping[str, Any] | None = None,
     own: Callable[[str], Mapping[str, Any]] | None = None,
     joining: bool = False,
-    script: tuple[Mutation, ...] = (),
+    script: tuple[mutations.Mutation, ...] = (),
     snapshots_ms: tuple[int, ...] = (),
 ) -> Scenario:
     """Return a full mesh of SWIM peers that all know each other, under the session's SWIM options.
@@ -114,16 +127,13 @@ def swim_cluster(
         script: Mutations, in order of time.
         snapshots_ms: When snapshots are taken.
     """
-    kind, ids = use_kind("swim"), peer_ids(numbers["peers"])
+    ids = peer_ids(numbers["peers"])
     timings = {
         "probe_interval_ns": interval_ms * NS_PER_MS,
         "probe_timeout_ns": timeout_ms * NS_PER_MS,
         "suspicion_timeout_ns": suspicion_ms * NS_PER_MS,
     }
-    facts = PeerFacts(
-        id="", initial_state="joining" if joining else "alive", tick_period_ns=tick_ms * NS_PER_MS, peer_ids=ids
-    )
-    raws = {peer: {**timings, **(config or {}), **(own(peer) if own is not None else {})} for peer in ids}
+    peers = {peer: ("swim", {**timings, **(config or {}), **(own(peer) if own is not None else {})}) for peer in ids}
     return Scenario(
         name="swim_cluster",
         seed=0,
@@ -140,7 +150,7 @@ def swim_cluster(
             cache_invalidate_after_idle_ns=10_000 * NS_PER_MS,
             occupancy=occupancy,
         ),
-        peers=tuple(resolved_peer(kind, raw, msgspec.structs.replace(facts, id=peer)) for peer, raw in raws.items()),
+        peers=declare_peers(peers, tick_ns=tick_ms * NS_PER_MS, initial_state="joining" if joining else "alive"),
         meshes=(MeshDecl(),),
         mutations=script,
         snapshots=tuple(SnapshotDecl(at_ns=at_ms * NS_PER_MS) for at_ms in snapshots_ms),
@@ -171,18 +181,18 @@ FAULT_KINDS: Final = ("outage", "inbound", "outbound", "pause", "restart")
 
 def short_fault(
     kind: str, at_ms: int, length_ms: int, victims: tuple[str, ...], others: tuple[str, ...]
-) -> list[Mutation]:
+) -> list[mutations.Mutation]:
     """Return one fault of some peers: a pause, a restart, or an outage of their links in one direction or both."""
     at_ns, duration_ns = at_ms * NS_PER_MS, length_ms * NS_PER_MS
     if kind == "pause":
-        return [PeerPause(at_ns=at_ns, peer=peer, duration_ns=duration_ns) for peer in victims]
+        return [mutations.PeerPause(at_ns=at_ns, peer=peer, duration_ns=duration_ns) for peer in victims]
     if kind == "restart":
-        kills: list[Mutation] = [PeerKill(at_ns=at_ns, peer=peer) for peer in victims]
-        return kills + [PeerResurrect(at_ns=at_ns + duration_ns, peer=peer) for peer in victims]
+        kills: list[mutations.Mutation] = [mutations.PeerKill(at_ns=at_ns, peer=peer) for peer in victims]
+        return kills + [mutations.PeerResurrect(at_ns=at_ns + duration_ns, peer=peer) for peer in victims]
     pairs = [(victim, other) for victim in victims for other in others]
     links = [LinkRef(source=victim, target=other) for victim, other in pairs if kind != "inbound"]
     links += [LinkRef(source=other, target=victim) for victim, other in pairs if kind != "outbound"]
-    return [LossBurst(at_ns=at_ns, links=tuple(links), prob_ppm=1_000_000, duration_ns=duration_ns)]
+    return [mutations.LossBurst(at_ns=at_ns, links=tuple(links), prob_ppm=1_000_000, duration_ns=duration_ns)]
 
 
 def dead_everywhere_ms(peers: int, interval_ms: int = 500, timeout_ms: int = 600, suspicion_ms: int = 2_000) -> int:

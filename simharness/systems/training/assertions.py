@@ -7,9 +7,7 @@ Those modules are too slow to load for `simharness check`.
 
 from typing import Final
 
-from simharness.checks.checker import Checker
-from simharness.model.assertions import Assertion, SafetyAssertion
-from simharness.model.scenario import Scenario
+from simharness import Assertion, Checker, SafetyAssertion, Scenario
 
 
 class TrainUpdateMatchesReference(SafetyAssertion, frozen=True, kw_only=True, tag="train_update_matches_reference"):

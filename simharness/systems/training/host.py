@@ -7,22 +7,23 @@ from typing import TYPE_CHECKING, Any, Final
 
 import orjson
 
-from simharness.model.errors import EngineAbort
-from simharness.model.host import (
+from simharness import (
     Action,
+    EngineAbort,
     Halt,
     HostContext,
     HostMessage,
+    HostRng,
     Received,
     RecordEvent,
     ScheduleTimer,
     Send,
     SlowedDown,
+    Stream,
     TerminationRequested,
     TimerFired,
     Wire,
 )
-from simharness.model.rng import HostRng, Stream
 from simharness.systems.training import events, wire
 from simharness.systems.training.bugs.selection import JobWithBugs, with_bugs
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, TrainConfig, config_from

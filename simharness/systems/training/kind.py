@@ -4,14 +4,12 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.model.host import GroupConfigError, HostContext, Kind, PeerFacts, Validated
-from simharness.model.scenario import PeerDecl
-from simharness.scenario.kind_config import resolve_config
+from simharness import GroupConfigError, HostContext, Kind, PeerDecl, PeerFacts, Validated, resolve_config
 from simharness.systems.training.config import HUB_KIND, MAX_WORKERS, WORKER_KIND
 from simharness.systems.training.kind_config import TrainingTable, bug_mistakes, group_rules, mistakes_in, with_defaults
 
 if TYPE_CHECKING:
-    from simharness.model.host import Codec, Host
+    from simharness import Codec, Host
 
 STATE: Final = "alive"
 NO_NUMPY: Final = (

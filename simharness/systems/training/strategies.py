@@ -6,15 +6,19 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.model.assertions import Assertion
-from simharness.model.errors import Problem, ScenarioError
-from simharness.model.host import PeerFacts
-from simharness.model.links import LinkPolicy
-from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.model.units import NS_PER_MS
-from simharness.properties.session_options import with_session_options
-from simharness.properties.strategies import DEFAULT_DURATION_NS, Number, ints, seeds, use_kind, value_of
-from simharness.scenario.kind_config import resolve_config
+from simharness import (
+    NS_PER_MS,
+    NS_PER_S,
+    Assertion,
+    LinkPolicy,
+    MeshDecl,
+    Number,
+    Scenario,
+    declare_peers,
+    ints,
+    seeds,
+    value_of,
+)
 from simharness.systems.training.assertions import (
     TRAINING_INVARIANTS,
 )
@@ -29,7 +33,7 @@ SIX_INVARIANTS: Final[tuple[Assertion, ...]] = tuple(invariant() for invariant i
 
 def workers_named(count: int) -> tuple[str, ...]:
     """Return the ids of `count` workers, in the order of their indices."""
-    return tuple([f"w{place:0{len(str(count - 1))}}" for place in range(count)])
+    return tuple([f"w{index:0{len(str(count - 1))}}" for index in range(count)])
 
 
 def training_job(
@@ -38,7 +42,7 @@ def training_job(
     workers: int,
     seed: int = 0,
     link: LinkPolicy = LINK,
-    duration_ns: int = DEFAULT_DURATION_NS,
+    duration_ns: int = 20 * NS_PER_S,
 ) -> Scenario:
     """Return a job of one hub and some workers, all linked to all, without faults and assertions.
 
@@ -52,21 +56,14 @@ def training_job(
     Raises:
         ScenarioError: If the kind refuses the table.
     """
-    ids = (HUB, *workers_named(workers))
-    facts = PeerFacts(id=HUB, initial_state="alive", tick_period_ns=TICK_NS, peer_ids=ids)
-    config, complaints = resolve_config(use_kind(HUB_KIND), with_session_options(HUB_KIND, table), facts)
-    if complaints:
-        raise ScenarioError(Problem("(strategy)", item.field, item.rule) for item in complaints)
-    kinds = {peer: HUB_KIND if peer == HUB else WORKER_KIND for peer in ids}
+    peers = {HUB: (HUB_KIND, table)} | dict.fromkeys(workers_named(workers), (WORKER_KIND, table))
     return Scenario(
         name="training",
         seed=seed,
         duration_ns=duration_ns,
         default_tick_period_ns=TICK_NS,
         default_link=link,
-        peers=tuple(
-            [PeerDecl(id=peer, kind=kinds[peer], initial_state="alive", kind_config=dict(config)) for peer in ids]
-        ),
+        peers=declare_peers(peers, tick_ns=TICK_NS),
         meshes=(MeshDecl(),),
     )
 

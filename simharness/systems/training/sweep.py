@@ -135,7 +135,7 @@ def _counted(played: Run, evaluation: Evaluation, discriminating: int) -> Counte
     assert facts is not None, "a training job"
     counts = covered(facts, played.ordered.events)
     counts["discriminating step"] = discriminating
-    counts["orphan"] = orphans_in(evaluation)
+    counts["orphan"] = orphans_in(evaluation.checkers)
     return +counts
 
 

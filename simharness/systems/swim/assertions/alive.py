@@ -7,10 +7,18 @@ view. A rebuilt peer has none until its first snapshot. If a view is missing and
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from simharness.checks.checker import Checker, EvidenceRef, Payload, SnapshotView, Subscription
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion, SafetyAssertion
-from simharness.model.scenario import Scenario
+from simharness import (
+    Assertion,
+    Checker,
+    EvidenceRef,
+    Facts,
+    Payload,
+    SafetyAssertion,
+    Scenario,
+    SnapshotView,
+    Subscription,
+    Template,
+)
 from simharness.systems.swim.assertions.members import ALIVE, Cluster, single_peer
 from simharness.systems.swim.assertions.membership_view import Views
 

@@ -7,13 +7,21 @@ counts from its first snapshot after the rebuild. Dead and halted peers do not c
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from simharness.checks.checker import MISSING, Checker, EvidenceRef, Payload, SnapshotView, Subscription
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion, SafetyAssertion
-from simharness.model.mutations import PeerKill, PeerResurrect
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_MS
-from simharness.systems.swim.assertions.members import ALIVE, DEAD, Cluster, single_peer
+from simharness import (
+    NS_PER_MS,
+    Assertion,
+    Checker,
+    EvidenceRef,
+    Facts,
+    Payload,
+    SafetyAssertion,
+    Scenario,
+    SnapshotView,
+    Subscription,
+    Template,
+    mutations,
+)
+from simharness.systems.swim.assertions.members import ALIVE, DEAD, UNKNOWN, Cluster, single_peer
 from simharness.systems.swim.assertions.peer_liveness import Lives
 
 
@@ -59,8 +67,8 @@ class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="pe
         """One for each peer that was killed once and never restarted, starting at its kill."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
-            kills = [mutation for mutation in facts.mutations if isinstance(mutation, PeerKill)]
-            back = [mutation.peer for mutation in facts.mutations if isinstance(mutation, PeerResurrect)]
+            kills = [mutation for mutation in facts.mutations if isinstance(mutation, mutations.PeerKill)]
+            back = [mutation.peer for mutation in facts.mutations if isinstance(mutation, mutations.PeerResurrect)]
             for kill in kills:
                 if kill.peer not in back:
                     within_ns = within_ms * NS_PER_MS
@@ -155,7 +163,7 @@ class _ConvergenceAfterChecker(_Instants):
         """Return the first observer's snapshot and the first one that differs from it."""
         (first, shown), *rest = views
         for view, mark in rest:
-            if any(view.get(subject, MISSING) != first.get(subject, MISSING) for subject in self._subjects):
+            if any(view.get(subject, UNKNOWN) != first.get(subject, UNKNOWN) for subject in self._subjects):
                 return shown, mark
         return ()
 
@@ -175,4 +183,4 @@ class _PeerDetectedDeadWithinChecker(_Instants):
 
     def against(self, views: list[tuple[dict[str, str], EvidenceRef]]) -> tuple[EvidenceRef, ...]:
         """Return the first snapshot that does not show the peer Dead."""
-        return next(((mark,) for view, mark in views if view.get(self._peer, MISSING) != DEAD), ())
+        return next(((mark,) for view, mark in views if view.get(self._peer, UNKNOWN) != DEAD), ())

@@ -2,10 +2,19 @@
 
 from collections.abc import Iterator
 
-from simharness.checks.checker import Checker, EvidenceRef, Payload, SnapshotView, Subscription, integer
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion, SafetyAssertion
-from simharness.model.scenario import Scenario
+from simharness import (
+    Assertion,
+    Checker,
+    EvidenceRef,
+    Facts,
+    Payload,
+    SafetyAssertion,
+    Scenario,
+    SnapshotView,
+    Subscription,
+    Template,
+    int_field,
+)
 from simharness.systems.swim.assertions.members import Cluster
 
 
@@ -71,12 +80,12 @@ class _SelfIncarnationBoundedChecker(Checker):
 
     def on_bump(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
         """Compare a bump with the bound."""
-        if max(integer(event, "from"), integer(event, "to")) > self._max:
+        if max(int_field(event, "from"), int_field(event, "to")) > self._max:
             self.violated(EvidenceRef(at_ns, "", key))
 
     def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
         """Compare a snapshot with the bound."""
-        if integer(shown.body, "self_incarnation") > self._max:
+        if int_field(shown.body, "self_incarnation") > self._max:
             self.violated(EvidenceRef(at_ns, host, key))
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:

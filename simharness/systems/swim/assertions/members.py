@@ -8,8 +8,9 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.model.scenario import Scenario
+from simharness import Scenario, SnapshotView
 
+UNKNOWN: Final = SnapshotView.UNKNOWN
 ALIVE: Final = "Alive"
 SUSPECT: Final = "Suspect"
 DEAD: Final = "Dead"

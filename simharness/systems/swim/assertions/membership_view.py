@@ -7,8 +7,8 @@ newer.
 
 from typing import NamedTuple
 
-from simharness.checks.checker import MISSING, EvidenceRef, Payload, SnapshotView
-from simharness.systems.swim.assertions.members import Cluster
+from simharness import EvidenceRef, Payload, SnapshotView
+from simharness.systems.swim.assertions.members import UNKNOWN, Cluster
 from simharness.systems.swim.assertions.peer_liveness import Change, Lives
 
 
@@ -42,7 +42,7 @@ class Views:
             return None
         held = self._held.get(observer, {}).get(subject)
         if held is None and observer in self._snapshots:
-            return Held(MISSING, self._snapshots[observer])
+            return Held(UNKNOWN, self._snapshots[observer])
         return held
 
     def on_life(self, host: str | None, event: Payload) -> tuple[str, Change] | None:

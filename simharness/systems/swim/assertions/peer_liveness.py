@@ -2,7 +2,7 @@
 
 from typing import Literal
 
-from simharness.checks.checker import Handler, Payload, Subscription, mutation_of
+from simharness import Handler, Payload, Subscription, mutation_of
 from simharness.systems.swim.assertions.members import Cluster
 
 Change = Literal["killed", "halted", "resumed", "rebuilt"]

@@ -12,10 +12,17 @@ A rebuilt observer starts without memory, so its earlier records do not count. A
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion, SafetyAssertion
-from simharness.model.scenario import Scenario
+from simharness import (
+    Assertion,
+    Checker,
+    EvidenceRef,
+    Facts,
+    Payload,
+    SafetyAssertion,
+    Scenario,
+    Subscription,
+    Template,
+)
 from simharness.systems.swim.assertions.members import ALIVE, DEAD, SUSPECT, Cluster
 from simharness.systems.swim.assertions.peer_liveness import Lives
 

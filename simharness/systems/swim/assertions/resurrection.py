@@ -2,11 +2,18 @@
 
 from collections.abc import Iterator
 
-from simharness.checks.checker import Checker, Payload, SnapshotView, Subscription
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion, SafetyAssertion
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_MS
+from simharness import (
+    NS_PER_MS,
+    Assertion,
+    Checker,
+    Facts,
+    Payload,
+    SafetyAssertion,
+    Scenario,
+    SnapshotView,
+    Subscription,
+    Template,
+)
 from simharness.systems.swim.assertions.members import ALIVE, DEAD, Cluster
 from simharness.systems.swim.assertions.membership_view import Views
 

@@ -2,11 +2,20 @@
 
 from collections.abc import Iterator
 
-from simharness.checks.checker import Checker, EvidenceRef, Payload, SnapshotView, Subscription, mutation_of
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion, SafetyAssertion
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_MS
+from simharness import (
+    NS_PER_MS,
+    Assertion,
+    Checker,
+    EvidenceRef,
+    Facts,
+    Payload,
+    SafetyAssertion,
+    Scenario,
+    SnapshotView,
+    Subscription,
+    Template,
+    mutation_of,
+)
 
 
 class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="worker_alive_throughout"):

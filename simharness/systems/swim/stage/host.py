@@ -4,10 +4,12 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
 
-from simharness.model import canonical_json
-from simharness.model.errors import EngineAbort
-from simharness.model.host import (
+import orjson
+
+from simharness import (
+    NS_PER_MS,
     Action,
+    EngineAbort,
     Halt,
     HostContext,
     HostMessage,
@@ -18,7 +20,6 @@ from simharness.model.host import (
     TimerFired,
     WorkerExited,
 )
-from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.host import FIRST_TICKET, SwimHost
 
 READY: Final = 1
@@ -91,9 +92,9 @@ class StageHost:
         state: dict[str, Any] = {"state": self._state.value}
         if self._state is State.HALTED:
             state["last_exit_reason"] = self._exit_reason
-        node = {} if self._swim is None else canonical_json.parse(self._swim.snapshot())
+        node = {} if self._swim is None else orjson.loads(self._swim.snapshot())
         names = node.get("name_registry", {}) | self._names
-        return canonical_json.compact(state | node | {"name_registry": dict(sorted(names.items()))})
+        return orjson.dumps(state | node | {"name_registry": dict(sorted(names.items()))})
 
     def _start(self, now_ns: int) -> Sequence[Action]:
         """Register the name, start the worker and the node, and handle the messages that have waited."""

@@ -6,14 +6,13 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 
-from simharness.model.host import HostContext, Kind, PeerFacts, Validated
-from simharness.model.mutations import AIMED_KINDS
+from simharness import HostContext, Kind, PeerFacts, Validated, mutations
 from simharness.systems.swim.config import MAX_TEXT_BYTES
 from simharness.systems.swim.kind import EVENT_KINDS, SwimTable, fits, resolve_node
 from simharness.systems.swim.kind import KIND as SWIM
 
 if TYPE_CHECKING:
-    from simharness.model.host import Codec, Host
+    from simharness import Codec, Host
 
 _Delay = Annotated[int, msgspec.Meta(ge=0)]
 
@@ -53,7 +52,7 @@ class StageKind(Kind):
     initial_state = "cold"
     initial_states = ("cold",)
     uses_wall_clock = True
-    accepts = AIMED_KINDS
+    accepts = mutations.AIMED_KINDS
     event_kinds = (
         *("SubprocessExited", "SubprocessSpawned", "register_name", "stage_lifecycle", "worker_exited", "worker_ready"),
         *EVENT_KINDS,

@@ -9,8 +9,7 @@ from typing import Final
 
 import msgspec
 
-from simharness.checks.checker import Checker, EvidenceRef, Handler, Payload, Subscription
-from simharness.model.scenario import Scenario
+from simharness import Checker, EvidenceRef, Handler, Payload, Scenario, Subscription
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Place, place
 

@@ -2,7 +2,7 @@
 
 from typing import Any, Final, NamedTuple
 
-from simharness.checks.checker import Payload, integer
+from simharness import Payload, int_field
 from simharness.systems.training.checks.job_facts import TrainingFacts
 
 STEADY_TICKS: Final = 4
@@ -60,7 +60,7 @@ class Reach:
             case "clock_offset" if peer == self._hub:
                 self._begin(peer, at_ns)
             case "peer_pause" | "loss_burst" | "latency_spike" | "relay_buffer":
-                self._disturb(at_ns + integer(mutation, "duration_ns"), mutation)
+                self._disturb(at_ns + int_field(mutation, "duration_ns"), mutation)
         return None
 
     def _disturb(self, until_ns: int, mutation: Payload) -> None:
@@ -68,11 +68,13 @@ class Reach:
         match mutation.get("kind"):
             case "peer_pause":
                 self._begin(str(mutation.get("peer")), until_ns)
-            case "loss_burst" if integer(mutation, "prob_ppm"):
+            case "loss_burst" if int_field(mutation, "prob_ppm"):
                 for worker in self._towards_hub(mutation):
                     self._begin(worker, until_ns)
             case "latency_spike" | "relay_buffer":
-                effect = _Delayed(until_ns, max(_FULL, integer(mutation, "factor_x100")), integer(mutation, "floor_ns"))
+                effect = _Delayed(
+                    until_ns, max(_FULL, int_field(mutation, "factor_x100")), int_field(mutation, "floor_ns")
+                )
                 for worker in self._towards_hub(mutation):
                     self._delayed.setdefault(worker, []).append(effect)
 

@@ -4,11 +4,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.bundle.manifest import SCENARIO
-from simharness.model.errors import InputError
-from simharness.model.links import LinkPolicy
-from simharness.model.scenario import Scenario
-from simharness.model.topology import DirectRoute, Topology
+from simharness import InputError, LinkPolicy, Scenario, Topology
 from simharness.systems.training.checks.record_fields import Parts, cursor_digest, digest, mask
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, per_worker
 from simharness.systems.training.kind import resolve
@@ -89,14 +85,14 @@ def job_of(scenario: Scenario) -> TrainingFacts | None:
     config, broken = resolve(hub.kind_config, tick_period_ns=ticks_ns[hub.id], workers=len(workers))
     for field, rule in broken:
         if field.removeprefix("kind_config.").partition("[")[0] in hub.kind_config:
-            raise InputError(file=SCENARIO, field=f"{hub.id}: {field}", rule=rule)
+            raise InputError(file="scenario.toml", field=f"{hub.id}: {field}", rule=rule)
     topology = Topology(scenario)
-    routes = {worker: topology.route(worker, hub.id) for worker in workers}
+    routes = {worker: topology.legs(worker, hub.id) for worker in workers}
     return TrainingFacts(
         seed=scenario.seed,
         hub=hub.id,
         workers=tuple(workers),
         config=config,
         ticks_ns={peer: ticks_ns[peer] for peer in (hub.id, *workers)},
-        links={worker: route.policy for worker, route in routes.items() if isinstance(route, DirectRoute)},
+        links={worker: legs[0] for worker, legs in routes.items() if len(legs) == 1},
     )

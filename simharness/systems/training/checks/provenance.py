@@ -7,7 +7,7 @@ a host's own report.
 import struct
 from typing import Final
 
-from simharness.checks.checker import EvidenceRef, Subscription, integer
+from simharness import EvidenceRef, Subscription, int_field
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
@@ -57,14 +57,14 @@ class TrainProvenanceChecker(TrainingChecker):
         )
 
     def _on_view(self, entry: Entry) -> None:
-        self._view = entry.generation, integer(entry.event, "view")
+        self._view = entry.generation, int_field(entry.event, "view")
         self._members = members(entry.event)
 
     def _on_gradient(self, entry: Entry) -> None:
         """Record a gradient, and report a sequence number that is used twice."""
         former = self._gradients.add(entry.host, entry.event, entry.mark)
         if former is not None:
-            name = entry.host, integer(entry.event, "incarnation"), integer(entry.event, "seq")
+            name = entry.host, int_field(entry.event, "incarnation"), int_field(entry.event, "seq")
             self._ambiguous[name] = former.mark
 
     def _on_apply(self, entry: Entry) -> None:
@@ -76,7 +76,7 @@ class TrainProvenanceChecker(TrainingChecker):
     def _hold(self, entry: Entry, field: str) -> None:
         made = parts(entry.event, field)
         if made is not None:
-            self._held[entry.host, integer(entry.event, "incarnation")] = (*entry.at, made.whole)
+            self._held[entry.host, int_field(entry.event, "incarnation")] = (*entry.at, made.whole)
 
     def _on_delivered(self, entry: Entry) -> None:
         if entry.host != self._facts.hub:
@@ -91,7 +91,7 @@ class TrainProvenanceChecker(TrainingChecker):
 
     def _on_commit(self, entry: Entry) -> None:
         self._commits += 1
-        generation, step, view = entry.generation, entry.step, integer(entry.event, "view")
+        generation, step, view = entry.generation, entry.step, int_field(entry.event, "view")
         if (generation, view) != self._view:
             note = f"step {step} is committed in view {view} of generation {generation}, not in the newest"
             self.broken(note, entry.mark)

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.checks.checker import EvidenceRef, Payload, integer
+from simharness import EvidenceRef, Payload, int_field
 
 DIGEST_BYTES: Final = 16
 _U32: Final = 2**32 - 1
@@ -172,8 +172,8 @@ class Gradients:
         """Add a `TrainGradient`. Return the gradient of the same name that it replaces, if there is one."""
         ids = tuple([item if type(item) is int else -1 for item in _list(event.get("ids"))])
         generation, step = place(event)
-        made = Gradient(generation, integer(event, "view"), step, word(event, "base"), ids, mark)
-        name = worker or "", integer(event, "incarnation"), integer(event, "seq")
+        made = Gradient(generation, int_field(event, "view"), step, word(event, "base"), ids, mark)
+        name = worker or "", int_field(event, "incarnation"), int_field(event, "seq")
         former = self._found.get(name)
         self._found[name] = made
         return former

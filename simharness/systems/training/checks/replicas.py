@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from simharness.checks.checker import EvidenceRef, integer
+from simharness import EvidenceRef, int_field
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
@@ -46,7 +46,7 @@ class TrainReplicasIdenticalChecker(TrainingChecker):
     def _on_commit(self, entry: Entry) -> None:
         self._commits += 1
         self._lineage.commit(entry.at)
-        self._epochs[entry.at] = integer(entry.event, "epoch")
+        self._epochs[entry.at] = int_field(entry.event, "epoch")
 
     def _on_apply(self, entry: Entry) -> None:
         """Compare a state that was computed, its vectors included."""

@@ -1,9 +1,9 @@
 """The two invariants about samples: each is used once in an epoch, and weighs as much as any other (training design, 13)."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from simharness.checks.checker import EvidenceRef, Payload, integer
-from simharness.checks.evaluation import Evaluation
+from simharness import Checker, EvidenceRef, Payload, int_field
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
@@ -30,14 +30,14 @@ class SamplesChecker(TrainingChecker):
         self._shards = facts.shards
 
     def _on_view(self, entry: Entry) -> None:
-        self._views[entry.generation, integer(entry.event, "view")] = members(entry.event)
+        self._views[entry.generation, int_field(entry.event, "view")] = members(entry.event)
 
     def _on_gradient(self, entry: Entry) -> None:
         self._gradients.add(entry.host, entry.event, entry.mark)
 
     def _members(self, event: Payload) -> dict[str, int]:
         """Return the members of a commit's view."""
-        return self._views.get((integer(event, "generation"), integer(event, "view")), {})
+        return self._views.get((int_field(event, "generation"), int_field(event, "view")), {})
 
 
 class _Step(NamedTuple):
@@ -78,7 +78,7 @@ class TrainSampleAccountingChecker(SamplesChecker):
 
     def _on_commit(self, entry: Entry) -> None:
         self._commits += 1
-        step, epoch = entry.step, integer(entry.event, "epoch")
+        step, epoch = entry.step, int_field(entry.event, "epoch")
         self._undo(step)
         found = [self._gradients.samples_of(each) for each in contributions(entry.event)]
         bits = 0
@@ -151,10 +151,10 @@ class TrainSampleAccountingChecker(SamplesChecker):
         self.broken(note, *([entry.mark] if first is None else [first.mark, entry.mark]))
 
 
-def orphans_in(evaluation: Evaluation) -> int:
+def orphans_in(checkers: Sequence[Checker]) -> int:
     """Return how many orphans the accounting of samples has found in a run; 0 if it was not asked."""
-    accounts = [one for one in evaluation.checkers if isinstance(one, TrainSampleAccountingChecker)]
-    return sum(len(samples) for one in accounts for samples in one.orphans.values())
+    accounts = [checker for checker in checkers if isinstance(checker, TrainSampleAccountingChecker)]
+    return sum(len(samples) for account in accounts for samples in account.orphans.values())
 
 
 def _some(samples: tuple[int, ...]) -> str:
@@ -186,7 +186,7 @@ class TrainWeightsChecker(SamplesChecker):
         self._commits += 1
         self._weigh(entry)
         self._lineage.commit(entry.at)
-        self._epochs[entry.at] = integer(entry.event, "epoch")
+        self._epochs[entry.at] = int_field(entry.event, "epoch")
 
     def _on_apply(self, entry: Entry) -> None:
         used, epoch = consumed(entry.event), self._epochs.get(entry.before)
@@ -224,18 +224,18 @@ class TrainWeightsChecker(SamplesChecker):
             taken |= bits
             if not ids and not self._idle(event, each):
                 self.broken(f"{who}: contributes nothing, though its plan was not empty", entry.mark)
-        count = integer(event, "count")
+        count = int_field(event, "count")
         if count != total or count <= 0:
             self.broken(f"step {step}: counts {count}, its contributions {total}", entry.mark)
 
     def _idle(self, event: Payload, contribution: Contribution) -> bool:
         """Tell whether a worker's plan was empty, or may have been: with `reshard` the last samples may not reach all workers."""
-        made = self._lineage.place_of(integer(event, "step"))
+        made = self._lineage.place_of(int_field(event, "step"))
         cursor = None if made is None else self._cursors.get(made)
         if cursor is None:
             return True  # the previous state is not on record
         epoch, used = cursor
-        left = self._every & ~(used if integer(event, "epoch") == epoch else 0)
+        left = self._every & ~(used if int_field(event, "epoch") == epoch else 0)
         if self._shards:
             return not left & self._shards.get(contribution.worker, 0)
         return left.bit_count() < len(self._members(event))

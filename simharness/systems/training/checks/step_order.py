@@ -7,8 +7,7 @@ from bisect import bisect_right
 
 import msgspec
 
-from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, integer, mutation_of, whole_stream
-from simharness.model.scenario import Scenario
+from simharness import Checker, EvidenceRef, Payload, Scenario, Subscription, int_field, mutation_of, whole_stream
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.hub_connectivity import Reach
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
@@ -80,7 +79,7 @@ class TrainStepOrderChecker(TrainingChecker):
         self._applies += 1
         mark, step = entry.mark, entry.step - 1
         before, after = parts(entry.event, "pre"), parts(entry.event, "post")
-        held = self._replicas.get((entry.host, integer(entry.event, "incarnation")))
+        held = self._replicas.get((entry.host, int_field(entry.event, "incarnation")))
         called = f"step {step} of generation {entry.generation}, {entry.host}"
         if before is None or after is None:
             self.broken(f"{called}: an apply without digests", mark)
@@ -162,7 +161,7 @@ class TrainStepOrderChecker(TrainingChecker):
 
     def _hold(self, entry: Entry, whole: str) -> None:
         held = _Held(entry.generation, entry.step, whole, entry.mark)
-        self._replicas[entry.host, integer(entry.event, "incarnation")] = held
+        self._replicas[entry.host, int_field(entry.event, "incarnation")] = held
         self._live.setdefault(entry.host, []).append(held)
         known = self._states.get(entry.at, ())
         if whole not in known:
@@ -202,7 +201,7 @@ class TrainProgressChecker(Checker):
             return
         if at_ns > self._after_ns:
             self._missing -= 1
-        if self._missing <= 0 or integer(event, "step") + 1 == self._steps:
+        if self._missing <= 0 or int_field(event, "step") + 1 == self._steps:
             self.conclude("Pass", EvidenceRef(at_ns, "", key))
 
     def on_passed(self, at_ns: int) -> None:

@@ -6,8 +6,7 @@ from them. A false report therefore gives a different update, and the check fail
 
 from typing import Final, NamedTuple
 
-from simharness.checks.checker import integer
-from simharness.model.scenario import Scenario
+from simharness import Scenario, int_field
 from simharness.systems.training.checks.common import Entry, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
@@ -81,7 +80,7 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
         """Record how many samples a step of this view has if all batches are full."""
         sizes = self._facts.batch_sizes
         planned = sum([sizes.get(worker, 0) for worker in members(entry.event)])
-        self._planned[entry.generation, integer(entry.event, "view")] = planned
+        self._planned[entry.generation, int_field(entry.event, "view")] = planned
 
     def _on_gradient(self, entry: Entry) -> None:
         self._gradients.add(entry.host, entry.event, entry.mark)
@@ -93,13 +92,13 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
         whole = len(batches) == len(found) and any(batches)
         count = sum(map(len, batches))
         self._first = self._first or count
-        view = integer(entry.event, "view")
+        view = int_field(entry.event, "view")
         planned = self._planned.get((entry.generation, view), 0)
         if sum(map(bool, batches)) >= _SEVERAL:
             self._several += 1
         self._waiting[entry.at] = _Committed(
             view,
-            integer(entry.event, "epoch"),
+            int_field(entry.event, "epoch"),
             batches if whole else None,
             tuple([other for other in (self._first, planned) if other not in (0, count)]),
         )

@@ -77,7 +77,7 @@ def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None
     events = played.ordered.events
     steps = steps_of(scenario, facts, events)
     marks = marks_of(events, steps)
-    more = {"abort": sum(mark.kind == "abort" for mark in marks), "orphan": orphans_in(evaluation)}
+    more = {"abort": sum(mark.kind == "abort" for mark in marks), "orphan": orphans_in(evaluation.checkers)}
     applied = [record.event["post"][0] for record in events if record.event["kind"] == "TrainApply"]
     return Run(
         file=loaded.scenario_path,

@@ -7,7 +7,7 @@ reads as a value that fits nothing. Everything is kept for the whole run: what h
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.checks.checker import Payload, integer
+from simharness.checks.checker import Payload, int_field
 
 EVENT: Final = "event"
 """The field of a record event that names what happened."""
@@ -117,12 +117,12 @@ class Said:
             self._take_of_object(kind, event, version)
 
     def _take_of_object(self, kind: str, event: Payload, version: int) -> None:
-        n, obj = integer(event, "n"), word(event, "obj")
+        n, obj = int_field(event, "n"), word(event, "obj")
         match kind:
             case "submission_authorised":
                 self.submission = n
             case "attempt_authorised":
-                self.attempts[n, integer(event, "a")] = version
+                self.attempts[n, int_field(event, "a")] = version
             case "attempt_abandoned":
                 self.abandoned = True
             case "object_seen":
@@ -140,7 +140,7 @@ class Said:
         match kind:
             case "job_declared":
                 timing = event.get("timing")
-                self.retry_bound = integer(timing, "retry_bound") if type(timing) is dict else 0
+                self.retry_bound = int_field(timing, "retry_bound") if type(timing) is dict else 0
                 self.manual = word(event, "abandon") == "manual"
             case "hold" | "release" | "resubmit_requested":
                 self.held = kind == "hold"
@@ -199,7 +199,7 @@ class History:
         """Follow a batch on its way into the record."""
         who = word(record, "incarnation")
         basis = Basis(events_of(record), self._listed.get(who, ()), self._resolving.get(who, 0), self.newest)
-        self._proposals.setdefault(integer(record, "version"), []).append(basis)
+        self._proposals.setdefault(int_field(record, "version"), []).append(basis)
 
     def bases(self, version: int, batch: list[Payload]) -> list[Basis]:
         """Return what a batch may rest on: two can propose the same at one instant."""

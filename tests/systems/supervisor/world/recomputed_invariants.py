@@ -7,7 +7,7 @@ show the invariants 3, 8, 9 and L; for these it takes the result of the world.
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.checks.checker import Checker, EvidenceRef, Handler, Payload, Subscription, integer
+from simharness.checks.checker import Checker, EvidenceRef, Handler, Payload, Subscription, int_field
 from simharness.model.scenario import Scenario
 from tests.systems.supervisor.world.recomputed_history import (
     EVENT,
@@ -89,7 +89,7 @@ class RecomputedInvariants(Checker):
     def on_acknowledged(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Follow a batch that is in the record from now on; one that says a version anew is the world's to judge (3)."""
         del host
-        said, version = self._history.said, integer(event, "version")
+        said, version = self._history.said, int_field(event, "version")
         if version != said.versions + 1:
             return
         said.versions = version
@@ -104,13 +104,13 @@ class RecomputedInvariants(Checker):
         """Judge an event by the record before it."""
         history, said, kind = self._history, self._history.said, word(event, EVENT)
         self._judge_launch(kind, version)
-        obj, n = word(event, "obj"), integer(event, "n")
+        obj, n = word(event, "obj"), int_field(event, "n")
         match kind:
             case "outcome_decided" | "give_up" if said.outcome is not None:
                 first, at = said.outcome
                 self._add("1", f"outcome {outcome_of(event)} at version {version}, but version {at} says {first}")
             case "submission_authorised" if n > 1:
-                self._judge_resume(n, integer(event, "resume"), version, batch)
+                self._judge_resume(n, int_field(event, "resume"), version, batch)
             case "object_chosen" if said.canonical.get(n, obj) != obj:
                 self._add("12", f"submission {n} chose {said.canonical[n]}, and now {obj}")
             case "stop_verified" if obj in history.objects and history.objects[obj].bit:
@@ -217,7 +217,7 @@ class RecomputedInvariants(Checker):
         match word(event, "call"):
             case "Open":
                 history.opens[subject] = key
-                if said.cancelled is not None and said.cancelled <= integer(event, "version"):
+                if said.cancelled is not None and said.cancelled <= int_field(event, "version"):
                     self._add("13", f"an Open of {subject} by who has read the cancel at version {said.cancelled}")
             case "Start":
                 self._judge_start(subject)
