@@ -13,9 +13,9 @@ from simharness.model.safe_repr import printable
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
 from simharness.shrink.causes import explain
-from simharness.view.causes_section import certainty_of, needed_faults, seeds_of, unneeded_faults
+from simharness.view.causes import certainty_of, needed_faults, seeds_of, unneeded_faults
 from simharness.view.run_page import draw_run
-from simharness.view.run_story import record_run
+from simharness.view.run_view import record_run
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

@@ -289,7 +289,7 @@ def _show_page(
         print(f"view         {shlex.join(('simharness', 'view', printable(rerun[1])))}")
         return
     from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here
-    from simharness.view.run_story import record_run  # noqa: PLC0415  # as above
+    from simharness.view.run_view import record_run  # noqa: PLC0415  # as above
 
     seed = () if rerun[0] == "replay" or args.seed is None else ("--seed", str(args.seed))
     replay = shlex.join(("simharness", *rerun, *seed))

@@ -18,7 +18,7 @@ from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load
 from simharness.shrink.shrinker import Progress, Shrinker, Shrunk
-from simharness.view.run_story import record_run
+from simharness.view.run_view import record_run
 
 _SHRUNK: Final = Path(".simharness", "shrunk")
 _MARK: Final = "# Shrunk from "

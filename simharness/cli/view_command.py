@@ -21,12 +21,10 @@ from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
 from simharness.shrink.causes import causes_of, with_only
-from simharness.view.causes_section import name_faults
+from simharness.view.causes import name_faults
 from simharness.view.compare_page import compare_runs
-from simharness.view.live_story import read_live_run
 from simharness.view.run_page import draw_run
-from simharness.view.run_story import RunView, record_run
-from simharness.view.time_axis import seconds
+from simharness.view.run_view import RunView, read_live_run, record_run, seconds
 from simharness.view.trace_exports import chrome_trace, shiviz_log
 
 _EXPORTS: Final = {".json": chrome_trace, ".log": shiviz_log}

@@ -10,7 +10,7 @@ from simharness.model.errors import EngineAbort, RefusedError, UsageError
 from simharness.model.safe_repr import printable, shown
 from simharness.registry import Kinds
 from simharness.view.run_page import draw_run
-from simharness.view.run_story import RunView
+from simharness.view.run_view import RunView
 from simharness.view.trace_exports import SHIVIZ_PATTERN
 
 _VIEWS: Final = Path(".simharness", "views")

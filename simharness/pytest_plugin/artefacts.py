@@ -13,7 +13,7 @@ from simharness.properties.session_options import Session
 from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from simharness.view.run_page import draw_run
-from simharness.view.run_story import record_run
+from simharness.view.run_view import record_run
 
 _REPORT: Final = "report.md"
 """It marks the folder of a failure."""

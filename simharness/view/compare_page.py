@@ -8,49 +8,31 @@ from simharness.model.call_trace import Message
 from simharness.model.checks import Event
 from simharness.model.host import KindRegistry
 from simharness.model.records import ENGINE_EVENTS
-from simharness.view import page_frame
-from simharness.view.event_states import states_of
-from simharness.view.lanes import describe, lanes
-from simharness.view.run_page import DETAILS, SCRIPT, STYLE, WIDTH, summarise
-from simharness.view.run_story import Fault, RunView, describe_event, faults_of, text
-from simharness.view.sampled_states import sample_states
-from simharness.view.state_rows import Palette
-from simharness.view.time_axis import seconds
-from simharness.view.window import Timeline, Window
-from simharness.view.zooming import BUTTONS
+from simharness.view.charts import Palette
+from simharness.view.lanes import window_picture
+from simharness.view.run_page import picture_width, summarise
+from simharness.view.run_view import FaultSpan, RunView, describe_event, describe_message, faults_of, seconds
+from simharness.view.states import sample_states, states_of
+from simharness.view.templating import render
+from simharness.view.timeline import Timeline, Window
 
 
-class Step(NamedTuple):
-    """An event of a host, or a message, in the order of time."""
+class _ComparedRecord(NamedTuple):
+    """An event of a host, or a message."""
 
     at_ns: int
-    about: tuple[object, ...]
-    """The same step of another run has an equal value."""
-    shown: Event | Message
+    key: tuple[object, ...]
+    """Equal for the same record in another run."""
+    record: Event | Message
 
 
-def first_difference(one: RunView, two: RunView) -> tuple[Step | None, Step | None] | None:
-    """Return the first step in which two runs differ; None on the side of a run that has ended, or if there is no difference."""
-    pairs = zip_longest(_steps(one), _steps(two))
-    return next((pair for pair in pairs if None in pair or pair[0][:2] != pair[1][:2]), None)
-
-
-def _steps(story: RunView) -> list[Step]:
-    steps = [
-        Step(line.at_ns, (line.host, line.event), line)
-        for line in story.trace.events
-        if line.host is not None and line.kind not in ENGINE_EVENTS
-    ]
-    steps += [
-        Step(one.sent_at_ns, (one.source, one.target, one.wire, one.ended_at_ns, one.lost), one)
-        for one in story.messages
-    ]
-    return sorted(steps, key=lambda step: step.at_ns)
+_Difference = tuple[_ComparedRecord | None, _ComparedRecord | None]
+"""The record of each run. None stands for a run that has ended."""
 
 
 def compare_runs(
     names: Sequence[str],
-    stories: Sequence[RunView],
+    runs: Sequence[RunView],
     kinds: KindRegistry,
     *,
     start_ns: int | None = None,
@@ -62,66 +44,72 @@ def compare_runs(
 
     Args:
         names: The names of the runs.
-        stories: The two runs.
+        runs: The two runs.
         kinds: The host kinds.
         start_ns: The start of both pictures; None: shortly before the first difference.
         end_ns: The end of both pictures; None: after the first failure, if that is near.
         only: Show the messages and events of these peers; empty: of all.
         segments: Whether to show TCP segments without a whole message.
     """
-    found = first_difference(*stories)
-    differ_ns = None if found is None else min(step.at_ns for step in found if step is not None)
-    timelines = [Timeline(story, only, segments=segments) for story in stories]
+    difference = _first_difference(*runs)
+    differ_ns = None if difference is None else min(side.at_ns for side in difference if side is not None)
+    timelines = [Timeline(run, only, segments=segments) for run in runs]
     windows = [timeline.around(start_ns, end_ns, focus_ns=differ_ns) for timeline in timelines]
-    start_ns, end_ns = min(one.start_ns for one in windows), max(one.end_ns for one in windows)
+    start_ns, end_ns = min(window.start_ns for window in windows), max(window.end_ns for window in windows)
     windows = [timeline.between(start_ns, end_ns) for timeline in timelines]
-    width = max(WIDTH, 16 * max(len(window.messages) for window in windows))
+    width = max(map(picture_width, windows))
     peers = list(dict.fromkeys(peer for window in windows for peer in window.peers))
     pictures, palette = [], Palette()
-    for name, story, window in zip(names, stories, windows, strict=True):
-        states = states_of(story, kinds, sample_states(story, kinds, start_ns, end_ns))
-        alike = window._replace(peers=peers, start_ns=start_ns, end_ns=end_ns)
-        drawn = lanes(alike, states, palette, story.first_failure, width=width, differ_ns=differ_ns)
-        pictures.append(f'<h3>{text(name)}</h3><div class="wide together">{drawn}</div>')
-    rows = "".join(_row(*row) for row in _table(stories, found, windows))
-    head = "".join(f"<th>{text(name)}</th>" for name in names)
-    return page_frame.page(
-        f"{names[0]} and {names[1]}",
-        f'<section><h2>What differs</h2><div class="wide"><table><tr><th></th>{head}</tr>{rows}</table></div></section>'
-        f"<section><h2>Messages</h2><p>{seconds(start_ns)} to {seconds(end_ns)}. The blue line marks the first difference.</p>"
-        f"{BUTTONS}{''.join(pictures)}{DETAILS}</section>",
-        script=SCRIPT.read_text("utf-8"),
-        style=STYLE,
+    for run, window in zip(runs, windows, strict=True):
+        states = states_of(run, kinds, sample_states(run, kinds, start_ns, end_ns))
+        aligned = window._replace(peers=peers, start_ns=start_ns, end_ns=end_ns)
+        pictures.append(window_picture(aligned, states, palette, run.first_failure, width=width, differ_ns=differ_ns))
+    table = _table(runs, difference, windows)
+    return render(
+        "compare.html", names=names, table=table, pictures=pictures, start_ns=start_ns, end_ns=end_ns, seconds=seconds
     )
 
 
-def _row(title: str, cells: Sequence[str]) -> str:
-    return f"<tr><th>{title}</th>{''.join(f'<td>{text(cell)}</td>' for cell in cells)}</tr>"
+def _first_difference(first: RunView, second: RunView) -> _Difference | None:
+    pairs = zip_longest(_records(first), _records(second))
+    return next((pair for pair in pairs if None in pair or pair[0][:2] != pair[1][:2]), None)
+
+
+def _records(run: RunView) -> list[_ComparedRecord]:
+    records = [
+        _ComparedRecord(event.at_ns, (event.host, event.event), event)
+        for event in run.trace.events
+        if event.host is not None and event.kind not in ENGINE_EVENTS
+    ]
+    for message in run.messages:
+        key = message.source, message.target, message.wire, message.ended_at_ns, message.lost
+        records.append(_ComparedRecord(message.sent_at_ns, key, message))
+    return sorted(records, key=lambda record: record.at_ns)
 
 
 def _table(
-    stories: Sequence[RunView], found: tuple[Step | None, Step | None] | None, windows: Sequence[Window]
+    runs: Sequence[RunView], difference: _Difference | None, windows: Sequence[Window]
 ) -> Iterator[tuple[str, Sequence[str]]]:
-    """Yield the rows of the table: a title, and a text for each run."""
-    yield "run", [summarise(story) for story in stories]
-    yield "result", ["; ".join(failure.claim for failure in story.failures) or "nothing failed" for story in stories]
-    faults = [[_describe_fault(fault) for fault in faults_of(story.trace, story.end_ns)] for story in stories]
-    others = [
-        [fault for fault in mine if fault not in theirs] for mine, theirs in zip(faults, reversed(faults), strict=True)
+    """Yield the rows of the table: a heading, and a text for each run."""
+    yield "run", [summarise(run) for run in runs]
+    yield "result", ["; ".join(failure.claim for failure in run.failures) or "nothing failed" for run in runs]
+    faults = [[_describe_fault(fault) for fault in faults_of(run.trace, run.end_ns)] for run in runs]
+    exclusive = [
+        [fault for fault in own if fault not in other] for own, other in zip(faults, faults[::-1], strict=True)
     ]
-    if any(others):
-        yield "only here", ["; ".join(mine) or "no fault" for mine in others]
-    steps = ("no difference", "no difference") if found is None else map(_describe_step, found, windows)
-    yield "first difference", list(steps)
+    if any(exclusive):
+        yield "only here", ["; ".join(own) or "no fault" for own in exclusive]
+    sides = ("no difference", "no difference") if difference is None else map(_describe_side, difference, windows)
+    yield "first difference", list(sides)
 
 
-def _describe_fault(fault: Fault) -> str:
+def _describe_fault(fault: FaultSpan) -> str:
     return f"{fault.peer or 'network'}: {fault.label}, {seconds(fault.start_ns)} to {seconds(fault.end_ns)}"
 
 
-def _describe_step(step: Step | None, window: Window) -> str:
-    if step is None:
+def _describe_side(side: _ComparedRecord | None, window: Window) -> str:
+    if side is None:
         return "nothing more happens"
-    if isinstance(step.shown, Message):
-        return describe(step.shown, window.members)
-    return f"{seconds(step.at_ns)}  {step.shown.host}: {describe_event(step.shown)}"
+    if isinstance(side.record, Message):
+        return describe_message(side.record, window.members)
+    return f"{seconds(side.at_ns)}  {side.record.host}: {describe_event(side.record)}"

@@ -6,97 +6,120 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from simharness.model.checks import Event
-from simharness.view.influences import Influence
-from simharness.view.run_story import Failure, RunView, content_of, describe_event, ends_of, faults_of, tag_of
-from simharness.view.sampled_states import SampledStates
-from simharness.view.time_axis import seconds
-from simharness.view.window import Timeline
+from simharness.view.run_view import (
+    FailedCheck,
+    RunView,
+    content_of,
+    describe_event,
+    ends_of,
+    faults_of,
+    seconds,
+    tag_of,
+)
+from simharness.view.states import SampledStates
+from simharness.view.timeline import Influence, Timeline
 
 if TYPE_CHECKING:
     from simharness.model.call_trace import Message
 
-LISTED: Final = 20
+LISTED_INFLUENCES: Final = 20
 """How many of the influences the page lists, and highlights at first."""
 _MAX_FAULTS: Final = 8
 _MAX_LOST: Final = 3
-_MAX_BESIDE: Final = 5
+_MAX_RELATED: Final = 5
 _MAX_SEARCHED: Final = 2_000
-_SHORT: Final = 2
-"""Texts of so few characters are hardly names."""
+_MIN_NAME_CHARS: Final = 3
+"""Shorter texts are hardly names."""
 
 
-class Moment(NamedTuple):
+class HistoryRow(NamedTuple):
     """One row of the list. Of the same time, faults are first, then messages, then events."""
 
     at_ns: int
     order: int
     where: str
-    says: str
+    text: str
     style: str = ""
 
 
-def failure_history(timeline: Timeline, samples: SampledStates, failure: Failure) -> Sequence[Moment]:
+def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedCheck) -> Sequence[HistoryRow]:
     """Return the rows in the order of time.
 
     These are the evidence, the most important events and messages that can have influenced it, and restarts. Then come the faults,
     and the lost messages of the peers concerned, that are nearest in time. They may be later: if something never happened, they may
     have prevented it.
     """
-    story = timeline.story
-    failed_ns = story.end_ns if failure.at_ns is None else failure.at_ns
-    cited = [line for line in failure.first_evidence if line.number >= 0]
-    found = {
-        *(_row(timeline, each) for each in timeline.influences[:LISTED] if each.shown not in cited),
-        *(Moment(line.at_ns, 0, line.host or "network", describe_event(line), "broken") for line in cited),
-        *_beside(timeline, cited),
-        *_lost(timeline, failure, failed_ns),
-        *_faults(story, failed_ns),
+    run = timeline.run
+    failed_ns = run.end_ns if failure.at_ns is None else failure.at_ns
+    cited = [event for event in failure.first_evidence if event.number >= 0]
+    rows = {
+        *(
+            _row(timeline, influence)
+            for influence in timeline.influences[:LISTED_INFLUENCES]
+            if influence.record not in cited
+        ),
+        *(HistoryRow(event.at_ns, 0, event.host or "network", describe_event(event), "broken") for event in cited),
+        *_related_rows(timeline, cited),
+        *_lost_rows(timeline, failure, failed_ns),
+        *_fault_rows(run, failed_ns),
     }
-    found |= {Moment(at_ns, -2, peer, says, "fault") for at_ns, peer, says in samples.restarts() if at_ns <= failed_ns}
-    return sorted(found)
+    rows |= {
+        HistoryRow(at_ns, -2, peer, text, "fault") for at_ns, peer, text in samples.restarts() if at_ns <= failed_ns
+    }
+    return sorted(rows)
 
 
-def _row(timeline: Timeline, influence: Influence) -> Moment:
+def _row(timeline: Timeline, influence: Influence) -> HistoryRow:
     went_back = f" ({', '.join(influence.went_back)})" if influence.went_back else ""
-    if isinstance(influence.shown, Event):
-        order, where, says = 0, influence.shown.host or "network", f"{describe_event(influence.shown)}{went_back}"
+    if isinstance(influence.record, Event):
+        order, where, text = 0, influence.record.host or "network", f"{describe_event(influence.record)}{went_back}"
     else:
-        order, where = -1, " to ".join(ends_of(influence.shown))
-        says = f"{tag_of(influence.shown)} arrived{went_back}: {content_of(influence.shown, timeline.members)}"
-    return Moment(influence.at_ns, order, where, says)
+        order, where = -1, " to ".join(ends_of(influence.record))
+        text = f"{tag_of(influence.record)} arrived{went_back}: {content_of(influence.record, timeline.members)}"
+    return HistoryRow(influence.at_ns, order, where, text)
 
 
-def _beside(timeline: Timeline, cited: Sequence[Event]) -> Iterator[Moment]:
+def _related_rows(timeline: Timeline, cited: Sequence[Event]) -> Iterator[HistoryRow]:
     """Yield what else happened at that time to the orders, keys or jobs that the evidence names.
 
     It did not lead to the evidence. But if something never happened, that may be why.
     """
-    hosts = {*timeline.members, *(line.host for line in cited)}
-    texts = {value for line in cited for value in line.event.values() if isinstance(value, str) and value not in hosts}
-    names = [text for text in sorted(texts) if len(text) > _SHORT and any(map(str.isdigit, text))]
+    hosts = {*timeline.members, *(event.host for event in cited)}
+    texts = {
+        value for event in cited for value in event.event.values() if isinstance(value, str) and value not in hosts
+    }
+    names = [text for text in sorted(texts) if len(text) >= _MIN_NAME_CHARS and any(map(str.isdigit, text))]
     if not names:
         return
-    end_ns = max(line.at_ns for line in cited)
-    records: list[Event | Message] = [*timeline.events, *(one for one in timeline.messages if not one.lost)]
-    others = [Influence(one) for one in records if not timeline.led_to_failure(one)]
-    near = nsmallest(_MAX_SEARCHED, others, key=lambda each: _distance_ns(each.at_ns, end_ns, end_ns))
-    rows = (_row(timeline, each) for each in near)
-    yield from islice((row for row in rows if any(name in row.says for name in names)), _MAX_BESIDE)
+    end_ns = max(event.at_ns for event in cited)
+    records: list[Event | Message] = [*timeline.events, *(message for message in timeline.messages if not message.lost)]
+    others = [Influence(message) for message in records if not timeline.led_to_failure(message)]
+    near = nsmallest(_MAX_SEARCHED, others, key=lambda influence: _distance_ns(influence.at_ns, end_ns, end_ns))
+    rows = (_row(timeline, influence) for influence in near)
+    yield from islice((row for row in rows if any(name in row.text for name in names)), _MAX_RELATED)
 
 
-def _lost(timeline: Timeline, failure: Failure, failed_ns: int) -> Iterator[Moment]:
-    peers = {line.host for line in failure.first_evidence if line.host is not None}
-    lost = [one for one in timeline.messages if one.lost and (not peers or peers & {one.source, one.target})]
-    for one in nsmallest(_MAX_LOST, lost, key=lambda one: _distance_ns(failed_ns, one.sent_at_ns, one.ended_at_ns)):
-        says = f"{tag_of(one)} lost, {one.lost.replace('_', ' ')}: {content_of(one, timeline.members)}"
-        yield Moment(one.ended_at_ns, -1, " to ".join(ends_of(one)), says)
+def _lost_rows(timeline: Timeline, failure: FailedCheck, failed_ns: int) -> Iterator[HistoryRow]:
+    peers = {event.host for event in failure.first_evidence if event.host is not None}
+    lost = [
+        message
+        for message in timeline.messages
+        if message.lost and (not peers or peers & {message.source, message.target})
+    ]
+    for message in nsmallest(
+        _MAX_LOST, lost, key=lambda message: _distance_ns(failed_ns, message.sent_at_ns, message.ended_at_ns)
+    ):
+        text = f"{tag_of(message)} lost, {message.lost.replace('_', ' ')}: {content_of(message, timeline.members)}"
+        yield HistoryRow(message.ended_at_ns, -1, " to ".join(ends_of(message)), text)
 
 
-def _faults(story: RunView, failed_ns: int) -> Iterator[Moment]:
-    faults = faults_of(story.trace, story.end_ns)
-    for fault in nsmallest(_MAX_FAULTS, faults, key=lambda one: _distance_ns(failed_ns, one.start_ns, one.end_ns)):
-        says = f"{fault.label}, until {seconds(fault.end_ns)}"
-        yield Moment(fault.start_ns, -2, fault.peer or "network", says, "fault")
+def _fault_rows(run: RunView, failed_ns: int) -> Iterator[HistoryRow]:
+    faults = faults_of(run.trace, run.end_ns)
+    for fault in nsmallest(
+        _MAX_FAULTS, faults, key=lambda fault: _distance_ns(failed_ns, fault.start_ns, fault.end_ns)
+    ):
+        text = f"{fault.label}, until {seconds(fault.end_ns)}"
+        yield HistoryRow(fault.start_ns, -2, fault.peer or "network", text, "fault")
 
 
 def _distance_ns(at_ns: int, start_ns: int, end_ns: int) -> int:

@@ -1,313 +1,362 @@
-"""Draws a run as one SVG: a horizontal lane for each peer and relay, time from left to right, messages as arrows.
+"""The layout of a run's picture: a horizontal lane for each peer and relay, time from left to right, messages as arrows.
 
-Times are percentages of the width. So a change of the width zooms, and no text or arrowhead is distorted.
+`templates/lanes.svg` draws it. Times are percentages of the width. So a change of the width zooms, and no text or arrowhead is
+distorted.
 """
 
+import zlib
+from base64 import b64encode
+from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from textwrap import shorten
-from typing import Final
+from typing import Final, NamedTuple
 
 from simharness.model.call_trace import Message
 from simharness.model.checks import Event
-from simharness.view.run_story import (
+from simharness.view.charts import RIGHT_MARGIN, Palette, TimeAxis
+from simharness.view.run_view import (
     NOT_DRAWN_AS_POINTS,
-    Failure,
-    Fault,
-    content_of,
+    FailedCheck,
+    FaultSpan,
     describe_event,
-    ends_of,
+    describe_message,
+    seconds,
     tag_of,
-    text,
 )
-from simharness.view.sampled_states import Span
-from simharness.view.state_rows import Palette
-from simharness.view.time_axis import TimeAxis, seconds, svg
-from simharness.view.window import FAR, Window
+from simharness.view.states import StateSpan
+from simharness.view.templating import render
+from simharness.view.timeline import UNRANKED, Timeline, Window
 
-_LANE: Final = 112
-"""Distance of two lanes in pixels."""
-_LONGEST_NAME: Final = 14
-_RIGHT: Final = 40
-_ROW: Final = 22
-_STUB: Final = 36
-"""The height of the arrow of a lost message, in pixels."""
-_CHAR: Final = 7
+_LANE_HEIGHT: Final = 112
+_FAULT_ROW_HEIGHT: Final = 22
+_LOST_ARROW_HEIGHT: Final = 36
+_CHAR_WIDTH: Final = 7
 """The approximate width of a character in a label, in pixels."""
-_MAX_CHARS: Final = 30
-_BLACK, _BLUE, _RED = "#1f2933", "#0072b2", "#d55e00"  # colour-blind readers can distinguish them (Okabe and Ito, 2008)
-_STYLE: Final = f"""
-.lanes text {{ font: 12px system-ui, sans-serif; fill: {_BLACK}; paint-order: stroke; stroke: #fff; stroke-width: 3px; }}
-.lanes .name {{ font-size: 14px; font-weight: 700; }} .lanes .time {{ fill: #52606d; text-anchor: middle; }}
-.lanes .alike {{ font-weight: 700; }} .lanes .value {{ font-size: 11px; stroke: none; }}
-.lanes .claim {{ font-size: 14px; font-weight: 700; fill: #a63c00; }} .lanes .broken {{ font-weight: 700; fill: #a63c00; }}
-.lanes .lane {{ stroke: #9aa5b1; }} .lanes .tick {{ stroke: #e4e7eb; }} .lanes .failed {{ stroke: {_RED}; stroke-dasharray: 2 3; }}
-.lanes .differs {{ stroke: {_BLUE}; stroke-width: 3; }}
-.lanes .band {{ fill: #cbd2d9; stroke: #7b8794; }} .lanes .tag {{ fill: #00527f; }} .lanes .why {{ fill: #a63c00; }}
-.lanes .sent {{ stroke: {_BLUE}; stroke-width: 1.5; }} .lanes .sent:last-of-type {{ marker-end: url(#head); }}
-.lanes .lost {{ stroke: {_RED}; stroke-width: 1.5; stroke-dasharray: 5 3; }}
-.lanes .cross {{ fill: {_RED}; font-size: 20px; font-weight: 700; text-anchor: middle; }}
-.lanes .hover {{ stroke: transparent; stroke-width: 9; }} .lanes .part > rect {{ fill: {_BLUE}; }}
-"""
-_ARROW_HEAD: Final = (
-    '<defs><marker id="head" markerWidth="9" markerHeight="8" refX="8" refY="4" orient="auto" markerUnits="userSpaceOnUse">'
-    f'<path d="M0 0L9 4L0 8z" fill="{_BLUE}"/></marker></defs>'
-)
+_MAX_NAME_CHARS: Final = 14
+_MAX_LABEL_CHARS: Final = 30
+_RECORDS_PER_PART: Final = 150
+_MAX_RECORDS: Final = 100_000
+"""The maximum of messages and events in one page."""
+_MAX_WIDTH: Final = 8_000_000
+"""In pixels. Browsers place nothing beyond about 30 million."""
 
 
-def rank_attribute(rank: int) -> str:
-    """Return the attribute from which the script of the page reads a rank. It is empty for what did not lead to the failure."""
-    return f'data-rank="{rank if rank < FAR else ""}"'
-
-
-class Frame:
-    """What all parts of a picture share: the height of each lane, the failure, and the width of the margins.
+class LaneLayout:
+    """The vertical layout that all parts of a picture share, and its margins.
 
     Args:
         peers: The peers and relays that have a lane, from top to bottom.
-        faults: All faults; those of the network are above the lanes, in as many rows as last at the same time.
+        faults: All faults. Those of the network are above the lanes, in as many rows as overlap in time.
         failure: The failure whose claim stands above them, if there is one.
     """
 
-    def __init__(self, peers: Sequence[str], faults: Sequence[Fault], failure: Failure | None) -> None:
-        self.peers, self.faults, self.failure = peers, faults, failure
-        self.rows: list[list[Fault]] = []
+    def __init__(self, peers: Sequence[str], faults: Sequence[FaultSpan], failure: FailedCheck | None) -> None:
+        self.faults, self.failure = faults, failure
+        self.rows: list[list[FaultSpan]] = []
         """The faults of the network, from top to bottom."""
         for fault in faults:
             if fault.peer is None:
-                free = next((row for row in self.rows if row[-1].end_ns < fault.start_ns), None)
-                if free is None:
-                    self.rows.append(free := [])
-                free.append(fault)
-        self.claim_height = _ROW + 6 if failure else 0
-        self.top = self.claim_height + _ROW * len(self.rows) + 8
-        self.bottom = self.top + _LANE * len(peers)
-        self.lane = {peer: self.top + _LANE // 2 + place * _LANE for place, peer in enumerate(peers)}
-        self.left = 30 + 9 * min(max((len(peer) for peer in peers), default=0), _LONGEST_NAME)
+                free_row = next((row for row in self.rows if row[-1].end_ns < fault.start_ns), None)
+                if free_row is None:
+                    self.rows.append(free_row := [])
+                free_row.append(fault)
+        self.top = self.row_y(len(self.rows)) + 8
+        self.bottom = self.top + _LANE_HEIGHT * len(peers)
+        self.lane_y = {peer: self.top + _LANE_HEIGHT // 2 + index * _LANE_HEIGHT for index, peer in enumerate(peers)}
+        self.left = 30 + 9 * min(max((len(peer) for peer in peers), default=0), _MAX_NAME_CHARS)
         """The x position of the start of the lanes, to the right of the names."""
-        self.margins = self.left + _RIGHT
+        self.margins = self.left + RIGHT_MARGIN
 
-    def draw(
-        self,
-        axis: TimeAxis,
-        parts: Iterable[str],
-        states: Mapping[str, Sequence[Span]],
-        palette: Palette,
-        *,
-        about: str,
-        differ_ns: int | None = None,
-    ) -> str:
-        """Return the SVG with some `parts`, and the `states` of each peer.
+    def row_y(self, index: int) -> int:
+        """Return the y position of a row of network faults."""
+        return (_FAULT_ROW_HEIGHT + 6 if self.failure else 0) + _FAULT_ROW_HEIGHT * index
 
-        The failure is marked with its claim, and the first difference from another run at `differ_ns`.
-        """
-        marks = [] if differ_ns is None else [self._mark(axis, "differs", differ_ns)]
-        if self.failure and self.failure.at_ns is not None and axis.start_ns <= self.failure.at_ns <= axis.end_ns:
-            marks.append(self._mark(axis, "failed", self.failure.at_ns))
-        width, times = (
-            axis.right - axis.left,
-            f'data-start="{axis.start_ns}" data-end="{axis.end_ns}" data-y1="{self.top}" data-y2="{self.bottom}"',
-        )
-        return svg(
-            [
-                f'<style>{_STYLE}</style>{_ARROW_HEAD}<rect width="100%" height="100%" fill="#fff"/>',
-                f'<svg class="span" x="{self.left}" width="{width}" overflow="visible" {times}>',
-                f'<g class="ticks">{"".join(self._ticks(axis))}</g>',
-                *self._lanes(axis, states, palette),
-                *marks,
-                *parts,
-                "</svg>",
-                *self._names(),
-            ],
-            width=width + self.margins,
-            height=self.bottom + 26,
-            about=about,
-        )
-
-    def _mark(self, axis: TimeAxis, style: str, at_ns: int) -> str:
-        x = axis.percent(at_ns)
-        return f'<line class="{style}" x1="{x}" x2="{x}" y1="{self.top}" y2="{self.bottom}"/>'
-
-    def _ticks(self, axis: TimeAxis) -> Iterator[str]:
-        for at_ns in axis.tick_times():
-            yield self._mark(axis, "tick", at_ns)
-            yield f'<text class="time" x="{axis.percent(at_ns)}" y="{self.bottom + 16}">{seconds(at_ns)}</text>'
-
-    def _lanes(self, axis: TimeAxis, states: Mapping[str, Sequence[Span]], palette: Palette) -> Iterator[str]:
-        colours = palette.colours_of(span for spans in states.values() for span in spans)
-        for peer, y in self.lane.items():
-            yield f'<line class="lane" x2="100%" y1="{y}" y2="{y}"/>'
-            for span in states.get(peer, ()):
-                shape = f'<rect width="100%" height="100%" fill="{colours[span.value]}"/>'
-                inside = f'{shape}<text class="value" x="5" y="11">{text(span.value)}</text>'
-                yield _bar(axis, span, f"{peer}: {span.value}", f'y="{y - 7}" height="14"', inside)
-        for place, row in enumerate(self.rows):
-            yield from (_fault(axis, fault, f'y="{self.claim_height + _ROW * place}"') for fault in row)
-        for fault in self.faults:
-            if fault.peer is not None:
-                yield _fault(axis, fault, f'y="{self.lane[fault.peer] - 9}" overflow="visible"')
-
-    def _names(self) -> Iterator[str]:
-        """Write the claim, and the names of the lanes. The script moves them along, so they are above everything else."""
-        if self.failure:
-            when = "" if self.failure.at_ns is None else f" at {seconds(self.failure.at_ns)}"
-            yield f'<text class="claim" x="6" y="17">Broken{when}: {text(self.failure.claim)}</text>'
-        for peer, y in self.lane.items():
-            name = peer if len(peer) <= _LONGEST_NAME else f"{peer[: _LONGEST_NAME - 1]}…"
-            yield f'<text class="name" x="6" y="{y + 5}">{text(name)}<title>{text(peer)}</title></text>'
+    def short_name(self, peer: str) -> str:
+        """Return the name of a lane, cut to the width of the margin."""
+        return peer if len(peer) <= _MAX_NAME_CHARS else f"{peer[: _MAX_NAME_CHARS - 1]}…"
 
 
-def _fault(axis: TimeAxis, fault: Fault, place: str) -> str:
-    inside = f'<rect class="band" width="100%" height="100%"/><text x="5" y="13">{text(fault.label)}</text>'
-    return _bar(axis, fault, fault.label, f'{place} height="18"', inside)
+class Label(NamedTuple):
+    """A text at `dx` pixels from a time."""
+
+    text: str
+    x: str
+    dx: int
+    y: int
 
 
-def _bar(axis: TimeAxis, span: Span | Fault, says: str, place: str, inside: str) -> str:
-    """Return a bar that lasts as long as a state or a fault."""
-    start_ns, end_ns = max(span.start_ns, axis.start_ns), min(span.end_ns, axis.end_ns)
-    if end_ns < start_ns:
-        return ""
-    times = f"{seconds(span.start_ns)} to {seconds(span.end_ns)}"
-    return (
-        f'<g class="bar"><title>{text(says)}, {times}</title>'
-        f'<svg x="{axis.percent(start_ns)}" width="{axis.percent(axis.start_ns + end_ns - start_ns)}" {place}>{inside}</svg></g>'
-    )
+class Arrow(NamedTuple):
+    """A message, from its sender by its relays to its receiver."""
+
+    rank: str
+    title: str
+    segments: Sequence[tuple[str, int, str, int]]
+    is_lost: bool
+    label: Label | None
 
 
-class _Labels:
-    """Finds free space for the labels of a part."""
+class Dot(NamedTuple):
+    """An event of a host."""
 
-    def __init__(self, axis: TimeAxis) -> None:
-        self._axis = axis
-        self._taken: list[tuple[int, int, int, int]] = []
-
-    def take(self, at_ns: int, shift: int, y: int, words: str, *, anyway: bool = False) -> str | None:
-        """Reserve space for a label; return its place, or None if another label or the end of the part is in the way."""
-        x = self._axis.x(at_ns) + shift
-        box = (x, x + _CHAR * (len(words) + 1), y - 11, y + 2)
-        if anyway or (x + 2 * _CHAR >= 0 and box[1] <= self._axis.right + _RIGHT and self._is_free(*box)):
-            self._taken.append(box)
-            return f'x="{self._axis.percent(at_ns)}" dx="{shift}" y="{y}"'
-        return None
-
-    def _is_free(self, left: int, right: int, top: int, bottom: int) -> bool:
-        """Look at the latest labels first: they are usually the nearest."""
-        return not any(
-            True for a, b, c, d in reversed(self._taken) if left <= b and a <= right and top <= d and c <= bottom
-        )
+    rank: str
+    title: str
+    x: str
+    y: int
+    style: str
+    """`broken` for evidence of the failure, `alike` for another event of the same kind, else `event`."""
+    label: Label | None
 
 
-def lanes(
+class DrawnRecords(NamedTuple):
+    """The messages and events of one window."""
+
+    arrows: Sequence[Arrow]
+    dots: Sequence[Dot]
+
+
+class PicturePart(NamedTuple):
+    """A time span of a zoomable picture. The page draws its records only while it is in sight, and wide enough."""
+
+    x: str
+    width: str
+    record_count: int
+    opacity: float
+    """Of the rectangle that replaces the records. It grows with the number of records per second."""
+    packed: str
+    """The records as SVG, compressed, in Base64. Empty for the part that the page shows first."""
+
+
+class Picture(NamedTuple):
+    """The lanes of a run."""
+
+    description: str
+    """For screen readers."""
+    layout: LaneLayout
+    axis: TimeAxis
+    states: Mapping[str, Sequence[StateSpan]]
+    colours: Mapping[str, str]
+    records: DrawnRecords
+    """All of them, or those of the part that the page shows first."""
+    differ_ns: int | None = None
+    """The time of the first difference from another run."""
+    parts: Sequence[PicturePart] = ()
+    is_partial: bool = False
+    """Whether the run has more records than a page can hold."""
+
+
+def window_picture(
     window: Window,
-    states: Mapping[str, Sequence[Span]],
+    states: Mapping[str, Sequence[StateSpan]],
     palette: Palette,
-    failure: Failure | None,
+    failure: FailedCheck | None,
     *,
     width: int,
     differ_ns: int | None = None,
-) -> str:
-    """Return the SVG of a window, with the `states` of each peer."""
-    frame = Frame(window.peers, window.faults, failure)
-    axis = TimeAxis(window.start_ns, window.end_ns, 0, width - frame.margins)
-    about = f"{len(window.messages)} messages of {len(window.peers)} peers, {seconds(window.start_ns)} to {seconds(window.end_ns)}"
-    return frame.draw(axis, draw_part(frame, window, axis.right), states, palette, about=about, differ_ns=differ_ns)
+) -> Picture:
+    """Return the picture of a window, with the `states` of each peer."""
+    layout = LaneLayout(window.peers, window.faults, failure)
+    axis = TimeAxis(window.start_ns, window.end_ns, 0, width - layout.margins)
+    colours = palette.colours_of(span for spans in states.values() for span in spans)
+    records = _draw_records(layout, window, axis.right)
+    return Picture(_description(window.messages, layout, axis), layout, axis, states, colours, records, differ_ns)
 
 
-def draw_part(frame: Frame, window: Window, width: int) -> Iterator[str]:
-    """Draw the messages and events of a window. Their labels have space if the window is `width` pixels wide."""
+def zoomable_picture(
+    timeline: Timeline, opening: Window, states: Mapping[str, Sequence[StateSpan]], palette: Palette, *, width: int
+) -> Picture:
+    """Return the picture of the whole run, in compressed parts.
+
+    Args:
+        timeline: The run.
+        opening: The part that the page shows when it opens.
+        states: The states of each peer.
+        palette: The colours of the page.
+        width: The width of the opening part in pixels.
+    """
+    times = timeline.times
+    earlier, later = bisect_left(times, opening.start_ns), len(times) - bisect_right(times, opening.end_ns)
+    later = min(later, _MAX_RECORDS - min(earlier, _MAX_RECORDS // 2))
+    spans = [
+        *_spans_before(times, opening.start_ns, _MAX_RECORDS - later),
+        (opening.start_ns, opening.end_ns),
+        *_spans_after(times, opening.end_ns, later),
+    ]
+    start_ns, end_ns = spans[0][0], spans[-1][1]
+    is_partial = bisect_right(times, end_ns) - bisect_left(times, start_ns) < len(times)
+    if not is_partial:
+        start_ns, end_ns = 0, max(end_ns, timeline.run.end_ns)
+    layout = LaneLayout(timeline.lanes(opening.peers), timeline.faults, timeline.run.first_failure)
+    width -= layout.margins
+    full_width = min(_MAX_WIDTH, width * (end_ns - start_ns) // max(1, opening.end_ns - opening.start_ns))
+    axis = TimeAxis(start_ns, end_ns, 0, max(width, full_width))
+    shortest_ns = max(1, min(until_ns - from_ns for from_ns, until_ns in spans))
+
+    def pack(window: Window) -> str:
+        markup = render("records.svg", records=_draw_records(layout, window, width))
+        return b64encode(zlib.compress(markup.encode())).decode()
+
+    parts = []
+    for from_ns, until_ns in spans:
+        window = timeline.between(from_ns, until_ns)
+        parts.append(
+            PicturePart(
+                x=axis.percent(from_ns),
+                width=axis.percent(start_ns + until_ns - from_ns),
+                record_count=len(window.messages) + len(window.events),
+                opacity=0.06 + 0.3 * shortest_ns / max(1, until_ns - from_ns),
+                packed="" if from_ns == opening.start_ns else pack(window),
+            )
+        )
+    return Picture(
+        description=_description(timeline.messages, layout, axis),
+        layout=layout,
+        axis=axis,
+        states=states,
+        colours=palette.colours_of(span for peer_spans in states.values() for span in peer_spans),
+        records=_draw_records(layout, timeline.between(opening.start_ns, opening.end_ns), width),
+        parts=parts,
+        is_partial=is_partial,
+    )
+
+
+def _description(messages: Sequence[Message], layout: LaneLayout, axis: TimeAxis) -> str:
+    return f"{len(messages)} messages of {len(layout.lane_y)} peers, {seconds(axis.start_ns)} to {seconds(axis.end_ns)}"
+
+
+def _spans_before(times: Sequence[int], start_ns: int, max_records: int) -> Sequence[tuple[int, int]]:
+    """Return the time spans of the parts before a time, the earliest first."""
+    spans: list[tuple[int, int]] = []
+    index = bisect_left(times, start_ns)
+    first_index = max(0, index - max_records)
+    while index > first_index:
+        from_ns = times[max(0, index - _RECORDS_PER_PART)]
+        spans.append((from_ns, start_ns - 1))
+        index, start_ns = bisect_left(times, from_ns), from_ns
+    return spans[::-1]
+
+
+def _spans_after(times: Sequence[int], end_ns: int, max_records: int) -> Iterator[tuple[int, int]]:
+    index = bisect_right(times, end_ns)
+    last_index = min(len(times), index + max_records)
+    while index < last_index:
+        until_ns = times[min(len(times), index + _RECORDS_PER_PART) - 1]
+        yield end_ns + 1, until_ns
+        index, end_ns = bisect_right(times, until_ns), until_ns
+
+
+class _LabelPlacer:
+    """Finds free space for the labels of a window. A position is a time, a shift in pixels, and a y position."""
+
+    def __init__(self, axis: TimeAxis) -> None:
+        self._axis = axis
+        self._boxes: list[tuple[int, int, int, int]] = []
+
+    def reserve(self, text: str, at_ns: int, dx: int, y: int) -> None:
+        """Keep labels away from a text that is drawn in any case."""
+        self._boxes.append(self._box(text, at_ns, dx, y))
+
+    def place(self, text: str, positions: Iterable[tuple[int, int, int]]) -> Label | None:
+        """Return a label at the first position that is free and inside the window, if there is one."""
+        for at_ns, dx, y in positions:
+            box = self._box(text, at_ns, dx, y)
+            if box[0] + 2 * _CHAR_WIDTH >= 0 and box[1] <= self._axis.right + RIGHT_MARGIN and self._is_free(*box):
+                self._boxes.append(box)
+                return Label(text, self._axis.percent(at_ns), dx, y)
+        return None
+
+    def _box(self, text: str, at_ns: int, dx: int, y: int) -> tuple[int, int, int, int]:
+        x = self._axis.x(at_ns) + dx
+        return x, x + _CHAR_WIDTH * (len(text) + 1), y - 11, y + 2
+
+    def _is_free(self, left: int, right: int, top: int, bottom: int) -> bool:
+        # The latest labels are usually the nearest, so they end the search soonest.
+        return not any(
+            True
+            for x1, x2, y1, y2 in reversed(self._boxes)
+            if left <= x2 and x1 <= right and top <= y2 and y1 <= bottom
+        )
+
+
+def _draw_records(layout: LaneLayout, window: Window, width: int) -> DrawnRecords:
+    """Lay out the messages and events of a window. Their labels do not overlap if the window is `width` pixels wide."""
     axis = TimeAxis(window.start_ns, window.end_ns, 0, width)
-    labels = _Labels(axis)
+    labels = _LabelPlacer(axis)
     for fault in window.faults:
         if fault.peer is not None:
-            labels.take(max(fault.start_ns, window.start_ns), 5, frame.lane[fault.peer] + 4, fault.label, anyway=True)
-    events = list(_events(frame, window, axis, labels))  # their labels get space before those of messages
-    yield from _messages(frame, window, axis, labels)
-    yield from events
+            labels.reserve(fault.label, max(fault.start_ns, window.start_ns), 5, layout.lane_y[fault.peer] + 4)
+    dots = list(_dots(layout, window, axis, labels))  # their labels get space before those of messages
+    return DrawnRecords(list(_arrows(layout, window, axis, labels)), dots)
 
 
-def _events(frame: Frame, window: Window, axis: TimeAxis, labels: _Labels) -> Iterator[str]:
-    """Draw the events of hosts. The first labels go to the evidence, then to what led to it, then to kinds that are rare here."""
-    evidence = frame.failure.evidence if frame.failure else ()
-    broken, alike = {line.number for line in evidence}, {line.kind for line in evidence}
-    events = [line for line in window.events if line.kind not in NOT_DRAWN_AS_POINTS]
-    often = Counter(line.kind for line in events)
+def _rank_text(window: Window, record: Event | Message) -> str:
+    rank = window.rank(record)
+    return "" if rank == UNRANKED else str(rank)
 
-    def importance(line: Event) -> tuple[bool, int, int, int]:
-        return line.number not in broken, window.rank(line), often[line.kind], line.number
 
-    for line in sorted(events, key=importance):
-        assert line.host is not None
-        y = frame.lane[line.host]
-        marked = line.number in broken
-        says = describe_event(line)
-        radius, colour = (6, _RED) if marked else (4, _BLACK)
-        yield f"<g {rank_attribute(window.rank(line))}>"
-        yield f'<circle cx="{axis.percent(line.at_ns)}" cy="{y}" r="{radius}" fill="{colour}" stroke="#fff"/>'
-        yield f"<title>{text(f'{line.host} at {seconds(line.at_ns)}: {says}')}</title>"
-        words = (
-            says if len(says) <= _MAX_CHARS else line.kind if says.startswith(line.kind) else f"{says[:_MAX_CHARS]}…"
+def _dots(layout: LaneLayout, window: Window, axis: TimeAxis, labels: _LabelPlacer) -> Iterator[Dot]:
+    """Lay out the events of hosts. The first labels go to the evidence, then to what led to it, then to rare kinds."""
+    evidence = layout.failure.evidence if layout.failure else ()
+    evidence_numbers, evidence_kinds = {event.number for event in evidence}, {event.kind for event in evidence}
+    events = [event for event in window.events if event.kind not in NOT_DRAWN_AS_POINTS]
+    kind_counts = Counter(event.kind for event in events)
+
+    def importance(event: Event) -> tuple[bool, int, int, int]:
+        return event.number not in evidence_numbers, window.rank(event), kind_counts[event.kind], event.number
+
+    for event in sorted(events, key=importance):
+        assert event.host is not None
+        y = layout.lane_y[event.host]
+        text = description = describe_event(event)
+        if len(text) > _MAX_LABEL_CHARS:
+            text = event.kind if text.startswith(event.kind) else f"{text[:_MAX_LABEL_CHARS]}…"
+        positions = ((event.at_ns, dx, y + dy) for dy in (-12, 21, -25, 34) for dx in (-4, 4 - _CHAR_WIDTH * len(text)))
+        yield Dot(
+            rank=_rank_text(window, event),
+            title=f"{event.host} at {seconds(event.at_ns)}: {description}",
+            x=axis.percent(event.at_ns),
+            y=y,
+            style="broken"
+            if event.number in evidence_numbers
+            else "alike"
+            if event.kind in evidence_kinds
+            else "event",
+            label=labels.place(text, positions),
         )
-        places = ((shift, y + down) for down in (-12, 21, -25, 34) for shift in (-4, -_CHAR * len(words) + 4))
-        taken = (labels.take(line.at_ns, *place, words) for place in places)
-        if place := next(filter(None, taken), None):
-            style = "broken" if marked else "alike" if line.kind in alike else "event"
-            yield f'<text class="{style}" {place}>{text(words)}</text>'
-        yield "</g>"
 
 
-def describe(message: Message, peers: Sequence[str]) -> str:
-    """Return the type, the way, the fate and the content of a message."""
-    way = " to ".join(ends_of(message)) + "".join(f" by {relay}" for relay in dict(message.stops))
-    return f"{tag_of(message)} from {way}, sent {seconds(message.sent_at_ns)}, {fate_of(message)}: {content_of(message, peers)}"
-
-
-def fate_of(message: Message) -> str:
-    """Return when a message arrived, or why it did not."""
-    fate = f"arrived {seconds(message.ended_at_ns)}"
-    if message.lost:
-        fate = f"lost at {seconds(message.ended_at_ns)}: {message.lost.replace('_', ' ')}"
-    elif message.received_by is None:
-        fate = "still on its way at the end"
-    return fate
-
-
-def _messages(frame: Frame, window: Window, axis: TimeAxis, labels: _Labels) -> Iterator[str]:
-    """Draw an arrow for each message, from its sender by its relays to its receiver. Lost ones end with a cross."""
-    drawn = sorted(window.messages, key=window.rank)
-    several = len({tag_of(message) for message in drawn}) > 1
-    ways = [_way(frame, message) for message in drawn]
-    for message, (*_, (at_ns, y)) in zip(drawn, ways, strict=True):
+def _arrows(layout: LaneLayout, window: Window, axis: TimeAxis, labels: _LabelPlacer) -> Iterator[Arrow]:
+    messages = sorted(window.messages, key=window.rank)
+    has_several_tags = len({tag_of(message) for message in messages}) > 1
+    paths = [_path(layout, message) for message in messages]
+    for message, (*_, (at_ns, y)) in zip(messages, paths, strict=True):
         if message.lost:
-            labels.take(at_ns, -6, y + 4, "x", anyway=True)
-    for message, points in zip(drawn, ways, strict=True):
+            labels.reserve("x", at_ns, -6, y + 4)  # the cross at its end
+    for message, points in zip(messages, paths, strict=True):
         (from_ns, from_y), (to_ns, to_y) = points[-2:]
-        legs = [
-            f'x1="{axis.percent(one_ns)}" y1="{one_y}" x2="{axis.percent(other_ns)}" y2="{other_y}"/>'
-            for (one_ns, one_y), (other_ns, other_y) in pairwise(points)
-        ]
-        style = "lost" if message.lost else "sent"
-        yield f"<g {rank_attribute(window.rank(message))}><title>{text(describe(message, window.members))}</title>"
-        yield "".join(f'<line class="{kind}" {leg}' for kind in ("hover", style) for leg in legs)
-        words = tag_of(message) if several else ""
+        text = tag_of(message) if has_several_tags else ""
         if message.reading is not None:
-            words = shorten(message.reading.text, _MAX_CHARS, placeholder="…")
-        places = [
-            (from_ns + (to_ns - from_ns) * part // 8, 6, from_y + (to_y - from_y) * part // 8 + 4)
-            for part in (4, 3, 5, 2, 6)
+            text = shorten(message.reading.text, _MAX_LABEL_CHARS, placeholder="…")
+        positions = [
+            (from_ns + (to_ns - from_ns) * eighths // 8, 6, from_y + (to_y - from_y) * eighths // 8 + 4)
+            for eighths in (4, 3, 5, 2, 6)
         ]
         if message.lost:
-            yield f'<text class="cross" x="{axis.percent(to_ns)}" y="{to_y + 6}">&#215;</text>'
-            words, places = f"{words} lost: {message.lost.replace('_', ' ')}".strip(), [(to_ns, 7, to_y + 4)]
-        if words and (place := next(filter(None, (labels.take(*each, words) for each in places)), None)):
-            yield f'<text class="{"why" if message.lost else "tag"}" {place}>{text(words)}</text>'
-        yield "</g>"
+            text, positions = f"{text} lost: {message.lost.replace('_', ' ')}".strip(), [(to_ns, 7, to_y + 4)]
+        yield Arrow(
+            rank=_rank_text(window, message),
+            title=describe_message(message, window.members),
+            segments=[(axis.percent(ns1), y1, axis.percent(ns2), y2) for (ns1, y1), (ns2, y2) in pairwise(points)],
+            is_lost=bool(message.lost),
+            label=labels.place(text, positions) if text else None,
+        )
 
 
-def _way(frame: Frame, message: Message) -> list[tuple[int, int]]:
-    """Return the times and heights of the points of an arrow."""
-    points = [(at_ns, frame.lane[at]) for at, at_ns in ((message.source, message.sent_at_ns), *message.stops)]
-    y, to_y = points[-1][1], frame.lane[message.target]
+def _path(layout: LaneLayout, message: Message) -> list[tuple[int, int]]:
+    """Return the times and y positions of the points of an arrow. That of a lost message ends before its target."""
+    points = [(at_ns, layout.lane_y[hop]) for hop, at_ns in ((message.source, message.sent_at_ns), *message.stops)]
+    y, to_y = points[-1][1], layout.lane_y[message.target]
     if message.lost:
-        to_y = y + max(-_STUB, min(_STUB, to_y - y))
+        to_y = y + max(-_LOST_ARROW_HEIGHT, min(_LOST_ARROW_HEIGHT, to_y - y))
     return [*points, (message.ended_at_ns, to_y)]

@@ -3,6 +3,7 @@
 from typing import Any, Final
 
 from simharness.model.errors import InputError
+from simharness.model.safe_repr import without_controls
 
 INK: Final = "#1f2933"
 BLUE: Final = "#2563a8"
@@ -65,4 +66,4 @@ def html(figure: Any, div_id: str) -> str:
     text: str = figure.to_html(
         full_html=False, include_plotlyjs=False, div_id=div_id, config={"responsive": True, "displayModeBar": False}
     )
-    return text
+    return without_controls(text)  # in the JSON of the figure, the escapes mean the same

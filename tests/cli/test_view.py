@@ -16,12 +16,13 @@ from simharness.model.units import NS_PER_MS as MS
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
 from simharness.systems.echo.kind import KIND
-from simharness.view.lanes import lanes
-from simharness.view.run_page import page
-from simharness.view.run_story import Failure, Fault, RunView, faults_of, record_run
-from simharness.view.sampled_states import SampledStates
-from simharness.view.state_rows import Palette
-from simharness.view.window import Timeline
+from simharness.view.charts import Palette
+from simharness.view.lanes import window_picture
+from simharness.view.run_page import render_page
+from simharness.view.run_view import FailedCheck, FaultSpan, RunView, faults_of, record_run, seconds
+from simharness.view.states import SampledStates
+from simharness.view.templating import render
+from simharness.view.timeline import Timeline
 from tests.cli.support import BREAKS, HOLDS, Terminal
 from tests.documents import ROOT
 from tests.shrink.test_causes import TWO_CUTS
@@ -121,10 +122,10 @@ def test_faults_last_until_they_are_ended() -> None:
         { at_ns = 300_000_000, kind = "peer_pause", peer = "a", duration_ns = 50_000_000 },
         { at_ns = 400_000_000, kind = "peer_kill", peer = "b" },
     ]"""
-    story, _ = record_run(loads(f"{TWO_CUTS.partition('mutations = ')[0]}{mutations}", Kinds()), Kinds(), "")
+    view, _ = record_run(loads(f"{TWO_CUTS.partition('mutations = ')[0]}{mutations}", Kinds()), Kinds(), "")
     found = [
         (fault.label, fault.peer, fault.start_ns // MS, fault.end_ns // MS)
-        for fault in faults_of(story.trace, story.end_ns)
+        for fault in faults_of(view.trace, view.end_ns)
     ]
     assert found == [
         ("network cut: a | b", None, 100, 200),
@@ -246,16 +247,15 @@ def test_names_are_text() -> None:
     message = Message(
         source="a", target="b", wire=Wire(evil, b""), kind=KIND, sent_at_ns=1, sent_by=0, ended_at_ns=9, lost=evil
     )
-    failure = Failure(evil, evil, 5, [line])
-    story = RunView(Trace(scenario, [line]), [Call("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
+    failure = FailedCheck(evil, evil, 5, [line])
+    view = RunView(Trace(scenario, [line]), [Call("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
     samples = SampledStates([0, 5], {"a": {0: {evil: evil}, 5: {evil: "x", "view": {"b": evil}}}}, 10)
-    timeline = Timeline(story)
+    timeline = Timeline(view)
     window = timeline.around(None, None)
-    assert "b" not in _Elements(page(timeline, window, samples, samples.states())).names
-    assert any(
-        '<b onclick="x">&\\x00 from a to b' in title
-        for title in titles(lanes(window, samples.states(), Palette(), failure, width=900))
-    )
+    assert "b" not in _Elements(render_page(timeline, window, samples, samples.states())).names
+    picture = window_picture(window, samples.states(), Palette(), failure, width=900)
+    drawn = render("lanes.svg", picture=picture, seconds=seconds)
+    assert any('<b onclick="x">&\\x00 from a to b' in title for title in titles(drawn))
 
 
 def test_a_partial_bundle_says_that_it_is_partial(simharness: Terminal) -> None:
@@ -281,6 +281,6 @@ def test_faults_of_one_direction_and_of_one_kind_of_message_are_labelled() -> No
         for at, fault in enumerate(faults)
     ]
     assert faults_of(Trace(scenario, lines), 10) == [
-        Fault("one way cut: a to b, c", None, 0, 2),
-        Fault("message loss: Vote", None, 1, 4),
+        FaultSpan("one way cut: a to b, c", None, 0, 2),
+        FaultSpan("message loss: Vote", None, 1, 4),
     ]

@@ -15,7 +15,7 @@ from simharness.overrides import Overrides
 from simharness.registry import Kinds
 from simharness.scenario.loader import load, loads
 from simharness.shrink.causes import Explanation, explain
-from simharness.view.causes_section import certainty_of, name_faults, needed_faults, seeds_of, unneeded_faults
+from simharness.view.causes import certainty_of, name_faults, needed_faults, seeds_of, unneeded_faults
 from tests.documents import ROOT
 
 TWO_CUTS = """

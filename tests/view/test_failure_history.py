@@ -4,9 +4,9 @@ import simharness as sim
 from simharness.model.call_trace import Call
 from simharness.model.checks import Event, Trace
 from simharness.view.failure_history import failure_history
-from simharness.view.run_story import Failure, RunView
-from simharness.view.sampled_states import SampledStates
-from simharness.view.window import Timeline
+from simharness.view.run_view import FailedCheck, RunView
+from simharness.view.states import SampledStates
+from simharness.view.timeline import Timeline
 from tests.documents import ROOT
 
 
@@ -19,14 +19,14 @@ def test_what_happened_to_the_same_order_elsewhere() -> None:
         ("a", {"kind": "Answered", "order": "a-7"}),
     ]
     lines = [Event(at, at, host, event["kind"], event) for at, (host, event) in enumerate(said)]
-    story = RunView(
+    view = RunView(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call(host, at, (0,) if at == 3 else ()) for at, (host, _) in enumerate(said)],
         messages=(),
         call_of={at: at for at in range(len(lines))},
-        failures=[Failure("a0", "", 3, lines[-1:])],
+        failures=[FailedCheck("a0", "", 3, lines[-1:])],
         end_ns=len(lines),
         replay="",
     )
-    rows = failure_history(Timeline(story), SampledStates([], {}, 0), story.failures[0])
-    assert [row.says for row in rows] == ["Ordered order=a-7", "Dropped order=a-7", "Answered order=a-7"]
+    rows = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0])
+    assert [row.text for row in rows] == ["Ordered order=a-7", "Dropped order=a-7", "Answered order=a-7"]

@@ -1,11 +1,13 @@
 """The parts of a page beside its picture."""
 
+import re
+
 import simharness as sim
 from simharness.model.checks import Event, Trace
-from simharness.view.run_page import page
-from simharness.view.run_story import Failure, RunView
-from simharness.view.sampled_states import SampledStates
-from simharness.view.window import Timeline
+from simharness.view.run_page import render_page
+from simharness.view.run_view import FailedCheck, RunView
+from simharness.view.states import SampledStates
+from simharness.view.timeline import Timeline
 from tests.documents import ROOT
 
 ALL = ("orchestrator", "stage-0", "stage-1", "stage-2")
@@ -15,15 +17,15 @@ def drawn(*only: str) -> str:
     """Return the page of a run in which every peer changes its mind about every other, and stage-2 fails for stage-1."""
     scenario = sim.load(ROOT / "scenarios/reproduction/gossip_flap.toml")
     line = Event(0, 5, "stage-2", "SwimTransition", {"kind": "SwimTransition", "peer": "stage-1", "to": "Suspect"})
-    story = RunView(Trace(scenario, [line]), (), (), {}, [Failure("a0", "", 5, [line])], 10, "")
+    view = RunView(Trace(scenario, [line]), (), (), {}, [FailedCheck("a0", "", 5, [line])], 10, "")
     views = {
         host: {
             at: {"view": {peer: state for peer in ALL if peer != host}} for at, state in ((0, "Alive"), (5, "Suspect"))
         }
         for host in ALL
     }
-    timeline = Timeline(story, only)
-    return page(timeline, timeline.around(None, None), SampledStates([0, 5], views, 10), {})
+    timeline = Timeline(view, only)
+    return render_page(timeline, timeline.around(None, None), SampledStates([0, 5], views, 10), {})
 
 
 def test_beliefs_begin_with_the_pair_that_failed() -> None:
@@ -38,3 +40,24 @@ def test_beliefs_begin_with_the_pair_that_failed() -> None:
 def test_links_can_be_the_cause() -> None:
     """The run has no mutation, but jitter, and `explain` tells that the failure needs it."""
     assert "simharness explain" in drawn()
+
+
+def operations_section(*fields: dict[str, object]) -> str:
+    """Return the section on the operations of a client, whose first event is the evidence of a failure."""
+    scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
+    events = [Event(at, at, "a", "Operation", {"kind": "Operation"} | event) for at, event in enumerate(fields)]
+    timeline = Timeline(RunView(Trace(scenario, events), (), (), {}, [FailedCheck("a0", "", 0, events[:1])], 10, ""))
+    page = render_page(timeline, timeline.around(None, None), SampledStates([], {}, 10), {})
+    return page.partition("Client operations")[2]
+
+
+def test_operations_are_bars() -> None:
+    """One that the evidence names is marked, and one without an end is dashed. Malformed events give a sentence."""
+    invoke = {"type": "invoke", "call": "<write>", "argument": 1}
+    section = operations_section(invoke | {"id": 1}, invoke | {"id": 2}, {"type": "ok", "id": 1})
+    assert "Marked: operations whose results fit no order." in section
+    marked, unfinished = re.findall(r"<rect .*?/>", section)
+    assert ('stroke="#d55e00"' in marked, "dasharray" in marked) == (True, False)
+    assert ('stroke="#d55e00"' in unfinished, "dasharray" in unfinished) == (False, True)
+    assert "&lt;write&gt;" in section
+    assert "ends, but it has not started" in operations_section({"type": "ok", "id": 1})

@@ -10,7 +10,7 @@ import pytest
 
 import simharness as sim
 from simharness.registry import Kinds
-from simharness.view.run_story import RunView, record_run
+from simharness.view.run_view import RunView, record_run
 from simharness.view.trace_exports import chrome_trace, shiviz_log
 from tests.documents import ROOT
 
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture(scope="module")
-def story() -> RunView:
+def view() -> RunView:
     """A run with lost messages and restarts."""
     return record_run(sim.load(ROOT / "scenarios/raft/forgotten_vote.toml"), Kinds(), "")[0]
 
 
-def test_shiviz_can_read_the_log(story: RunView) -> None:
+def test_shiviz_can_read_the_log(view: RunView) -> None:
     """The clock of a host starts at 1 and grows by 1. It names only hosts with events, and no event that is still to come."""
-    pattern, delimiter, *lines = shiviz_log(story).splitlines()
+    pattern, delimiter, *lines = shiviz_log(view).splitlines()
     assert delimiter == ""
     found = re.findall(pattern.replace("?<", "?P<"), "\n".join(lines))
     assert len(found) * 2 == len(lines)
@@ -42,9 +42,9 @@ def test_shiviz_can_read_the_log(story: RunView) -> None:
     ]
 
 
-def test_perfetto_can_read_the_trace(story: RunView) -> None:
+def test_perfetto_can_read_the_trace(view: RunView) -> None:
     """Slices of a thread do not overlap, and each arrow connects two of them."""
-    events = json.loads(chrome_trace(story))["traceEvents"]
+    events = json.loads(chrome_trace(view))["traceEvents"]
     phases: dict[str, list[dict[str, Any]]] = defaultdict(list)
     for event in events:
         assert {"ph", "ts", "pid", "tid", "name"} <= event.keys()

@@ -1,17 +1,16 @@
 """Writes a calibration report as text, as JSON, and as one HTML page that loads no other files."""
 
 from collections.abc import Mapping, Sequence
-from html import escape
 from typing import Any, Final
 
 import msgspec
 
 from simharness.systems.swim.calibration import charts
-from simharness.systems.swim.calibration.compare import JUDGED, Comparison, Row, Verdict
+from simharness.systems.swim.calibration.compare import JUDGED, Comparison, Verdict
 from simharness.systems.swim.calibration.corpus import Reference, Tolerance
 from simharness.systems.swim.calibration.metrics import Metrics
-from simharness.view import page_frame, plotting
-from simharness.view.page_frame import chip
+from simharness.view import plotting
+from simharness.view.templating import render
 
 _COLUMNS: Final = ("metric", "ours", "theirs", "allowed", "verdict")
 _MARK: Final = ", fitted"
@@ -72,66 +71,19 @@ def page(title: str, parts: Sequence[Part]) -> str:
         InputError: If plotly is not installed.
     """
     plotting.require_plotly()
-    body = "".join(_section(part, f"p{index}") for index, part in enumerate(parts))
-    results = "".join(_result(part.comparison, f"p{index}") for index, part in enumerate(parts))
-    head = "<tr><th></th><th>run, and what is out of tolerance</th><th>in tolerance</th></tr>"
-    result = f'<section><h2>Result</h2><div class="wide"><table class="short">{head}{results}</table></div></section>'
-    return page_frame.page(title, f"{result}\n{body}", script=plotting.plotly_script())
-
-
-def _result(comparison: Comparison, section: str) -> str:
-    """Return a comparison as one row: its verdict, and each figure that is out of tolerance."""
-    wrong = "".join(
-        f"<br>{escape(row.metric)}: {escape(row.ours)}, allowed {escape(row.allowed)}"
-        for row in comparison.rows
-        if row.verdict is Verdict.FAIL
-    )
-    return (
-        f'<tr><td>{chip(comparison.verdict)}</td><td><a href="#{section}">{escape(comparison.name)}</a>{wrong}</td>'
-        f"<td>{comparison.passed} of {comparison.judged}</td></tr>"
+    return render(
+        f"{__package__}:report.html",
+        title=title,
+        parts=parts,
+        plotly_script=plotting.plotly_script(),
+        fail=Verdict.FAIL,
+        judged=JUDGED,
+        ratio_chart=_ratio_chart,
+        titled_charts=_titled_charts,
     )
 
 
-def _section(part: Part, prefix: str) -> str:
-    comparison = part.comparison
-    facts = "".join(f'<p class="quiet">{escape(fact)}</p>' for fact in part.facts)
-    judged = [row for row in comparison.rows if row.verdict in JUDGED]
-    others = [row for row in comparison.rows if row.verdict not in JUDGED]
-    return (
-        f'<section id="{prefix}"><div class="head"><h2>{escape(comparison.name)}</h2>{chip(comparison.verdict)}'
-        f'<span class="quiet">against {escape(comparison.reference)}</span></div>{facts}'
-        f'<p class="quiet">{escape(comparison.coverage)}</p>{_ratios(part, prefix)}'
-        f"<h3>Judged</h3>{_rows(judged)}"
-        f"<details><summary>Not judged: {len(others)} inputs, figures for the record, and figures that nobody has"
-        f"</summary>{_rows(others)}</details>"
-        f'<div class="charts">{_charts(part, prefix)}</div></section>\n'
-    )
-
-
-def _rows(rows: Sequence[Row]) -> str:
-    """Return a table. The causes of failures follow below it, each one once. Rows refer to them by number."""
-    causes = [*dict.fromkeys(row.cause for row in rows if row.verdict is Verdict.FAIL)]
-    head = "".join(f"<th>{name}</th>" for name in ("verdict", *_COLUMNS[:-1], "why"))
-    body = "".join(
-        f'<tr><td>{chip(row.verdict)}{_MARK * bool(row.fitted)}</td><td class="metric">{escape(row.metric)}</td>'
-        f'<td class="value">{escape(row.ours)}</td><td class="value">{escape(row.theirs)}</td>'
-        f'<td class="allowed">{escape(row.allowed)}</td><td class="why">{_why(row, causes)}</td></tr>'
-        for row in rows
-    )
-    notes = "".join(
-        f'<p class="quiet"><b>Cause {number}.</b> {escape(cause or "Nobody has found out.")}</p>'
-        for number, cause in enumerate(causes, 1)
-    )
-    return f'<div class="wide"><table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>{notes}'
-
-
-def _why(row: Row, causes: Sequence[str]) -> str:
-    cause = f" <b>Cause {causes.index(row.cause) + 1}.</b>" if row.verdict is Verdict.FAIL else ""
-    fitted = f" <b>Fitted.</b> {escape(row.fitted)}" if row.fitted else ""
-    return escape(row.note) + cause + fitted
-
-
-def _ratios(part: Part, prefix: str) -> str:
+def _ratio_chart(part: Part, prefix: str) -> str:
     """Draw the ratio ours / published of every judged number, with the band that passes."""
     if part.reference is None:
         return ""
@@ -146,10 +98,10 @@ def _ratios(part: Part, prefix: str) -> str:
         elif tolerance.rule == "abs" and theirs > tolerance.bound:
             band = tolerance.bound / theirs
             shown.append((metric + marks[metric], ours / theirs, 1 - band, 1 + band))
-    return f"<h3>Ours divided by published</h3>{charts.ratios(shown, f'{prefix}-ratios')}" if shown else ""
+    return charts.ratios(shown, f"{prefix}-ratios") if shown else ""
 
 
-def _charts(part: Part, prefix: str) -> str:
+def _titled_charts(part: Part, prefix: str) -> list[tuple[str, str]]:
     ours = charts.Side("simulated", part.ours, charts.OURS)
     sides = [ours, *([charts.Side(part.comparison.reference, part.theirs, charts.THEIRS)] if part.theirs else [])]
     drawn = [
@@ -175,7 +127,7 @@ def _charts(part: Part, prefix: str) -> str:
         for index, side in enumerate(sides)
         if any(key.startswith("relay.hol.") for run in side.runs for key in run.numbers)
     ]
-    return "".join(f"<div><h3>{escape(title)}</h3>{chart}</div>" for title, chart in drawn)
+    return drawn
 
 
 def _published(part: Part) -> list[tuple[str, float, float]]:

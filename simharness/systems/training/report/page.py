@@ -13,7 +13,8 @@ from simharness.systems.training.report.bench import SILENT
 from simharness.systems.training.report.first_failure import INVARIANTS, aborted, when_it_fails
 from simharness.systems.training.report.report import clean_fails, curve_words, outcome_of, totals_of
 from simharness.systems.training.report.report_schema import STRATEGY_NAMES, Cell, Disagreement, Pair, Report, Run
-from simharness.view import page_frame, plotting
+from simharness.view import plotting
+from simharness.view.templating import render
 
 TITLE: Final = "Correctness of data-parallel training"
 _PARTS: Final = {
@@ -81,16 +82,9 @@ def page(report: Report) -> str:
         InputError: If plotly is not installed.
     """
     plotting.require_plotly()
-    from jinja2 import Environment, PackageLoader, StrictUndefined  # noqa: PLC0415  # optional, like plotly
-
-    loader = PackageLoader("simharness.systems.training", "report")
-    templates = Environment(
-        loader=loader, autoescape=True, trim_blocks=True, lstrip_blocks=True, undefined=StrictUndefined
-    )
-    templates.globals |= {function.__name__.strip("_"): function for function in _FUNCTIONS}
-    body = templates.get_template("page.html").render(_values(report))
-    style = templates.get_template("page.css").render()
-    return page_frame.page(TITLE, body, script=plotting.plotly_script(), style=style)
+    functions = {function.__name__.strip("_"): function for function in _FUNCTIONS}
+    template = f"{__package__}:page.html"
+    return render(template, title=TITLE, plotly_script=plotting.plotly_script(), **functions, **_values(report))
 
 
 def _values(report: Report) -> dict[str, Any]:
@@ -203,7 +197,7 @@ def _by_explanation(others: Sequence[Disagreement]) -> list[list[Disagreement]]:
 
 
 _FUNCTIONS: Final = (
-    *(aborted, clean_fails, curve_words, outcome_of, totals_of, when_it_fails, page_frame.chip),
+    *(aborted, clean_fails, curve_words, outcome_of, totals_of, when_it_fails),
     *(_ident, _run_id, _seconds, _step_rows, _verdict_rows, _fault_rows, _sweep_rows, _bug_rows, _effect_rows),
     *(_invariant_rows, _by_workers, _by_explanation),
 )

@@ -1,19 +1,42 @@
-"""The story of a live run: messages, and which call led to which, from the bundle alone."""
+"""What a page knows of a simulated or a live run."""
 
 from pathlib import Path
 
 import pytest
 
+import simharness as sim
 from simharness.bundle.manifest import MESSAGES
 from simharness.bundle.reader import Bundle
+from simharness.model.call_trace import Call
+from simharness.model.checks import Event, Trace
 from simharness.model.errors import InputError
 from simharness.registry import Kinds
 from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
-from simharness.view.live_story import read_live_run
-from simharness.view.run_story import calls_before, record_run
+from simharness.view.run_view import FailedCheck, RunView, calls_before, read_live_run, record_run
+from tests.documents import ROOT
 
 FILE = "scenarios/raft/forgotten_vote.toml"
+
+
+def test_many_ways_to_the_same_call() -> None:
+    """Each call counts once, although the number of ways to it doubles with each step."""
+    names = ("a", "b")
+    calls = [
+        Call(name, at_ns, (2 * at_ns - 2, 2 * at_ns - 1) if at_ns else ()) for at_ns in range(500) for name in names
+    ]
+    shown = Event(0, 499, "a", "Failed", {"kind": "Failed"})
+    view = RunView(
+        trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), [shown]),
+        calls=calls,
+        messages=(),
+        call_of={0: 998},
+        failures=[FailedCheck("a0", "", 499, [shown])],
+        end_ns=500,
+        replay="",
+    )
+    found = calls_before(view)
+    assert found == set(range(999))
 
 
 def test_it_tells_what_a_repeated_run_tells(tmp_path: Path) -> None:
@@ -23,10 +46,10 @@ def test_it_tells_what_a_repeated_run_tells(tmp_path: Path) -> None:
     read = read_live_run(Bundle(tmp_path / "out"), loaded.scenario, "")
     repeated, _ = record_run(loaded.scenario, Kinds(), "")
 
-    def told(story: object) -> list[tuple[object, ...]]:
+    def told(view: object) -> list[tuple[object, ...]]:
         return [
             (one.source, one.target, one.wire.tag, one.sent_at_ns, one.lost, one.received_by is None)
-            for one in story.messages  # type: ignore[attr-defined]
+            for one in view.messages  # type: ignore[attr-defined]
         ]
 
     assert told(read) == told(repeated)

@@ -1,21 +1,30 @@
-"""The strips of states in the lanes: declared by a kind, or found among the events."""
+"""The states of hosts, from their snapshots and their events."""
 
 from typing import Any
 
 import simharness as sim
 from simharness.model.checks import Event, Trace
 from simharness.registry import Kinds
-from simharness.view.event_states import states_of
-from simharness.view.run_story import RunView
-from simharness.view.sampled_states import SampledStates
+from simharness.view.run_view import RunView
+from simharness.view.states import SampledStates, states_of
 from tests.documents import ROOT
+
+
+def test_only_a_restart_is_called_one() -> None:
+    """A field without a value for a while is none. What a restart forgot is named; a host that forgot nothing is not."""
+    request = {0: {"term": 1, "request": 1}, 1: {"term": 1, "request": None}, 2: {"term": 1, "request": 2}}
+    killed = {0: {"term": 3, "log": 4}, 2: {"term": 0, "log": 4}}
+    same = {0: {"term": 3}, 2: {"term": 3}}
+    late = {1: {"term": 1}, 2: {"term": 1}}
+    hosts = {"a": request, "b": killed, "c": same, "d": late}
+    assert SampledStates([0, 1, 2], hosts, 3).restarts() == [(2, "b", "back up, term 3 -> 0")]
 
 
 def strips(scenario: str, *events: tuple[str | None, dict[str, Any]]) -> dict[str, list[tuple[int, int, str]]]:
     """Return the states of a run that recorded an event each nanosecond."""
     lines = [Event(at, at, host, event["kind"], event) for at, (host, event) in enumerate(events)]
-    story = RunView(Trace(sim.load(ROOT / scenario), lines), (), (), {}, (), len(lines), "")
-    return {peer: [*map(tuple, spans)] for peer, spans in states_of(story, Kinds(), SampledStates([], {}, 0)).items()}
+    view = RunView(Trace(sim.load(ROOT / scenario), lines), (), (), {}, (), len(lines), "")
+    return {peer: [*map(tuple, spans)] for peer, spans in states_of(view, Kinds(), SampledStates([], {}, 0)).items()}
 
 
 def test_a_member_is_what_others_declare_it() -> None:

@@ -1,10 +1,10 @@
-"""Which records the page names first among those that led to a failure."""
+"""The ranking of what can have influenced a failure."""
 
 import simharness as sim
 from simharness.model.call_trace import Call
 from simharness.model.checks import Event, Trace
-from simharness.view.influences import rank_influences
-from simharness.view.run_story import Failure, RunView
+from simharness.view.run_view import FailedCheck, RunView
+from simharness.view.timeline import rank_influences
 from tests.documents import ROOT
 
 
@@ -17,16 +17,16 @@ def test_rare_records_come_before_periodic_ones() -> None:
     ]
     events.append({"kind": "Lost", "index": 3})
     lines = [Event(at, at, "a", str(event["kind"]), event) for at, event in enumerate(events)]
-    story = RunView(
+    view = RunView(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
         messages=(),
         call_of={at: at for at in range(len(lines))},
-        failures=[Failure("a0", "", lines[-1].at_ns, lines[-1:])],
+        failures=[FailedCheck("a0", "", lines[-1].at_ns, lines[-1:])],
         end_ns=len(lines),
         replay="",
     )
-    ranked = rank_influences(story, (), lines)
-    assert [each.shown.at_ns for each in ranked[:6]] == [46, 4, 45, 5, 3, 44]
+    ranked = rank_influences(view, (), lines)
+    assert [each.record.at_ns for each in ranked[:6]] == [46, 4, 45, 5, 3, 44]
     assert [each.went_back for each in ranked[:5]] == [(), ("index fell from 4 to 2",), (), (), ()]
     assert len(ranked) == len(lines)

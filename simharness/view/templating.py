@@ -1,0 +1,49 @@
+"""Renders every HTML page and SVG picture, with one Jinja environment.
+
+A run or a report may come from a stranger. So every value is escaped, and its control and bidirectional characters are made
+visible. Python code builds no markup.
+"""
+
+from functools import cache
+from importlib.resources import files
+from typing import TYPE_CHECKING
+
+from simharness.model.safe_repr import printable
+
+if TYPE_CHECKING:
+    from jinja2 import Environment
+
+
+def render(template: str, /, **values: object) -> str:
+    """Return a template with its values filled in. A page extends `base.html`, and needs no other file.
+
+    Args:
+        template: The name of a file in `templates/`, or `package:file` for a system's own template.
+        values: The variables and functions that the template uses.
+    """
+    return _environment().get_template(template).render(values)
+
+
+@cache
+def _environment() -> "Environment":
+    from jinja2 import Environment, FunctionLoader, StrictUndefined  # noqa: PLC0415  # slow to import
+
+    return Environment(
+        loader=FunctionLoader(_read_template),
+        autoescape=True,
+        finalize=_printable_text,
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        keep_trailing_newline=True,
+    )
+
+
+def _read_template(template: str) -> str:
+    package, _, name = template.rpartition(":")
+    folder = files(package) if package else files("simharness.view").joinpath("templates")
+    return folder.joinpath(name).read_text("utf-8")
+
+
+def _printable_text(value: object) -> object:
+    return printable(value) if type(value) is str else value  # the output of a macro is `Markup`, a subclass

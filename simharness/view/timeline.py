@@ -1,0 +1,219 @@
+"""The records of a run in the order of time: which of them a picture shows, and which can have led to the failure."""
+
+import re
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from simharness.model.call_trace import Message
+from simharness.model.checks import Event
+from simharness.model.records import ENGINE_EVENTS
+from simharness.view.run_view import (
+    MESSAGE_EVENTS,
+    FaultSpan,
+    RunView,
+    calls_before,
+    content_of,
+    describe_event,
+    ends_of,
+    faults_of,
+    tag_of,
+)
+
+_WORD: Final = re.compile(r"\b[A-Za-z_]+\b")
+_NUMBER: Final = re.compile(r"(\w+)=(-?\d+)\b")
+_MAX_SURPRISING: Final = 4
+UNRANKED: Final = 1 << 30
+"""The rank of what did not lead to the failure."""
+_WINDOW_MESSAGES: Final = 60
+"""The approximate number of messages in the picture."""
+_MESSAGES_AFTER_FAILURE: Final = 15
+"""The number of them after the first failure."""
+_MAX_RECORDS: Final = 2_000
+"""The maximum of messages and events in one picture."""
+
+
+class Influence(NamedTuple):
+    """A record that can have influenced the failure."""
+
+    record: Event | Message
+    went_back: Sequence[str] = ()
+    """The numbers that are smaller than in the last record of the same hosts with the same words, as text."""
+
+    @property
+    def at_ns(self) -> int:
+        """The time of an event, or of the arrival of a message."""
+        return self.record.at_ns if isinstance(self.record, Event) else self.record.ended_at_ns
+
+
+def rank_influences(run: RunView, messages: Sequence[Message], events: Sequence[Event]) -> list[Influence]:
+    """Return the evidence of the first failure, then a few records whose numbers went back, then the last record of each kind.
+
+    The last but one of each kind follows, and so on. Records are of one kind if they have the same words, and the same numbers went
+    back. Periodic messages are of few kinds, so an election, or a retransmission, does not disappear among them.
+    """
+    members = [peer.id for peer in run.trace.scenario.peers]
+    last: dict[tuple[object, ...], int] = {}
+    kinds: dict[tuple[object, ...], list[Influence]] = {}
+    for influence in _past(run, messages, events):
+        hosts: tuple[str | None, ...]
+        if isinstance(influence.record, Event):
+            hosts, text = (influence.record.host,), describe_event(influence.record)
+        else:
+            hosts, text = (
+                ends_of(influence.record),
+                f"{tag_of(influence.record)} {content_of(influence.record, members)}",
+            )
+        words, decreases = frozenset(_WORD.findall(text)), {}
+        for name, digits in _NUMBER.findall(text):
+            value, stream = int(digits), (hosts, words, name)
+            if value < last.get(stream, value):
+                decreases[name] = f"{name} fell from {last[stream]} to {value}"
+            last[stream] = value
+        kinds.setdefault((words, *decreases), []).append(influence._replace(went_back=tuple(decreases.values())))
+
+    cited = [] if run.first_failure is None else run.first_failure.first_evidence
+    rounds = [
+        (index, -influence.at_ns, influence)
+        for group in kinds.values()
+        for index, influence in enumerate(sorted(group, key=lambda influence: -influence.at_ns))
+    ]
+    ranked = [influence for _, _, influence in sorted(rounds, key=lambda influence: influence[:2])]
+    surprising = [influence for influence in ranked if influence.went_back][:_MAX_SURPRISING]
+    return sorted(ranked, key=lambda influence: (influence.record not in cited, influence not in surprising))
+
+
+def _past(run: RunView, messages: Sequence[Message], events: Sequence[Event]) -> Iterator[Influence]:
+    calls = calls_before(run)
+    yield from (Influence(message) for message in messages if message.received_by in calls)
+    for event in events:
+        if run.call_of.get(event.number) in calls and event.kind not in MESSAGE_EVENTS:
+            yield Influence(event)
+
+
+def _is_minor(message: Message) -> bool:
+    """Tell whether a message carries nothing of interest, such as a TCP segment without data."""
+    return message.reading is not None and message.reading.is_minor
+
+
+class Window(NamedTuple):
+    """The content of a picture: the records between two times, and the peers and relays that have a lane."""
+
+    start_ns: int
+    end_ns: int
+    peers: Sequence[str]
+    members: Sequence[str]
+    """All peers of the scenario."""
+    messages: Sequence[Message]
+    events: Sequence[Event]
+    faults: Sequence[FaultSpan]
+    ranks: Mapping[tuple[type, int | None], int]
+    """The ranks of events and messages among what led to the failure, from 0 on."""
+
+    def rank(self, record: Event | Message) -> int:
+        """Return the rank of an event or message among what led to the failure."""
+        return self.ranks.get(_key(record), UNRANKED)
+
+
+def _key(record: Event | Message) -> tuple[type, int | None]:
+    return type(record), record.number if isinstance(record, Event) else record.received_by
+
+
+class Timeline:
+    """The messages, events and faults of a run, or only those of some peers, in the order of time.
+
+    Messages that carry nothing of interest are left out, unless `segments` is true.
+    """
+
+    def __init__(self, run: RunView, only: Sequence[str] = (), *, segments: bool = False) -> None:
+        self.run, self.only = run, only
+        self.messages = [
+            message
+            for message in run.messages
+            if (not only or message.source in only or message.target in only) and (segments or not _is_minor(message))
+        ]
+        """In the order of their sending."""
+        self.events = [
+            event
+            for event in run.trace.events
+            if event.host is not None and event.kind not in ENGINE_EVENTS and (not only or event.host in only)
+        ]
+        self.members = [peer.id for peer in run.trace.scenario.peers]
+        self._sent = [message.sent_at_ns for message in self.messages]
+        self._recorded = [event.at_ns for event in self.events]
+        self.faults = faults_of(run.trace, run.end_ns)
+        self.influences = rank_influences(run, self.messages, self.events)
+        """What can have influenced the first failure, the most important first."""
+        self._ranks = {_key(influence.record): rank for rank, influence in enumerate(self.influences)}
+
+    def led_to_failure(self, record: Event | Message) -> bool:
+        """Tell whether a record can have influenced the first failure."""
+        return _key(record) in self._ranks
+
+    @property
+    def times(self) -> list[int]:
+        """The times of all messages and events."""
+        return sorted(self._sent + self._recorded)
+
+    def lanes(self, first: Sequence[str]) -> list[str]:
+        """Return the peers and relays of the run that have a lane, beginning with `first`."""
+        return list(dict.fromkeys([*first, *self._active_lanes(self.messages, self.events, self.faults)]))
+
+    def _active_lanes(
+        self, messages: Sequence[Message], events: Sequence[Event], faults: Sequence[FaultSpan]
+    ) -> list[str]:
+        active = {peer for message in messages for peer in (message.source, message.target, *dict(message.stops))}
+        active |= {event.host for event in events if event.host} | {fault.peer for fault in faults if fault.peer}
+        relays = (relay.id for relay in self.run.trace.scenario.relays)
+        return [lane for lane in (*self.members, *relays) if lane in active]
+
+    def between(self, start_ns: int, end_ns: int) -> Window:
+        """Return the records between two times."""
+        messages = self.messages[bisect_left(self._sent, start_ns) : bisect_right(self._sent, end_ns)][:_MAX_RECORDS]
+        if len(messages) == _MAX_RECORDS:
+            end_ns = messages[-1].sent_at_ns
+        events = self.events[bisect_left(self._recorded, start_ns) : bisect_right(self._recorded, end_ns)][
+            :_MAX_RECORDS
+        ]
+        if len(events) == _MAX_RECORDS:
+            end_ns = events[-1].at_ns
+        faults = [fault for fault in self.faults if fault.start_ns <= end_ns and fault.end_ns >= start_ns]
+        return Window(
+            start_ns,
+            end_ns,
+            self._active_lanes(messages, events, faults),
+            self.members,
+            messages,
+            events,
+            faults,
+            self._ranks,
+        )
+
+    def around(self, start_ns: int | None, end_ns: int | None, *, focus_ns: int | None = None) -> Window:
+        """Return the records between two times. A time that is None is chosen so that there are about 60 messages.
+
+        They are around `focus_ns`, or else around the first failure.
+        """
+        sent, failure, last_ns = self._sent or self._recorded, self.run.first_failure, self.run.end_ns
+        if start_ns is not None:
+            first = bisect_left(sent, start_ns)
+        elif end_ns is not None:
+            first = bisect_right(sent, end_ns) - _WINDOW_MESSAGES
+        elif focus_ns is not None:
+            first = bisect_left(sent, focus_ns) - _MESSAGES_AFTER_FAILURE
+        elif failure is not None:
+            first = (
+                bisect_right(sent, last_ns if failure.at_ns is None else failure.at_ns)
+                - _WINDOW_MESSAGES
+                + _MESSAGES_AFTER_FAILURE
+            )
+        else:
+            first = 0
+        first = max(0, first)
+        if start_ns is None:
+            start_ns = sent[first] if first < len(sent) else 0
+        if end_ns is None:
+            end_ns = (
+                sent[first + _WINDOW_MESSAGES - 1] if first + _WINDOW_MESSAGES <= len(sent) else max(last_ns, start_ns)
+            )
+        return self.between(start_ns, end_ns)
