@@ -5,23 +5,30 @@ visible. Python code builds no markup.
 """
 
 from functools import cache
-from importlib.resources import files
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
 
 from simharness.model.safe_repr import printable
 
 if TYPE_CHECKING:
     from jinja2 import Environment
 
+_TEMPLATES: Final = Path(__file__).with_name("templates")
+
 
 def render(template: str, /, **values: object) -> str:
     """Return a template with its values filled in. A page extends `base.html`, and needs no other file.
 
     Args:
-        template: The name of a file in `templates/`, or `package:file` for a system's own template.
+        template: The name of a file in `templates/`, or a result of `template_beside`.
         values: The variables and functions that the template uses.
     """
     return _environment().get_template(template).render(values)
+
+
+def template_beside(module_file: str) -> str:
+    """Return the name of a system's own template: `report.html` for the `__file__` of `report.py`."""
+    return str(Path(module_file).absolute().with_suffix(".html"))
 
 
 @cache
@@ -29,7 +36,7 @@ def _environment() -> "Environment":
     from jinja2 import Environment, FunctionLoader, StrictUndefined  # noqa: PLC0415  # slow to import
 
     return Environment(
-        loader=FunctionLoader(_read_template),
+        loader=FunctionLoader(lambda name: _TEMPLATES.joinpath(name).read_text("utf-8")),
         autoescape=True,
         finalize=_printable_text,
         undefined=StrictUndefined,
@@ -37,12 +44,6 @@ def _environment() -> "Environment":
         lstrip_blocks=True,
         keep_trailing_newline=True,
     )
-
-
-def _read_template(template: str) -> str:
-    package, _, name = template.rpartition(":")
-    folder = files(package) if package else files("simharness.view").joinpath("templates")
-    return folder.joinpath(name).read_text("utf-8")
 
 
 def _printable_text(value: object) -> object:

@@ -10,7 +10,7 @@ from simharness.systems.swim.calibration.compare import JUDGED, Comparison, Verd
 from simharness.systems.swim.calibration.corpus import Reference, Tolerance
 from simharness.systems.swim.calibration.metrics import Metrics
 from simharness.view import plotting
-from simharness.view.templating import render
+from simharness.view.templating import render, template_beside
 
 _COLUMNS: Final = ("metric", "ours", "theirs", "allowed", "verdict")
 _MARK: Final = ", fitted"
@@ -72,7 +72,7 @@ def page(title: str, parts: Sequence[Part]) -> str:
     """
     plotting.require_plotly()
     return render(
-        f"{__package__}:report.html",
+        template_beside(__file__),
         title=title,
         parts=parts,
         plotly_script=plotting.plotly_script(),

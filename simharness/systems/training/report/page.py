@@ -14,7 +14,7 @@ from simharness.systems.training.report.first_failure import INVARIANTS, aborted
 from simharness.systems.training.report.report import clean_fails, curve_words, outcome_of, totals_of
 from simharness.systems.training.report.report_schema import STRATEGY_NAMES, Cell, Disagreement, Pair, Report, Run
 from simharness.view import plotting
-from simharness.view.templating import render
+from simharness.view.templating import render, template_beside
 
 TITLE: Final = "Correctness of data-parallel training"
 _PARTS: Final = {
@@ -83,7 +83,7 @@ def page(report: Report) -> str:
     """
     plotting.require_plotly()
     functions = {function.__name__.strip("_"): function for function in _FUNCTIONS}
-    template = f"{__package__}:page.html"
+    template = template_beside(__file__)
     return render(template, title=TITLE, plotly_script=plotting.plotly_script(), **functions, **_values(report))
 
 
