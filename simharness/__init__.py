@@ -109,7 +109,6 @@ if TYPE_CHECKING:
     from simharness.properties.faults import after_events as after_events
     from simharness.properties.faults import faults as faults
     from simharness.properties.machine import SimulationMachine as SimulationMachine
-    from simharness.properties.planted_bugs import PlantedBug as PlantedBug
     from simharness.properties.seeded_examples import scenarios as scenarios
     from simharness.properties.strategies import Number as Number
     from simharness.properties.strategies import chains as chains
@@ -129,6 +128,8 @@ if TYPE_CHECKING:
     from simharness.run import load as load
     from simharness.run import simulate as simulate
     from simharness.scenario.kind_config import resolve_config as resolve_config
+    from simharness.sweep.planted_bugs import PlantedBug as PlantedBug
+    from simharness.sweep.target import SweepTarget as SweepTarget
     from simharness.system import Command as Command
     from simharness.system import Option as Option
     from simharness.system import System as System

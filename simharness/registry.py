@@ -17,7 +17,7 @@ from simharness.model.program_events import PROGRAM_KIND
 from simharness.system import System
 
 GROUP: Final = "simharness.systems"
-Table = Literal["kinds", "checks", "properties", "commands"]
+Table = Literal["kinds", "checks", "properties", "targets", "commands"]
 """The fields of `System` whose names all systems share."""
 
 _PACKAGE: Final = os.path.dirname(__file__)

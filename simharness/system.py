@@ -45,6 +45,7 @@ class System(NamedTuple):
         kinds: Host kinds by their name in scenario files.
         checks: Classes of assertions by their name in scenario files.
         properties: Subclasses of `SimulationMachine` by their name in `simharness sweep`.
+        targets: Subclasses of `SweepTarget` by their name in `simharness sweep`, for runs that no property draws.
         bugs: A sequence of `PlantedBug`, which `simharness bugs` searches for.
         options: Options by name. The option `bug` switches planted bugs on; `--bug NAME` is its short form.
         commands: Commands of `simharness` by name.
@@ -59,6 +60,7 @@ class System(NamedTuple):
     kinds: Mapping[str, str] = MappingProxyType({})
     checks: Mapping[str, str] = MappingProxyType({})
     properties: Mapping[str, str] = MappingProxyType({})
+    targets: Mapping[str, str] = MappingProxyType({})
     bugs: str | None = None
     options: Mapping[str, Option] = MappingProxyType({})
     commands: Mapping[str, Command] = MappingProxyType({})

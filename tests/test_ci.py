@@ -93,10 +93,11 @@ def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
     assert night.outcome.returncode == 0, night.outcome.stderr
     assert night.outcome.stdout.endswith("== all good\n")
     asked = [build_parser(words).parse_args(words) for words in night.of("simharness")]
-    batches = [args for args in asked if args.command == "supervisor"]
-    assert [(args.seeds, args.shape) for args in batches if args.coverage and args.twice] == [("0..200", "both")]
+    sweeps = [args for args in asked if args.command == "sweep"]
+    covered = [(args.target, args.seeds, args.option) for args in sweeps if args.coverage and args.twice]
+    assert covered == [("supervisor", "0..200", [])]
     assert [(args.system, args.bug) for args in asked if args.command == "bugs"] == [("all", [])]
-    assert "sweep" in [args.action for args in asked if args.command == "training"]
+    assert "training" in [args.target for args in sweeps]
     assert night.of("wheels")
     named = [words[words.index("-m") + 1] for words in night.of("pytest") if "-m" in words]
     assert set(named) == {""}

@@ -38,5 +38,5 @@ def _report(seed: int, shape: Shape) -> str:
     write_file(place, text.encode())
     return (
         f"invariant {found.violated}: {found.message}\n{small.before} entries, minimised to {small.size}: {place}\n"
-        f"simharness supervisor batch --seed {seed} --shape {shape} --trace"
+        f"simharness sweep supervisor --seed {seed} --option supervisor.shape={shape} --trace"
     )

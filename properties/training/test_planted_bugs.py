@@ -5,7 +5,11 @@ from typing import Final
 import msgspec
 import pytest
 
-from simharness.systems.training.planted_bugs import BUGS, DIRECTED, PlantedTrainingBug, failing_in, smallest, tries_of
+from simharness.model.scenario import Scenario
+from simharness.registry import KINDS
+from simharness.run import simulate
+from simharness.scenario.loader import loads
+from simharness.systems.training.planted_bugs import BUGS, DIRECTED, PlantedTrainingBug
 from simharness.systems.training.report.first_failure import INVARIANTS
 
 ALONE: Final = {
@@ -19,6 +23,12 @@ ALONE: Final = {
 """Invariant to a bug, with its strategy, that only this invariant finds."""
 
 
+def failing_in(scenario: Scenario) -> tuple[str, ...]:
+    """Return the kinds of the assertions that fail in a run, or that it was aborted."""
+    run = simulate(scenario, KINDS, catch_abort=True)
+    return ("abort",) if run.abort else tuple([verdict.kind for verdict in run.verdicts if verdict.outcome == "Fail"])
+
+
 def planted(name: str, strategy: str = "") -> PlantedTrainingBug:
     """Return a planted bug without the guards of production."""
     return next(bug for bug in BUGS if bug.name == name and strategy in ("", bug.strategy) and not bug.guards)
@@ -28,7 +38,7 @@ def planted(name: str, strategy: str = "") -> PlantedTrainingBug:
 def test_each_invariant_finds_a_bug_that_no_other_finds(invariant: str) -> None:
     """The other five invariants pass in the same run (section 18)."""
     bug = planted(*ALONE[invariant])
-    failing = next(kinds for scenario in tries_of(bug, 10) if set(bug.found_by) & {*(kinds := failing_in(scenario))})
+    failing = next(kinds for seed in range(10) if set(bug.found_by) & {*(kinds := failing_in(bug.scenario(seed)))})
     assert [kind for kind in failing if kind in INVARIANTS] == [invariant]
 
 
@@ -36,17 +46,13 @@ def test_each_invariant_finds_a_bug_that_no_other_finds(invariant: str) -> None:
 def test_a_schedule_made_for_a_bug_finds_it(name: str) -> None:
     """With the guards of production it aborts or fails too. Without the bug it passes."""
     bug = planted(name)
-    (scenario,) = tries_of(bug, 1)
-    assert set(failing_in(scenario)) & set(bug.found_by)
-    (scenario,) = tries_of(msgspec.structs.replace(bug, guards=True), 1)
-    assert failing_in(scenario)
+    assert set(failing_in(bug.scenario(0))) & set(bug.found_by)
+    assert failing_in(msgspec.structs.replace(bug, guards=True).scenario(0))
     assert failing_in(DIRECTED[name]({})) == ()
 
 
 def test_a_bug_that_needs_no_fault_shrinks_to_none() -> None:
     """The shrunk scenario breaks the same invariant, and no other."""
     bug = planted("PAD_SHORT_BATCH", "ps")
-    scenario = next(tries_of(bug, 5))
-    assert "train_weights" in failing_in(scenario)
-    small = smallest(scenario, "train_weights")
+    small = loads(bug.search(1).scenario, KINDS)
     assert (small.mutations, failing_in(small)) == ((), ("train_weights",))

@@ -15,7 +15,7 @@ from simharness.cli import arguments, formatting, patched_project
 from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.model.errors import choose
 from simharness.model.units import NS_PER_S
-from simharness.properties.planted_bugs import BugRow, Found, PlantedBug, bugs_of
+from simharness.sweep.planted_bugs import BugRow, PlantedBug, SearchResult, bugs_of
 from simharness.sweep.process_pool import ordered
 
 _MARK: Final = "# Planted bug "
@@ -24,7 +24,7 @@ _MARK: Final = "# Planted bug "
 class _Result(NamedTuple):
     """The result of a search, and how long it took."""
 
-    found: Found
+    found: SearchResult
     seconds: int
 
 
@@ -47,7 +47,7 @@ def run(args: argparse.Namespace) -> int:
     if args.list:
         return _print_list(chosen, as_json=args.json)
     for _, bug in chosen:
-        bug.check()
+        bug.target()
         check_output_file(_place(args, bug), lambda data: data.startswith(_MARK.encode()), by="simharness bugs")
     rows, problems = list[BugRow](), list[str]()
     width = max(len(bug.title) for _, bug in chosen)

@@ -1,6 +1,7 @@
 """`simharness bugs PATCH_DIR`: apply each patch to a copy of the project in the working directory, and run its tests there."""
 
 import argparse
+import ast
 import os
 import re
 import shlex
@@ -26,6 +27,12 @@ from simharness.pytest_plugin.artefacts import not_written, put_folder
 
 _SUFFIXES: Final = (".patch", ".diff")
 _FAILED: Final = re.compile(r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$", re.MULTILINE)
+_NOT_IMPORTED: Final = re.compile(
+    r"^(?:ERROR \S+\.py(?: - .*)?$|ImportError while loading conftest.*"
+    r"|(?:FAILED|ERROR) .* - (?:Syntax|Indentation|Tab|Import|ModuleNotFound)Error.*)",
+    re.MULTILINE,
+)
+"""In the output of pytest if a test module, or a module that a test needs, cannot be imported."""
 _WRONG_PATH: Final = re.compile(r"invalid path|No such file")
 """In the error of git if a patch names no file of the project."""
 _HINT: Final = ". The path after `+++` is relative to the project, as in `+++ b/my_project/store.py`"
@@ -48,6 +55,8 @@ class PatchResult(NamedTuple):
     """The first test that failed, or a module that no test imports, or why no test ran."""
     seconds: int
     ran: bool = True
+    import_error: str = ""
+    """The line of pytest that says that a module cannot be imported, if there is one."""
     view: str = ""
     """The page of the failed property, if there is one."""
     shrunk: str = ""
@@ -200,12 +209,33 @@ def _test_patch(patch: Path, tests: Sequence[str], limit_s: int) -> PatchResult:
     artefacts = Path(".simharness", "bugs", patch.name)
     with _copy() as copy:
         _git(copy, "apply", *_depth(patch), str(patch))
+        _check_syntax(copy, patch)
         progress.step(f"running the tests with {patch.name}")
         tested = _test(copy, tests, limit_s, artefacts)
         progress.step("")
+        if tested.import_error:
+            raise _broken_patch(patch, tested.import_error)
         if tested.failed:
             return tested._replace(view=_keep_failure(copy, artefacts), shrunk=_check_shrunk(copy, artefacts, limit_s))
         return tested._replace(detail=_unused(copy, patch)) if tested.ran else tested
+
+
+def _check_syntax(copy: Path, patch: Path) -> None:
+    """Refuse a patch that makes a syntax error. Tests may not report it as one: a program imports its modules itself."""
+    for name in _patched(patch):
+        parts = Path(name).parts[int(next(iter(_depth(patch)), "-p1").removeprefix("-p")) :]
+        file = copy.joinpath(*parts)
+        if file.suffix == ".py" and file.is_file():
+            try:
+                ast.parse(file.read_bytes(), str(Path(*parts)))
+            except (SyntaxError, ValueError) as error:
+                raise _broken_patch(patch, f"{type(error).__name__}: {error}") from None
+
+
+def _broken_patch(patch: Path, error: str) -> InputError:
+    """Return the error for a patch with which the code cannot be imported. Any test would notice it, so it shows nothing."""
+    rule = f"the patched code cannot be imported, so no test judges it. Correct the patch. {error}"
+    return InputError(file=str(patch), field="(patch)", rule=rule)
 
 
 def _check_shrunk(copy: Path, artefacts: Path, limit_s: int) -> str:
@@ -249,6 +279,7 @@ def _environment(copy: Path) -> dict[str, str]:
         "PYTHONPATH": os.pathsep.join(map(str, dict.fromkeys(roots))),
         "PYTHONDONTWRITEBYTECODE": "",  # `_unused` looks at the bytecode
         "PYTHONPYCACHEPREFIX": "",
+        "COLUMNS": "500",  # pytest cuts the errors in its summary to this width
     }
 
 

@@ -1,237 +1,359 @@
-"""`simharness sweep`: the scenarios of many seeds, at full engine speed on every core, without Hypothesis."""
+"""`simharness sweep`: runs the seeds of a target on every core, without Hypothesis."""
 
 import argparse
 import os
 import shlex
 import sys
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Iterable, Mapping
 from contextlib import closing, nullcontext
 from pathlib import Path
-from typing import Any
+from typing import Any, Final, NamedTuple
 
-from simharness.bundle.files import check_writable, write_file
+from simharness import registry
+from simharness.bundle.files import check_output_file, check_writable, write_file
 from simharness.cli import arguments, formatting, progress
+from simharness.cli.arguments import refuse_with
 from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
-from simharness.cli.seed_options import add_seed_options, chosen_seeds
-from simharness.model.execution import BUDGET_RULES, RUNAWAY
-from simharness.model.safe_repr import describe_exception, printable
-from simharness.model.scenario import Scenario
-from simharness.properties.failures import run_command, with_hash_seed
+from simharness.model.errors import UsageError
+from simharness.model.safe_repr import printable
+from simharness.model.units import NS_PER_S, U63_MAX
+from simharness.properties.failures import with_hash_seed
 from simharness.properties.vacuity import missed_goals
-from simharness.registry import KINDS
-from simharness.scenario.emit import emit
-from simharness.shrink.shrinker import Shrinker
-from simharness.sweep.process_comparison import Comparison, compare_processes
-from simharness.sweep.pytest_setup import goals_of_setup
+from simharness.sweep.process_comparison import Comparison
 from simharness.sweep.row_file import RowFile
-from simharness.sweep.run_seeds import Task, rows
-from simharness.sweep.seed_run import Row, RowForm, Totals
+from simharness.sweep.run_seeds import RunId, Task, merged_rows, rows
+from simharness.sweep.target import FILE_MARK, Row, RunFile, ShrinkInterrupted, SweepTarget, Totals, describe
+
+_HEADLINES: Final = {"Diverged": "lost determinism", "Fail": "violation", "Abort": "abort"}
+"""From the worst outcome on."""
+
+
+class _Summary(NamedTuple):
+    """The result of a sweep."""
+
+    totals: Totals
+    comparison: Comparison
+    uncovered: list[str] | None
+    """The gaps of the coverage; None if it was not checked."""
+    resumed: int
+    """The number of rows that came from the row file."""
+    seconds: int
+
+    @property
+    def failure(self) -> str:
+        """The worst failure in words; empty if there is none."""
+        outcomes = ["Diverged"] if self.comparison.lines else self.totals.outcomes
+        return next((text for outcome, text in _HEADLINES.items() if outcome in outcomes), "")
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code of the command."""
+        if self.failure:
+            return ABORTED if self.failure == _HEADLINES["Abort"] else FAILED
+        return INCONCLUSIVE if self.totals.is_inconclusive or self.uncovered else PASSED
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
-    parser.add_argument(
-        "target",
-        metavar="SPACE",
-        help="the name of a library property, a scenario file, or a property (tests/test_x.py::TestX)",
-    )
-    add_seed_options(parser)
-    parser.add_argument("--stop-at-first", action="store_true", help="end with the first seed that fails")
-    parser.add_argument("--shrink", action="store_true", help="shrink the first failing scenario")
+    add = parser.add_argument
+    add("target", metavar="TARGET", help="a scenario file, a property (tests/test_x.py::TestX), or a registered name")
+    add("--seeds", metavar="A..B", help="seeds from A to B, B excluded")
+    add("--seed", type=arguments.unsigned, help="this one seed")
     arguments.add_overrides(parser)
+    add("--jobs", type=arguments.small_count, metavar="N", help="processes (one for each core)")
+    add(
+        "--dask",
+        nargs="?",
+        const="",
+        metavar="ADDRESS",
+        help="run on the Dask cluster of this scheduler; without ADDRESS on a local one (extra `dask`)",
+    )
+    add("--out", metavar="FILE", help="write the rows as NDJSON; a stopped sweep resumes from this file")
+    add("--shard", metavar="I/K", help="run only the seeds that are I modulo K")
+    add("--merge", metavar="FILE", nargs="+", help="take the rows from the files of all shards")
+    add("--twice", action="store_true", help="run every seed twice, and compare the digests")
+    add("--coverage", action="store_true", help="print the counters; exit with 3 if a required one is zero")
+    add("--stop-at-first", action="store_true", help="stop at the first run that fails")
+    add("--shrink", action="store_true", help="shrink the first failing run")
+    add("--trace", action="store_true", help="print what happens in the one run of --seed")
+    add("--emit", metavar="FILE", help="write the one run of --seed as a scenario file")
 
 
 def run(args: argparse.Namespace) -> int:
-    """Run every seed that the row file does not hold yet; report over all of them."""
-    first, last = chosen_seeds(args)
-    task = Task(args.target, tuple(args.bug), tuple(args.option))
-    task.check()
-    totals = Totals()
-    totals.goals |= goals_of_setup(task.target)
+    """Run every seed that the row file does not have yet, and report on all of them."""
+    seeds = _seeds(args)
+    task = Task(args.target, tuple(args.bug), tuple(args.option), args.twice)
+    target = task.load()
+    _check_options(args, target)
     check_writable(SWEEPS.joinpath("x.toml"))
-    out = nullcontext() if args.out is None else RowFile(Path(args.out), form=RowForm)
-    with (
-        out as file,
-        progress.bar("sweeping", last - first, hidden=args.json) as show,
-        closing(rows(task, first, last, args.jobs or os.cpu_count() or 1, file, args.dask)) as found,
-    ):
-        for row in found:
-            totals.add(row)
-            failing = totals.first_failing
-            if failing is not None and args.stop_at_first:
-                break
-            if failing == row and not (args.json or sys.stderr.isatty()) and totals.seeds < last - first:
-                progress.step(f"seed {row['seed']} is {row['outcome']}; the sweep goes on")  # a log has no bar
-            failure = "" if failing is None else f", seed {failing['seed']} is {failing['outcome']}"
-            show(totals.seeds, f"{totals.seeds} of {last - first}{failure}")
-    difference = _compare_processes(task, totals)
-    _report(args, task, totals, difference, resumed=0 if file is None else min(file.rows_read, totals.seeds))
-    return FAILED if difference.lines else exit_code(totals.outcomes, inconclusive=totals.is_inconclusive)
+    started_ns = time.monotonic_ns()
+    totals, resumed = _sweep(args, task, seeds)
+    seconds = (time.monotonic_ns() - started_ns) // NS_PER_S
+    is_large = target.coverage_from_seeds is not None and totals.seeds >= target.coverage_from_seeds
+    uncovered = target.coverage_gaps(totals) if args.coverage or is_large else None
+    summary = _Summary(totals, _compare_processes(target, totals), uncovered, resumed, seconds)
+    trace = list(target.trace(totals.first)) if args.trace and totals.first else []
+    if args.emit is not None and totals.first:
+        _emit(target, totals.first, Path(args.emit))
+    if args.json:
+        formatting.print_json(_as_json(args, target, summary) | ({"trace": trace} if args.trace else {}))
+    else:
+        sys.stdout.writelines(f"{line}\n" for line in trace)
+        _print_summary(args, target, summary)
+    return summary.exit_code
 
 
-def _compare_processes(task: Task, totals: Totals) -> Comparison:
-    """Return how the first failing seed, or else the first seed, differs between processes."""
-    row = totals.first_failing or totals.first
-    if row is None:
-        return Comparison()
-    example = task.example_of(row)
-    comparison = compare_processes(example.scenario, example.limits, has_failed=_shown_by_file(row))
+# --- the arguments ---------------------------------------------------------------------------------------------------
+
+
+def _seeds(args: argparse.Namespace) -> range:
+    """Return the seeds of `--seeds` or `--seed`. Of a shard, return only its own."""
+    if (args.seeds is None) == (args.seed is None):
+        raise UsageError("--seeds", "give either --seeds A..B or --seed S")
+    text = str(args.seed) if args.seeds is None else args.seeds
+    low, dots, high = text.partition("..")
+    try:
+        first = int(low, 0)
+        last = int(high, 0) if dots else first + 1
+    except ValueError:
+        first, last = 0, 0
+    if not 0 <= first < last <= 1 << 64:
+        rule = f"{text!r} is no range of seeds; write A..B with 0 <= A < B <= 2**64, B excluded, or one seed"
+        raise UsageError("--seeds", rule)
+    index, count = _shard(args.shard)
+    seeds = range(first + (index - first) % count, last, count)
+    if not seeds:
+        raise UsageError("--shard", "has none of the seeds; use fewer shards")
+    return seeds
+
+
+def _shard(text: str | None) -> tuple[int, int]:
+    if text is None:
+        return 0, 1
+    index, _, count = text.partition("/")
+    if not (index.isdecimal() and count.isdecimal() and int(index) < int(count) <= U63_MAX):
+        raise UsageError("--shard", f"{text!r} is no shard; write I/K with 0 <= I < K")
+    return int(index), int(count)
+
+
+def _check_options(args: argparse.Namespace, target: SweepTarget) -> None:
+    """Refuse options that would have no effect, before anything runs."""
+    if args.merge:
+        refuse_with(args, "--merge", "jobs", "dask", "out", "shard")
+    if args.trace or args.emit is not None:
+        if args.seed is None or len(target.cases) > 1:
+            options = "".join([f" --option {target.name}.{option}=VALUE" for option in target.case_options])
+            field = "--trace" if args.trace else "--emit"
+            raise UsageError(field, f"needs exactly one run: --seed S{options}")
+        if args.emit is not None:
+            check_output_file(
+                Path(args.emit), lambda data: data.startswith(FILE_MARK.encode()), by="sweep", field="--emit"
+            )
+
+
+# --- the runs --------------------------------------------------------------------------------------------------------
+
+
+def _sweep(args: argparse.Namespace, task: Task, seeds: range) -> tuple[Totals, int]:
+    """Return the totals of all rows, and how many rows came from the row file."""
+    totals, pulse = Totals(), progress.Pulse()
+    totals.goals |= task.target().goals()
+    count = ((seeds[-1] - seeds[0]) // seeds.step + 1) * len(task.target().cases)  # `len` is limited to 63 bits
+    is_log = not (args.json or sys.stderr.isatty())
+    out = nullcontext() if args.out is None else RowFile(Path(args.out), task.header(_shard(args.shard)))
+    with out as file, progress.bar("sweeping", count, hidden=args.json) as show:
+        if args.merge:
+            source = merged_rows(task, seeds, [*map(Path, args.merge)])
+        else:
+            source = rows(task, seeds, args.jobs or os.cpu_count() or 1, file, args.dask)
+        with closing(source):
+            for row in source:
+                totals.add(row)
+                if totals.failing and args.stop_at_first:
+                    break
+                failure = "".join([f"{_title(first)} is {first['outcome']}" for first in totals.failing[:1]])
+                state = ", ".join(filter(None, [f"{totals.runs} of {count}", failure]))
+                show(totals.runs, state)
+                if is_log:  # a log has no bar
+                    if totals.failing and totals.failing[0] is row and totals.runs < count:
+                        progress.step(f"{failure}; the sweep goes on")
+                    pulse.tell(f"sweeping: {state}")
+    return totals, 0 if file is None else min(file.rows_read, totals.runs)
+
+
+def _compare_processes(target: SweepTarget, totals: Totals) -> Comparison:
+    """Return how the first failing run, or else the first run, differs between processes."""
+    row = totals.failing[0] if totals.failing else totals.first
+    assert row is not None, "a sweep has at least one seed"
+    comparison = target.compare_processes(row)
     lines = comparison.lines
-    return comparison._replace(lines=lines and (f"seed {row['seed']}: {lines[0]}", *lines[1:]))
+    return comparison._replace(lines=lines and (f"{_title(row)}: {lines[0]}", *lines[1:]))
 
 
-def _print_comparison(comparison: Comparison) -> None:
-    for index, line in enumerate(comparison.lines):
-        print(f"{'' if index else 'differs':<13}{printable(line)}")
-    if comparison.left_out:
-        print(f"left out     {printable(comparison.left_out)}")
+def _emit(target: SweepTarget, row: Row, path: Path) -> None:
+    file = target.file_of(row)
+    if file is None:
+        raise UsageError("--emit", f"{target.name} has no scenario files")
+    write_file(path, file.text.encode())
 
 
-def _report(args: argparse.Namespace, task: Task, totals: Totals, difference: Comparison, *, resumed: int) -> None:
-    """Print the result. The first line names the failure and the bugs that were switched on."""
-    first = totals.first_failing
-    differs = difference.lines
-    report: dict[str, Any] = {
-        "space": task.name,
-        "bugs": task.overrides.bugs,
-        "options": task.overrides.options,
+# --- the report ------------------------------------------------------------------------------------------------------
+
+
+def _as_json(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> dict[str, Any]:
+    totals = summary.totals
+    first = totals.failing[0] if totals.failing else None
+    return {
+        "target": printable(target.name),
+        "bugs": target.overrides.bugs,
+        "options": args.option,
         "seeds": totals.seeds,
-        "resumed": resumed,
-        "outcomes": dict(sorted(totals.outcomes.items())),
-        "verdicts": dict(sorted(totals.verdicts.items())),
-        "faults": dict(sorted(totals.faults.items())),
+        "runs": totals.runs,
+        "resumed": summary.resumed,
+        "digest": totals.digest,
+        "outcomes": _sorted(totals.outcomes),
+        "verdicts": _sorted(totals.verdicts),
+        "failed": _sorted(totals.failed),
+        "faults": _sorted(totals.faults),
+        "sums": _sorted(totals.sums),
+        "maxima": _sorted(totals.maxima),
+        "counters": {case: _sorted(counters) for case, counters in totals.counters.items()},
         "silent": totals.silent,
         "untested": missed_goals(totals.goals),
-        "differs": differs,
-        "left_out": difference.left_out,
-        "first_failing": first,
+        "uncovered": summary.uncovered,
+        "differs": summary.comparison.lines,
+        "left_out": summary.comparison.left_out,
+        "first_failing": first and first | {"replay": _reproduce(args, target, first, summary.comparison)["replay"]},
     }
-    if args.json:
-        if first is not None:
-            report["first_failing"] = first | {"replay": _write_scenario(args, task, first, difference)[0]}
-        formatting.print_json(report)
-        return
-    wrong = what_is_wrong({"Diverged": 1} if differs else totals.outcomes)
-    verdict = wrong or ("inconclusive" if totals.is_inconclusive else "clean")
-    print(f"{verdict:<12} {task.name}, {formatting.count(totals.seeds, 'seed')}{_switched_on(task)}")
-    print(f"outcomes     {_counts(totals.outcomes)}")
-    print(f"verdicts     {_counts(totals.verdicts)}")
-    if resumed:
-        print(
-            f"resumed      {resumed} of these rows were in {printable(args.out)} already; remove it to run them again"
-        )
-    if totals.faults:
-        print(f"effects      {_counts(totals.faults)}")
+
+
+def _sorted(counts: Mapping[str, int]) -> dict[str, int]:
+    return {name: min(count, U63_MAX) for name, count in sorted(counts.items())}  # a file may state any figure
+
+
+def _print_summary(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> None:
+    """Print the result. The first line names the failure, and the bugs that were switched on."""
+    totals = summary.totals
+    headline = summary.failure or ("clean" if summary.exit_code == PASSED else "inconclusive")
+    subject = [target.name, formatting.count(totals.seeds, "seed")]
+    subject += [formatting.count(totals.runs, "run")] if totals.runs != totals.seeds else []
+    subject += args.option
+    subject += [f"bugs switched on: {', '.join(target.overrides.bugs)}"] if target.overrides.bugs else []
+    _print(headline, ", ".join(subject))
+    for label, counts in (("outcomes", totals.outcomes), ("verdicts", totals.verdicts), ("effects", totals.faults)):
+        _print(label, _counts(counts))
+    for label, figures in (("failed", totals.failed), ("sums", totals.sums), ("maxima", totals.maxima)):
+        _print(label, ", ".join(f"{name}: {value}" for name, value in sorted(figures.items())))
+    _print("digest", totals.digest)
+    if summary.resumed:
+        _print("resumed", f"{summary.resumed} of these rows were in {args.out} already; remove it to run them again")
+    elif summary.seconds and totals.runs >= summary.seconds and not args.merge:
+        _print("speed", f"{totals.runs // summary.seconds} runs/s")
+    _print_coverage(args, target, summary)
+    for index, line in enumerate(summary.comparison.lines):
+        _print("" if index else "differs", line)
+    _print("left out", summary.comparison.left_out)
+    if totals.failing:
+        _print_failures(args, target, summary)
+    elif not summary.failure and (row := totals.undecided) is not None:
+        _print("undecided", f"{_title(row)} is the first with an Inconclusive verdict, so the exit code is 3")
+        if (file := target.file_of(row)) is not None:
+            _print("look at", shlex.join(["simharness", "run", _write(target, row, file)]))
+
+
+def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> None:
+    totals = summary.totals
+    if summary.uncovered is not None:
+        for case, counters in totals.counters.items():
+            _print(case or "counters", _counts(counters))
+        for gap in summary.uncovered:
+            _print("uncovered", gap)
+        _print("coverage", "" if summary.uncovered else "every required counter was met")
+    elif target.coverage_from_seeds is not None and args.seed is None:
+        _print("coverage", f"not checked: that needs {target.coverage_from_seeds} seeds, or --coverage")
     for kind in totals.silent:
-        print(f"silent       {kind} was injected and never had an effect")
-    for line in () if wrong else missed_goals(totals.goals):
-        print(f"untested     {printable(line)}")
-    _print_comparison(difference)
-    if not wrong and totals.undecided is not None:
-        print(
-            f"undecided    seed {totals.undecided['seed']} is the first with an Inconclusive verdict, so the exit code is 3"
-        )
-        print(
-            f"look at      {shlex.join(['simharness', 'run', _write_scenario(args, task, totals.undecided, Comparison())[1]])}"
-        )
-    if first is not None:
-        print(f"first        seed {first['seed']}: {_what_failed(first)}", flush=True)  # shrinking may take long
-        print("\n".join(_replay_lines(first, *_write_scenario(args, task, first, difference))))
+        _print("silent", f"{kind} was injected and never had an effect")
+    for line in () if summary.failure else missed_goals(totals.goals):
+        _print("untested", line)
 
 
-def _what_failed(row: Row) -> str:
-    """Return the first verdict that is Fail, or else the outcome of the run."""
-    failed = row.get("failed", ())
-    if row["outcome"] == "Inconclusive":
-        return "an Inconclusive verdict"
-    if not failed:
-        rule = row.get("error", {}).get("rule", "two runs of it differ")
-        return printable(f"the assert in {row['failed_assert']}" if "failed_assert" in row else rule)
-    about = "" if failed[0]["peer"] is None else f" about {failed[0]['peer']}"
-    return printable(f"{failed[0]['name']} {failed[0]['kind']}{about}")
+def _print_failures(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> None:
+    first, *others = summary.totals.failing
+    for row in others:
+        _print("also", f"{_title(row)}: {describe(row)}")
+    _print("first", f"{_title(first)}: {describe(first)}")
+    _print_lines(target.explain(first))
+    sys.stdout.flush()  # shrinking may take long
+    for label, text in _reproduce(args, target, first, summary.comparison).items():
+        _print(label, text)
 
 
-def what_is_wrong(outcomes: Mapping[str, int]) -> str:
-    """Return the worst that a sweep has found, in words; empty if no run failed. Outcomes are counted by name."""
-    names = {"Diverged": "lost determinism", "Fail": "violation", "Abort": "abort"}
-    return next((text for outcome, text in names.items() if outcomes.get(outcome)), "")
+def _print(label: str, text: str) -> None:
+    """Print a line of the summary, unless it has no text."""
+    if text:
+        _print_lines([f"{label:<12} {text}"])
 
 
-def _switched_on(task: Task) -> str:
-    options, bugs = "".join(f", {text}" for text in task.overrides.options), task.overrides.bugs
-    return options + (f", bugs switched on: {', '.join(bugs)}" if bugs else "")
+def _print_lines(lines: Iterable[str]) -> None:
+    for line in lines:
+        print(printable(line))
 
 
-def _counts(counts: Any) -> str:
-    return ", ".join(f"{count} {name}" for name, count in sorted(counts.items())) or "none"
+def _counts(counts: Mapping[str, int]) -> str:
+    return ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
 
 
-def _write_scenario(args: argparse.Namespace, task: Task, row: Row, difference: Comparison) -> tuple[str, str]:
-    """Write the scenario of a row that is no Pass, shrunk on request; return the command that replays it, and the file."""
-    example = task.example_of(row)
-    origin, limits = example.origin(), example.limits
-    scenario = origin.with_limits(example.scenario)
-    if example.failed_assert is not None and not args.json:
-        print(f"error        {printable(describe_exception(example.failed_assert))}")
-    stem = f"{task.name if task.is_registered else default_name(task.target)}-{row['seed']}"
-    shown_by_file = _shown_by_file(row)
-    about = f"# Seed {row['seed']} of {task.name}.\n#\n# reproduces: {_what_failed(row)}\n"
-    expected = "fail-until-fix" if shown_by_file else "pass-now"
-    header = f"{about}# expected: {expected}\n# extends: none\n\n"
-
-    def write(name: str, failing: Scenario) -> Path:
-        path = SWEEPS.joinpath(f"{name}.toml")
-        write_file(path, (header + emit(failing, brief=True)).encode())
-        return path
-
-    place = write(stem, scenario)
-    if args.shrink and shown_by_file and not difference.lines:  # else it may not fail in this process
-        with progress.bar("shrinking", hidden=args.json) as show:
-            shrinker = Shrinker(
-                scenario, KINDS, origin=origin, limits=limits, progress=lambda now: show(now.runs, f"{now.runs} runs")
-            )
-            try:
-                shrunk = shrinker.run()
-            except KeyboardInterrupt:
-                print(f"so far       {write(f'{stem}-shrunk', shrinker.so_far().scenario)}", file=sys.stderr)
-                raise
-        place = write(f"{stem}-shrunk", shrunk.scenario)
-        if not args.json:
-            sizes = f"from {formatting.describe_size(scenario)} to {formatting.describe_size(shrunk.scenario)}"
-            print(f"shrunk       {sizes}{'' if shrunk.complete else '; stopped at its limit'}")
-    if shown_by_file:
-        replay = run_command(str(place), limits if row.get("error", {}).get("rule") in BUDGET_RULES else RUNAWAY)
-        if difference.lines:
-            replay = with_hash_seed(replay, difference.hash_seeds)
-            replay += "  # not shrunk; use `shrink` in place of `run`" if args.shrink else ""
-        return replay, str(place)
-    words = ["simharness", "sweep", task.target, "--seed", str(row["seed"]), *task.overrides.words()]
-    return shlex.join(words) + ("  (not shrunk: no assertion of the file shows it)" if args.shrink else ""), str(place)
+def _title(row: Row) -> str:
+    return f"seed {RunId(row['seed'], row['case'])}"
 
 
-def _shown_by_file(row: Row) -> bool:
-    """Tell whether a run of the file shows the failure. It shows no difference between two runs, and no `assert` of a rule."""
-    return row["outcome"] == "Abort" or (row["outcome"] == "Fail" and bool(row.get("failed")))
+# --- the files of a failure ------------------------------------------------------------------------------------------
 
 
-def _replay_lines(row: Row, replay: str, file: str) -> Iterator[str]:
-    """Yield the commands that show the failure again. If one run of the file does not show it, add commands that compare runs."""
-    yield f"replay       {replay}"
-    if _shown_by_file(row):
-        return
+def _reproduce(args: argparse.Namespace, target: SweepTarget, row: Row, comparison: Comparison) -> dict[str, str]:
+    """Write the file of a failing run, shrunk on request. Return the lines that show the failure again, by their label."""
+    file = target.file_of(row)
+    path = "" if file is None else _write(target, row, file)
+    if file is None or (replay := target.replay_command(row, path)) is None:
+        again = target.sweep_command(row["seed"], row["case"], *(["--twice"] if args.twice else []))
+        note = "  (not shrunk: no assertion of the file shows it)" if args.shrink else ""
+        return {"replay": again + note, "look at": path and _inspection(row, path)}
+    if comparison.lines:  # it may not fail in this process, so it cannot shrink here
+        note = "  # not shrunk; use `shrink` in place of `run`" if args.shrink else ""
+        return {"replay": with_hash_seed(replay, comparison.hash_seeds) + note}
+    shrunk = _shrink(args, target, row) if args.shrink else None
+    if shrunk is None:
+        return {"replay": replay}
+    return {
+        "shrunk": f"from {file.size} to {shrunk.size}{'' if shrunk.is_complete else '; stopped at its limit'}",
+        "replay": target.replay_command(row, _write(target, row, shrunk, "-shrunk")) or replay,
+    }
+
+
+def _shrink(args: argparse.Namespace, target: SweepTarget, row: Row) -> RunFile | None:
+    with progress.bar("shrinking", hidden=args.json) as show:
+        try:
+            return target.shrink(row, lambda runs: show(runs, f"{runs} runs"))
+        except ShrinkInterrupted as interrupt:
+            print(f"so far       {_write(target, row, interrupt.smallest, '-shrunk')}", file=sys.stderr)
+            raise
+
+
+def _write(target: SweepTarget, row: Row, file: RunFile, suffix: str = "") -> str:
+    """Write the file of a run, and return its path."""
+    is_registered = registry.system_with("targets", target.name) or registry.system_with("properties", target.name)
+    parts = [target.name if is_registered else default_name(target.name), str(row["seed"]), *row["case"].values()]
+    path = SWEEPS.joinpath(f"{'-'.join(parts)}{suffix}.toml")
+    write_file(path, file.text.encode())
+    return str(path)
+
+
+def _inspection(row: Row, path: str) -> str:
+    """Return the commands that help with a failure that one run of its file does not show."""
     if row["outcome"] == "Fail":
-        yield f"look at      {shlex.join(['simharness', 'view', file])}  (the run until the assert)"
-        return
-    bundle = str(Path(file).with_suffix(""))
-    run, again = ["simharness", "run", file, "--out", bundle], ["simharness", "replay", bundle]
-    yield f"look at      {shlex.join(run)}; {shlex.join(again)}  (which shows the first difference)"
-
-
-def exit_code(outcomes: Mapping[str, int], *, inconclusive: bool) -> int:
-    """Return the exit code of a sweep. `inconclusive` counts only if no run failed."""
-    if outcomes.get("Fail") or outcomes.get("Diverged"):
-        return FAILED
-    if outcomes.get("Abort"):
-        return ABORTED
-    return INCONCLUSIVE if inconclusive else PASSED
+        return f"{shlex.join(['simharness', 'view', path])}  (the run until the assert)"
+    bundle = str(Path(path).with_suffix(""))
+    first, second = ["simharness", "run", path, "--out", bundle], ["simharness", "replay", bundle]
+    return f"{shlex.join(first)}; {shlex.join(second)}  (which shows the first difference)"

@@ -441,3 +441,10 @@ def machine_settings(machine: type[SimulationMachine]) -> settings:
         },
         backend=BACKEND,
     )
+
+
+def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:
+    """Return the counters that `--sim-coverage` requires of a machine."""
+    faults = machine.faults
+    aimed = [f"event:{name}" for name in faults.events or ()]
+    return (*faults.kinds, *aimed) if machine.requires is None else machine.requires

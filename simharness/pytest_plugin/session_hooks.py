@@ -20,7 +20,7 @@ from simharness.properties import session_options
 from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, folder, raised
 from simharness.properties.faults import ENDS
 from simharness.properties.judge_run import add_to_stats, diverged, judge_example
-from simharness.properties.machine import SimulationMachine, limits_of
+from simharness.properties.machine import required_counters, SimulationMachine, limits_of
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary
@@ -309,13 +309,6 @@ def _update_known(known: KnownFailures, error: BaseException | None) -> None:
             known.remember(error.failure)
     elif not isinstance(error, VacuousError | pytest.skip.Exception | SkipTest):
         known.remember(None)
-
-
-def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:
-    """Return the counters that `--sim-coverage` requires of a machine."""
-    faults = machine.faults
-    aimed = [f"event:{name}" for name in faults.events or ()]
-    return (*faults.kinds, *aimed) if machine.requires is None else machine.requires
 
 
 def _machine_of(test: object) -> type[SimulationMachine] | None:

@@ -1,6 +1,6 @@
 """The changes that a scenario file allows: each pass yields candidates, most ambitious first (ruling K9)."""
 
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 from msgspec import Struct
@@ -157,13 +157,26 @@ def after_events(scenario: Scenario, numbers: Mapping[int, int]) -> Scenario:
     return replace(scenario, triggered=tuple(moved))
 
 
-def sublists(items: tuple[_Item, ...]) -> Iterator[tuple[_Item, ...]]:
-    """Yield `items` without successive members: first without all, then without smaller and smaller parts, the last part first."""
-    size = len(items)
+def chunks(length: Callable[[], int]) -> Iterator[tuple[int, int]]:
+    """Yield start and end of each part of a list that delta debugging tries to remove: all, halves, down to single items.
+
+    The last part of each size comes first. So the caller may remove a part at once: the indices of the next ones stay valid.
+
+    Args:
+        length: Returns the current length of the list.
+    """
+    size = length()
     while size:
-        for end in range(len(items), 0, -size):
-            yield items[: max(0, end - size)] + items[end:]
+        end = length()
+        while end > 0:
+            yield max(0, end - size), end
+            end = min(end - size, length())
         size //= 2
+
+
+def sublists(items: tuple[_Item, ...]) -> Iterator[tuple[_Item, ...]]:
+    """Yield `items` without each of its `chunks`."""
+    return (items[:start] + items[end:] for start, end in chunks(lambda: len(items)))
 
 
 # --- fewer peers ---------------------------------------------------------------------------------------------------

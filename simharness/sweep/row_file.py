@@ -1,57 +1,61 @@
-"""Result files from which a stopped command can resume. Each row is one line of JSON. A killed command leaves a valid file.
-
-Each line ends with a checksum over itself and the checksum before it, so changed, moved and removed lines are detected.
-"""
+"""The rows of a sweep as NDJSON: a header line, then one line for each run. A stopped sweep resumes from this file."""
 
 import fcntl
 import os
-from collections.abc import Iterator
+import sys
+from collections.abc import Collection, Iterator
+from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
-from typing import Any, Final, Self
+from stat import S_ISREG
+from typing import Annotated, Final, Self
 
 import msgspec
+from msgspec.structs import replace
 
 from simharness.bundle.files import check_writable, read_named, structured_io
 from simharness.model import canonical_json
 from simharness.model.errors import InputError
 from simharness.model.safe_repr import printable, text_of
-from simharness.sweep.code_digest import code_digest
+from simharness.sweep.target import Row, RowForm
 
-Row = dict[str, Any]
+_PACKAGE: Final = Path(__file__).resolve().parents[1]
+_STANDARD_LIBRARY: Final = Path(os.__file__).resolve().parent
+_SUFFIXES: Final = (".py", ".so", ".toml", ".json", ".yaml", ".yml", ".ini", ".cfg", ".conf", ".sql", ".lua")
+"""Code and settings. Other files are left out, because logs and results often lie beside them."""
 
-_CHECK: Final = b',"check":"'
-_DIGITS: Final = 16
-_END: Final = b'"}'
-_CODE: Final = "code"
-"""The field of the first row that holds `code_digest`."""
+
+class Header(msgspec.Struct, frozen=True, kw_only=True):
+    """The first line of a row file: everything on which its rows depend, except the seeds."""
+
+    sweep: str
+    """The target."""
+    bugs: tuple[str, ...] = ()
+    options: tuple[str, ...] = ()
+    twice: bool = False
+    shard: tuple[Annotated[int, msgspec.Meta(ge=0)], int] = (0, 1)
+    sources: str = ""
+    installed: str = ""
+    """With `sources`, the result of `code_digests`."""
+
+    def without_code(self) -> "Header":
+        """Return the header without the digests of the code."""
+        return replace(self, sources="", installed="")
 
 
 class RowFile:
-    """Rows on disk. An incomplete last line, which a killed command left, is removed before rows are added.
+    """A row file that is open for writing. A killed command may leave a cut-off last line; the next row replaces it.
 
     Args:
         path: The file. Its directory is created.
-        of: The command of its rows, for error messages: `sweep`, `batch`.
-        begins: The first key of the first line. It identifies files of this type.
-        header: The first line; a file with another one is refused.
-        form: The type of each row; a file with other rows is refused.
+        header: Its first line, without the digests of the code.
 
     Raises:
         InputError: If the file cannot be written, is not a regular file, or another command is writing it.
     """
 
-    def __init__(
-        self,
-        path: Path,
-        *,
-        of: str = "sweep",
-        begins: str = "space",
-        header: Row | None = None,
-        form: type[msgspec.Struct] | None = None,
-    ) -> None:
-        self._path, self._of, self._begins = path, of, f'{{"{begins}":'.encode()
-        self._header, self._form, self._last, self._whole = header, form, b"", 0
+    def __init__(self, path: Path, header: Header) -> None:
+        self._path, self._size = path, 0
         self.rows_read = 0
         with structured_io(path):
             if path.exists() and not path.is_file():
@@ -59,16 +63,16 @@ class RowFile:
         check_writable(path)
         with structured_io(path):
             path.parent.mkdir(parents=True, exist_ok=True)
-            self._new = not path.exists()
+            self._is_new = not path.exists()
             self._file = path.open("ab+", buffering=0)  # with a buffer, Python would repeat a failed write at exit
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             self._file.close()
-            rule = f"another {of} is writing this file; name another one, or wait"
+            rule = "another sweep is writing this file; name another one, or wait"
             raise InputError(file=str(path), field="--out", rule=rule) from None
-        self._code = code_digest(outputs=(1, 2, self._file.fileno()))
-        self._code_of_rows: object = None
+        sources, installed = code_digests(outputs=(1, 2, self._file.fileno()))
+        self._header = replace(header, sources=sources, installed=installed)
 
     def __enter__(self) -> Self:
         return self
@@ -77,59 +81,44 @@ class RowFile:
         self.close()
 
     def close(self) -> None:
-        """Release the lock on the file. Remove the file if it is new and has no rows."""
-        if self._new and os.fstat(self._file.fileno()).st_size == 0:
+        """Release the lock on the file. Remove the file if it is new and empty."""
+        if self._is_new and os.fstat(self._file.fileno()).st_size == 0:
             self._path.unlink(missing_ok=True)
         self._file.close()
 
-    def read(self) -> Iterator[Row]:
-        """Yield the complete rows. The file does not change until a row is added.
+    def read(self) -> Iterator[tuple[int, Row]]:
+        """Yield the complete rows, each with its line number. The file does not change until a row is added.
 
         Raises:
-            InputError: If the file cannot be read or belongs to another command, or if a line was changed.
+            InputError: If the file cannot be read, belongs to another sweep, or other code wrote it.
         """
         with structured_io(self._path):
             self._file.seek(0)
             data = self._file.read()
-        head = data[: len(self._begins)]
-        self._whole = data.rfind(b"\n") + 1
-        is_other_json = not self._whole and _CHECK not in data and _is_json(data)  # so it is no row that was cut off
-        if is_other_json or not self._begins.startswith(head):
-            raise self.foreign(0, f"it is no row of a {self._of}")
-        for place, line in enumerate(data[: self._whole].split(b"\n")[:-1]):
-            row = self._opened(place, line)
-            if self._header is not None and place == 0:
-                if row != canonical_json.parse(canonical_json.compact(self._header)):
-                    raise self.foreign(0, "it is of another one, or of other sources")
-                continue
-            self._code_of_rows = row.pop(_CODE, self._code_of_rows)
-            if self._form is not None:
-                try:
-                    msgspec.convert(row, self._form)
-                except msgspec.ValidationError as error:
-                    raise self.foreign(place, text_of(error)) from None
+        *lines, rest = data.split(b"\n")
+        self._size = len(data) - len(rest)
+        if not lines and not _encode_header(self._header).startswith(rest):  # else it is a header that was cut off
+            raise self.foreign(1, "it is no header of this sweep")
+        for number, line in enumerate(lines, 1):
+            try:
+                if number == 1:
+                    self._check_header(_decode_header(line))
+                    continue
+                row = _decode_row(line)
+            except ValueError as error:
+                raise self.foreign(number, text_of(error)) from None
             self.rows_read += 1
-            yield row
+            yield number, row
 
-    def refuse_if_of_other_code(self) -> None:
-        """Refuse the rows that were read if other code wrote them.
-
-        Raises:
-            InputError: If it did.
-        """
-        if self._code_of_rows != self._code:
+    def _check_header(self, header: Header) -> None:
+        if header.without_code() != self._header.without_code():
+            raise self.foreign(1, "it has another target, other options or another shard")
+        if header != self._header:
             rule = (
                 "its rows are of other code: a source file, a file of settings or an installed package has changed. "
                 "Name another file, or remove this one"
             )
             raise InputError(file=str(self._path), field="--out", rule=rule)
-
-    def _opened(self, place: int, line: bytes) -> Row:
-        try:
-            row, self._last = opened(line, self._last)
-        except ValueError as error:
-            raise self.foreign(place, str(error)) from None
-        return row
 
     def append(self, row: Row) -> None:
         """Add one row; a reader of the file sees it at once.
@@ -137,80 +126,119 @@ class RowFile:
         Raises:
             InputError: If the write fails, for example on a full disk. Earlier rows are not damaged.
         """
-        if self._header is not None and not self._whole:
-            self._put(self._header)
-        self._put(row if self._code_of_rows else row | {_CODE: self._code})
-        self._code_of_rows = self._code
-
-    def _put(self, row: Row) -> None:
-        line, self._last = sealed(row, self._last)
+        data = (b"" if self._size else _encode_header(self._header)) + canonical_json.compact(row) + b"\n"
         with structured_io(self._path):
-            self._file.truncate(self._whole)
-            rest = line + b"\n"
+            self._file.truncate(self._size)
+            rest = data
             try:
                 while rest:
                     rest = rest[self._file.write(rest) :]
             except OSError:
-                self._file.truncate(self._whole)
+                self._file.truncate(self._size)
                 raise
-        self._whole += len(line) + 1
+        self._size += len(data)
 
-    def foreign(self, place: int, why: str) -> InputError:
-        """Return the error of a line that this command did not write."""
-        rule = f"line {place + 1} is not this {self._of}'s: {why}; name another file, or remove this one"
+    def foreign(self, line: int, reason: str) -> InputError:
+        """Return the error for a line that this sweep did not write."""
+        rule = f"line {line} is not this sweep's: {reason}; name another file, or remove this one"
         return InputError(file=str(self._path), field="--out", rule=rule)
 
 
-def _is_json(data: bytes) -> bool:
-    try:
-        canonical_json.parse(data)
-    except ValueError:
-        return False
-    return True
-
-
-def read_rows(path: Path) -> Iterator[tuple[str, Row]]:
-    """Yield the rows of a finished file, each with the name of its line.
+def read_rows(path: Path) -> tuple[Header, Iterator[tuple[int, Row]]]:
+    """Return the header of a finished file, and its rows with their line numbers.
 
     Raises:
-        InputError: If the file cannot be read, or a line is cut off or was changed.
+        InputError: If the file cannot be read, or a line is cut off or malformed.
     """
+
+    def refusal(line: int, rule: str) -> InputError:
+        return InputError(file=printable(str(path)), field=f"line {line}", rule=rule)
+
+    def decode_rows() -> Iterator[tuple[int, Row]]:
+        for number, line in enumerate(lines[1:], 2):
+            try:
+                yield number, _decode_row(line)
+            except ValueError as error:
+                raise refusal(number, text_of(error)) from None
+
     with structured_io(path):
-        lines = read_named(path).splitlines(keepends=True)
-    last = b""
-    for number, line in enumerate(lines, 1):
-        try:
-            if not line.endswith(b"\n"):
-                raise ValueError("it is cut off; the same sweep goes on from it and makes it whole")  # noqa: TRY301  # as below
-            row, last = opened(line[:-1], last)
-        except ValueError as error:
-            raise InputError(file=printable(str(path)), field=f"line {number}", rule=str(error)) from None
-        row.pop(_CODE, None)
-        yield f"line {number}", row
+        *lines, rest = read_named(path).split(b"\n")
+    if rest:
+        raise refusal(len(lines) + 1, "it is cut off; run the same sweep again to complete the file")
+    try:
+        return _decode_header(lines[0] if lines else b""), decode_rows()
+    except ValueError as error:
+        raise refusal(1, text_of(error)) from None
 
 
-def sealed(row: Row, last: bytes) -> tuple[bytes, bytes]:
-    """Return a row as a line without its end, and its checksum; `last` is the checksum of the line before, empty for the first."""
-    body = canonical_json.compact(row)
-    check = _checksum(body, last)
-    return body[:-1] + _CHECK + check + _END, check
+def _encode_header(header: Header) -> bytes:
+    return canonical_json.compact(msgspec.to_builtins(header)) + b"\n"
 
 
-def opened(line: bytes, last: bytes) -> tuple[Row, bytes]:
-    """Return the row of a line, and its checksum.
+def _decode_header(line: bytes) -> Header:
+    try:
+        return msgspec.convert(canonical_json.parse(line), Header)
+    except (ValueError, msgspec.ValidationError):
+        raise ValueError("it is no header of a sweep") from None
 
-    Raises:
-        ValueError: If it is not a row, or was changed.
+
+def _decode_row(line: bytes) -> Row:
+    try:
+        row: Row = canonical_json.parse(line)
+    except ValueError:
+        raise ValueError("it is no JSON") from None
+    try:
+        msgspec.convert(row, RowForm)
+    except msgspec.ValidationError as error:
+        raise ValueError(text_of(error)) from None
+    return row
+
+
+def code_digests(outputs: Collection[int]) -> tuple[str, str]:
+    """Return a digest of the sources in the working directory and on the search path, and one of the installed packages.
+
+    The imported modules are not enough: a program runs in another process, and a host may import a module with some seeds only.
+    The first digest is the same on each machine with these sources, so that shards from several machines can be merged.
+
+    Args:
+        outputs: Descriptors of files that the command writes. They are left out.
     """
-    cut = len(line) - len(_CHECK) - _DIGITS - len(_END)
-    body, check = line[: max(0, cut)] + b"}", line[-_DIGITS - len(_END) : -len(_END)]
-    if not line.startswith(b"{") or not line.endswith(_END) or line[max(0, cut) :][: len(_CHECK)] != _CHECK:
-        raise ValueError("it has no checksum, as another version or another program writes it")
-    if check != _checksum(body, last):
-        raise ValueError("its checksum does not fit: it was changed, or a line before it was taken out")
-    row: Row = canonical_json.parse(body)
-    return row, check
+    written = []
+    for descriptor in outputs:
+        with suppress(OSError):
+            written.append(os.fstat(descriptor))
+    sources: dict[Path, tuple[str, bytes]] = {}
+    installed: dict[str, tuple[int, int]] = {}
+    for root in dict.fromkeys(Path(entry).resolve() for entry in (".", *sys.path, str(_PACKAGE))):
+        is_installed = root.name in ("site-packages", "dist-packages")
+        if not is_installed and (root.is_relative_to(_STANDARD_LIBRARY) or root == Path(sys.prefix, "bin").resolve()):
+            continue
+        for path in _sources(root):
+            with suppress(OSError):
+                status = path.stat()
+                if not S_ISREG(status.st_mode) or any(os.path.samestat(status, output) for output in written):
+                    continue
+                if is_installed:  # too many files to read them all
+                    installed[str(path)] = status.st_size, status.st_mtime_ns
+                elif path not in sources:
+                    sources[path] = str(path.relative_to(root)), blake2b(path.read_bytes(), digest_size=16).digest()
+    return _digest(sorted(sources.values())), _digest((sys.version, sorted(installed.items())))
 
 
-def _checksum(body: bytes, last: bytes) -> bytes:
-    return blake2b(last + body, digest_size=_DIGITS // 2).hexdigest().encode()
+def _digest(value: object) -> str:
+    return blake2b(repr(value).encode(), digest_size=8).hexdigest()
+
+
+def _sources(root: Path) -> Iterator[Path]:
+    """Yield the sources below a directory. Only folders that Python could import from are searched."""
+    for folder, folders, files in os.walk(root, followlinks=True):
+        real = Path(folder).resolve()
+        folders[:] = [
+            name
+            for name in folders
+            if name.isidentifier()
+            and name not in ("__pycache__", "node_modules")
+            and not Path(folder, name, "pyvenv.cfg").exists()
+            and not real.is_relative_to(Path(folder, name).resolve())  # a link to a folder above
+        ]
+        yield from (Path(folder, name) for name in files if name.endswith(_SUFFIXES))

@@ -1,104 +1,208 @@
-"""Runs the seeds of a sweep on several processes and returns their rows in the order of seeds."""
+"""Runs the seeds of a sweep on several processes, and returns their rows in the order of seeds."""
 
-from collections.abc import Generator
-from functools import lru_cache, partial
+from collections.abc import Callable, Generator, Iterator, Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness import registry
-from simharness.model.errors import UsageError
+from simharness.model.code_reference import load_reference
+from simharness.model.errors import InputError, UsageError, choose
 from simharness.model.safe_repr import printable
 from simharness.overrides import Overrides
-from simharness.properties import session_options
-from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, examples_of, examples_of_machine
-from simharness.properties.session_options import Options
-from simharness.registry import KINDS
+from simharness.properties.seeded_examples import SEPARATOR
 from simharness.scenario.loader import load
-from simharness.sweep import resumable
-from simharness.sweep.pytest_setup import import_conftests
-from simharness.sweep.row_file import RowFile
-from simharness.sweep.seed_run import FileSource, Row, Source, row_of
+from simharness.sweep import dask_cluster
+from simharness.sweep.process_pool import ordered
+from simharness.sweep.row_file import Header, RowFile, read_rows
+from simharness.sweep.scenario_targets import FileTarget, PropertyTarget
+from simharness.sweep.target import Case, Row, SweepTarget
+from simharness.system import System
 
-_EXAMPLES_TO_SEARCH: Final = 20
-"""A bug or an option is refused if it applies to no peer of so many examples."""
+TWICE_EVERY: Final = 20
+"""One seed in twenty runs twice, and both runs must have the same digest."""
+_FEW_RUNS: Final = 4
+"""So many runs are finished before another process has started."""
+
+
+class RunId(NamedTuple):
+    """One run of a sweep."""
+
+    seed: int
+    case: Case
+
+    def __str__(self) -> str:
+        """Return the seed and the values of the case."""
+        return ", ".join([str(self.seed), *self.case.values()])
+
+    def has(self, row: Row) -> bool:
+        """Tell whether a row is that of this run."""
+        return (row["seed"], row["case"]) == self
 
 
 class Task(NamedTuple):
-    """The task of each process: the target from the command line, and the bugs and options."""
+    """The words of the command line on which the rows depend. Each process builds the target from them."""
 
-    target: str
+    name: str
     bugs: tuple[str, ...] = ()
     options: tuple[str, ...] = ()
+    twice: bool = False
 
-    @property
-    def overrides(self) -> Overrides:
-        """The bugs and options, looked up."""
-        return Overrides.parse(self.bugs, self.options)
-
-    @property
-    def is_registered(self) -> bool:
-        """Whether the target is the name of a system's property."""
-        return registry.system_with("properties", self.target) is not None
-
-    @property
-    def name(self) -> str:
-        """The name of the target in rows."""
-        return printable(self.target)
-
-    def check(self) -> None:
-        """Read the target.
+    def load(self) -> SweepTarget:
+        """Read the target anew, and check it.
 
         Raises:
-            RefusedError: If it is neither a space nor a valid scenario file, or if an option has no effect.
+            RefusedError: If it is no valid target, or if a bug or an option has no effect on it.
         """
-        _source.cache_clear()  # the file may have changed since an earlier sweep in this process
-        source = self.source()
-        self.overrides.refuse_if_unused(source.example(seed).scenario for seed in range(_EXAMPLES_TO_SEARCH))
+        _target.cache_clear()  # a file may have changed since an earlier sweep in this process
+        self.target().check()
+        return self.target()
 
-    def source(self) -> Source:
-        """Return the source of the scenarios. Each process reads it once."""
-        return _source(self)
+    def target(self) -> SweepTarget:
+        """Return the target. Each process reads it once."""
+        return _target(self)
 
-    def example_of(self, row: Row) -> DrawnExample:
-        """Draw the example of a row again."""
-        return self.source().example(row["seed"])
+    def header(self, shard: tuple[int, int] = (0, 1)) -> Header:
+        """Return the first line of the row file."""
+        bugs = self.target().overrides.bugs
+        return Header(sweep=printable(self.name), bugs=bugs, options=self.options, twice=self.twice, shard=shard)
+
+    def runs(self, seeds: range) -> Iterator[RunId]:
+        """Yield the runs of some seeds, in the order of their rows."""
+        cases = self.target().cases
+        return (RunId(seed, case) for seed in seeds for case in cases)
+
+    def row(self, run: RunId) -> Row:
+        """Return the row of a run."""
+        return self.target().row(*run, twice=self.twice or run.seed % TWICE_EVERY == 0)
 
 
 @lru_cache(maxsize=1)
-def _source(task: Task) -> Source:
-    session_options.start(session_options.Session(Options(overrides=task.overrides)))
-    if task.is_registered:
-        return examples_of_machine(task.target, property_named(task.target))
-    if SEPARATOR in task.target:
-        import_conftests(task.target)
-        return examples_of(task.target)
-    if task.target.endswith(".py") or not (Path(task.target).exists() or task.target.endswith(".toml")):
+def _target(task: Task) -> SweepTarget:
+    name = task.name
+    if (system := registry.system_with("targets", name)) is not None:
+        return _registered_target(task, system)
+    overrides = Overrides.parse(task.bugs, task.options)
+    if SEPARATOR in name or registry.system_with("properties", name) is not None:
+        return PropertyTarget(name, overrides)
+    if name.endswith(".py") or not (Path(name).exists() or name.endswith(".toml")):
+        names = ", ".join([*registry.names("targets"), *registry.names("properties")])
         rule = (
-            f"{task.target!r} is neither a scenario file, a space nor a property. "
-            f"Name yours as in tests/test_x.py::TestX; the library has {', '.join(registry.names('properties'))}"
+            f"{name!r} is no scenario file, no property and no target of a system. "
+            f"Name your property as in tests/test_x.py::TestX; the systems have {names}"
         )
-        raise UsageError("SPACE", rule)
-    loaded = load(task.target, KINDS, reconfigure=task.overrides.reconfigure)
-    return FileSource(name=task.name, base=loaded.scenario)
+        raise UsageError("TARGET", rule)
+    return FileTarget(name, overrides, load(name, registry.KINDS, reconfigure=overrides.reconfigure).scenario)
 
 
-def rows(
-    task: Task, first: int, last: int, jobs: int, file: RowFile | None = None, dask: str | None = None
-) -> Generator[Row]:
-    """Yield the rows of the seeds `first` to `last` (excluded), in that order, on `jobs` processes or on a Dask cluster."""
-    shared = {"space": task.source().name}
-    return resumable.rows_of_seeds(
-        first,
-        last,
-        partial(_row, task),
-        jobs,
-        shared=shared,
-        file=file,
-        start=task.source,
-        dask=dask,
-    )
+def _registered_target(task: Task, system: System) -> SweepTarget:
+    """Build a target of a system. It gets its own options; all others must be options of its system."""
+    reference = system.targets[task.name]
+    target_class = load_reference(reference, field=f"target {task.name}")
+    if not (isinstance(target_class, type) and issubclass(target_class, SweepTarget)):
+        rule = "must be a subclass of simharness.SweepTarget"
+        raise InputError(file=reference, field=f"target {task.name}", rule=rule)
+    known = {**target_class.case_options, **target_class.options}
+    chosen: dict[str, list[str]] = {}
+    others = []
+    for text in task.options:
+        key, _, value = text.partition("=")
+        owner, _, option = key.partition(".")
+        if owner != task.name or option in system.options:
+            others.append(text)
+            continue
+        choose(option, known, what=f"option of {owner}", field="--option")
+        chosen.setdefault(option, []).append(choose(value, known[option], what=key, field="--option"))
+        if option in target_class.options and len({*chosen[option]}) > 1:
+            raise UsageError("--option", f"{key} takes one value")
+    overrides = Overrides.parse(task.bugs, others)
+    for index, group in enumerate(overrides.settings):
+        if not any(setting.option in system.options.values() for setting in group):
+            field = "--bug" if index < len(overrides.bugs) else "--option"
+            raise UsageError(field, f"{group[0].value} does not apply to {task.name}")
+    return target_class(task.name, overrides, chosen)
 
 
-def _row(task: Task, seed: int) -> Row:
-    return row_of(task.source(), seed, KINDS)
+def rows(task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask: str | None = None) -> Generator[Row]:
+    """Yield the rows of some seeds, in order. Take the first ones from the file, and add the others to it.
+
+    Args:
+        task: What to run.
+        seeds: The seeds.
+        jobs: The number of processes.
+        file: The rows of an earlier sweep, if there is a file.
+        dask: Run on the Dask cluster at this address; on one of `jobs` local processes if it is empty.
+
+    Raises:
+        InputError: If the file belongs to another sweep, or other code wrote it.
+    """
+    runs = task.runs(seeds)
+    if file is not None:
+        yield from resumed_rows(file, runs, task.row)
+    if dask is not None:
+        new_rows = dask_cluster.ordered(task.row, runs, dask, jobs)
+    elif jobs == 1 or len(seeds[: _FEW_RUNS + 1]) * len(task.target().cases) <= _FEW_RUNS:
+        new_rows = map(task.row, runs)
+    else:
+        new_rows = ordered(task.row, runs, jobs, start=task.target)
+    for row in new_rows:
+        if file is not None:
+            file.append(row)
+        yield row
+
+
+def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId], Row]) -> Iterator[Row]:
+    """Yield the rows that a file has, and take their runs from `runs`.
+
+    The last row and the first failing one are computed again, because data files and environment variables are not in the
+    digest of the code. A fix often changes only the failing runs.
+    """
+
+    def repeat(line: int, run: RunId, row: Row) -> None:
+        if compute(run) != row:
+            raise file.foreign(line, "running its seed again gives another row: the code or its inputs have changed")
+
+    last, has_failed = None, False
+    for (line, row), run in zip(
+        file.read(), runs, strict=False
+    ):  # the file comes first, so that no run is lost at its end
+        if not run.has(row):
+            raise file.foreign(line, f"it does not hold seed {run}")
+        last = line, run, row
+        if not has_failed and row["outcome"] in ("Fail", "Abort"):
+            has_failed = True
+            repeat(*last)
+        yield row
+    if last is not None:
+        repeat(*last)
+
+
+def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[Row]:
+    """Yield the rows of some seeds, in order, from the files of all shards.
+
+    Raises:
+        InputError: If the files are not all shards of this sweep, each complete and written by the same sources.
+    """
+    shards: dict[int, tuple[Path, Iterator[tuple[int, Row]]]] = {}
+    sources = None
+    for path in paths:
+        header, shard_rows = read_rows(path)
+        index, count = header.shard
+        sources = sources or header.sources
+        if header.without_code() != task.header(header.shard) or header.sources != sources:
+            rule = "it belongs to another sweep, or other sources wrote it"
+        elif count != len(paths):
+            rule = f"it is one of {count} shards, but {len(paths)} files are given"
+        elif index in shards or index >= count:
+            rule = f"shard {index} is given twice, or does not exist"
+        else:
+            shards[index] = path, shard_rows
+            continue
+        raise InputError(file=str(path), field="--merge", rule=rule)
+    for run in task.runs(seeds):
+        path, shard_rows = shards[run.seed % len(shards)]
+        _, row = next(shard_rows, (0, None))
+        if row is None or not run.has(row):
+            rule = f"the row of seed {run} is missing: the shard is not finished, or it has other seeds"
+            raise InputError(file=str(path), field="--merge", rule=rule)
+        yield row

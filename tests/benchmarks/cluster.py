@@ -8,7 +8,7 @@ from tests.benchmarks.measuring import Row, Scale, ratio
 
 def _seconds(workers: int, seeds: int) -> float:
     """Return the real time of the rows after the first tenth, when all workers have started."""
-    times = [time.monotonic() for _ in rows(Task("gossip_ends"), 0, seeds, workers, dask="")]
+    times = [time.monotonic() for _ in rows(Task("gossip_ends"), range(seeds), workers, dask="")]
     return times[-1] - times[seeds // 10]
 
 

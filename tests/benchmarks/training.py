@@ -13,8 +13,8 @@ from simharness.run import Run, simulate
 from simharness.systems.training.checks import hub_connectivity
 from simharness.systems.training.config import POLICIES, STRATEGIES
 from simharness.systems.training.planted_bugs import BUGS
-from simharness.systems.training.schedules import Case, scenario_of
-from simharness.systems.training.sweep import Space, row_of
+from simharness.systems.training.schedules import JobSeed, scenario_of
+from simharness.systems.training.sweep import Jobs
 from tests.benchmarks import training_cost
 from tests.benchmarks.measuring import Row, Scale, Spread, child, processor_s, ratio, rounds
 from tests.benchmarks.meshes import KINDS, run_dropping, scratch
@@ -104,11 +104,11 @@ def training_growth(scale: Scale) -> list[Row]:
 
 def training_sweep(scale: Scale) -> list[Row]:
     """Runs of the sweep a second and core, each judged: every strategy and policy of some seeds."""
-    space = Space()
+    jobs = Jobs("training")
     rates = []
     for first in range(0, scale.of(50, 1), 10):
-        cases = [case for seed in range(first + 1, first + scale.of(11, 2)) for case in space.cases(seed)]
-        taken = processor_s(lambda cases=cases: [row_of(case, space, KINDS) for case in cases])
+        cases = [(seed, case) for seed in range(first + 1, first + scale.of(11, 2)) for case in jobs.cases]
+        taken = processor_s(lambda cases=cases: [jobs.row(*case) for case in cases])
         rates.append(len(cases) / taken)
     return [Row.at_least("runs of the sweep", Spread.over(rates), 3.0, unit=" a second")]
 
@@ -117,9 +117,9 @@ def training_steady(scale: Scale) -> list[Row]:
     """What invariant 4 says of honest and of eager rollbacks with `steady` at half its ticks, at its ticks, and at twice."""
     bug = next(bug for bug in BUGS if bug.name == "EAGER_ROLLBACK")
     seeds = range(scale.of(60, 2))
-    honest = [simulate(scenario_of(Case(seed, "ring", POLICIES[seed % 2]), bug.mix), KINDS) for seed in seeds]
+    honest = [simulate(scenario_of(JobSeed(seed, "ring", POLICIES[seed % 2]), bug.mix), KINDS) for seed in seeds]
     wrong = msgspec.structs.replace(bug.mix, table={**bug.mix.table, "bugs": [bug.name], "guards": False})
-    eager = [simulate(scenario_of(Case(seed, "ring", POLICIES[seed % 2]), wrong), KINDS) for seed in seeds]
+    eager = [simulate(scenario_of(JobSeed(seed, "ring", POLICIES[seed % 2]), wrong), KINDS) for seed in seeds]
     usual = hub_connectivity.STEADY_TICKS
     rows = []
     try:

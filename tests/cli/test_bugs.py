@@ -7,7 +7,8 @@ import pytest
 
 from simharness.cli import bugs_command
 from simharness.cli.main import main
-from simharness.properties.planted_bugs import Found, PlantedBug
+from simharness.sweep.planted_bugs import PlantedBug, SearchResult
+from simharness.sweep.target import SweepTarget
 from tests.cli.support import Terminal
 
 
@@ -20,9 +21,13 @@ class Easy(PlantedBug, frozen=True, kw_only=True):
     budget: int = 5
     at: int = 3
 
-    def search(self, budget: int) -> Found:
+    def target(self) -> SweepTarget:
+        """Return a target that the search does not use."""
+        return SweepTarget(self.name)
+
+    def search(self, budget: int) -> SearchResult:
         """Return the result at once."""
-        return Found(runs=self.at, by="rule") if self.at <= budget else Found(runs=budget)
+        return SearchResult(runs=self.at, by="rule") if self.at <= budget else SearchResult(runs=budget)
 
 
 def test_the_table(simharness: Terminal) -> None:

@@ -181,7 +181,6 @@ def test_a_seed_out_of_range_is_refused(simharness: Terminal, value: str) -> Non
     ("argv", "field"),
     [
         (("sweep", "x", "--jobs", "0"), "--jobs"),
-        (("training", "sweep", "--max-workers", "0"), "--max-workers"),
         (("diff", "a", "b", "--context"), "--context"),
         (("supervisor", "nonsense"), "ACTION"),
         (("swim", "export", "x", "--out", "y", "--to", "nonsense"), "--to"),

@@ -177,9 +177,9 @@ def test_code_of_ours_that_cannot_be_loaded(simharness: Terminal, monkeypatch: p
 @pytest.fixture
 def fresh() -> Iterator[None]:
     """Sweeps of this process know no file of before."""
-    run_seeds._source.cache_clear()
+    run_seeds._target.cache_clear()
     yield
-    run_seeds._source.cache_clear()
+    run_seeds._target.cache_clear()
 
 
 _BREAKS_OFF = "if now_ns > 300_000_000: raise ValueError('no more')\n        return []"

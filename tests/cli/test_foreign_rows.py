@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from simharness.cli.stdio import Output
-from simharness.sweep.row_file import RowFile, sealed
+from simharness.sweep.row_file import Header, RowFile
 from tests.cli.support import HOLDS, Terminal
 from tests.cli.test_foreign_bundles import COMMANDS, reseal
 
-ROW = {"space": "gossip_flap", "seed": 0, "outcome": "Pass", "verdicts": {}, "failed": [], "faults": {}}
+ROW = {"seed": 0, "case": {}, "digest": "", "outcome": "Pass", "verdicts": {}, "failed": [], "faults": {}}
 
 
 @pytest.mark.parametrize(
@@ -23,23 +23,18 @@ ROW = {"space": "gossip_flap", "seed": 0, "outcome": "Pass", "verdicts": {}, "fa
         {"verdicts": {"Fail": "1"}},
         {"faults": [1]},
         {"failed": [{}]},
-        {"outcome": "Abort", "error": 7},
+        {"sums": {"steps": "7"}},
         {"seed": -1},
     ],
 )
 def test_a_row_of_another_form_is_refused(simharness: Terminal, changed: dict[str, object]) -> None:
-    """Even if its checksum fits."""
-    simharness.directory.joinpath("rows").write_bytes(sealed(ROW | changed, b"")[0] + b"\n")
+    """Even below the right header."""
+    with RowFile(Path("rows"), Header(sweep="gossip_flap")) as file:
+        file.append(ROW | changed)
     said = simharness("sweep", "gossip_flap", "--seeds", "0..1", "--out", "rows")
     assert (said.code, said.err.splitlines()[:2]) == (2, ["file: rows", "field: --out"])
-
-
-def test_a_row_file_without_a_form_takes_any_row(tmp_path: Path) -> None:
-    """The caller reads them by type."""
-    with RowFile(tmp_path / "rows") as file:
-        file.append({"space": 1})
-    with RowFile(tmp_path / "rows") as file:
-        assert [*file.read()] == [{"space": 1}]
+    assert "line 2 is not this sweep's: " in said.err
+    assert " - at `" in said.err
 
 
 def test_text_of_a_file_cannot_steer_the_terminal(simharness: Terminal) -> None:

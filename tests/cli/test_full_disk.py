@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from simharness.sweep.row_file import RowFile
+from simharness.sweep.row_file import read_rows
 from tests.cli.support import HOLDS, Terminal, command, environment
 
 
@@ -13,7 +13,7 @@ from tests.cli.support import HOLDS, Terminal, command, environment
     ("argv", "file"),
     [
         (("sweep", "gossip_flap", "--seeds", "0..40", "--jobs", "1", "--out", "rows"), "rows"),
-        (("supervisor", "batch", "--seeds", "0..300", "--jobs", "1", "--out", "rows"), "rows"),
+        (("sweep", "supervisor", "--seeds", "0..300", "--jobs", "1", "--out", "rows"), "rows"),
         (("replay", "x"), "/"),
         (("swim", "export", "--to", "production", "x", "--out", "x.tgz"), "x.tgz"),
     ],
@@ -38,6 +38,4 @@ def test_a_full_disk_is_bad_input(simharness: Terminal, argv: tuple[str, ...], f
     assert [path for path in left if path.name != ".simharness"] == ([rows] if file == "rows" else [])
     if file == "rows":
         assert rows.read_bytes().endswith(b"\n")
-        begins = "space" if argv[0] == "sweep" else "task"
-        with RowFile(rows, begins=begins) as whole:
-            assert [*whole.read()]
+        assert [*read_rows(rows)[1]]

@@ -9,8 +9,8 @@ import orjson
 
 from simharness.cli.main import COMMANDS, build_parser
 from simharness.cli.watch_command import WatchReport
-from simharness.properties.planted_bugs import BugRow
 from simharness.registry import names
+from simharness.sweep.planted_bugs import BugRow
 from tests.cli.support import BREAKS, HOLDS, SWIM, Terminal
 from tests.documents import ROOT, block, blocks
 from tests.shrink.test_causes import TWO_CUTS
@@ -18,7 +18,7 @@ from tests.shrink.test_causes import TWO_CUTS
 DOCUMENT = "docs/command_line.md"
 
 
-FREE = ("goals", "parameters", "outcomes", "faults")
+FREE = ("counters", "goals", "parameters", "outcomes", "faults")
 """Objects whose keys are not ours."""
 
 

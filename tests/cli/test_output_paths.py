@@ -8,7 +8,7 @@ import pytest
 from simharness.bundle.reader import Bundle
 from simharness.cli.default_paths import default_name
 from simharness.model.errors import InputError
-from simharness.sweep.row_file import RowFile
+from simharness.sweep.row_file import Header, RowFile
 from tests.cli.support import BREAKS, HOLDS, Terminal, command, environment
 from tests.documents import ROOT
 
@@ -80,14 +80,14 @@ def test_default_names() -> None:
 def test_two_sweeps_do_not_share_a_row_file(simharness: Terminal) -> None:
     """The second is told so before it runs anything; the file stays the first one's."""
     file = simharness.write("x.toml", HOLDS)
-    held = RowFile(Path("rows.ndjson"))
+    held = RowFile(Path("rows.ndjson"), Header(sweep="x"))
     said = simharness("sweep", file, "--seeds", "0..2", "--jobs", "1", "--out", "rows.ndjson")
     assert (said.code, "another sweep is writing this file" in said.err) == (2, True)
     held.close()
     assert not Path("rows.ndjson").exists()
     assert simharness("sweep", file, "--seeds", "0..2", "--jobs", "1", "--out", "rows.ndjson").code == 0
     with pytest.raises(InputError, match="not a directory"):
-        RowFile(Path("rows.ndjson/rows"))
+        RowFile(Path("rows.ndjson/rows"), Header(sweep="x"))
 
 
 def test_a_sweep_that_is_interrupted_leaves_no_empty_file(
@@ -116,7 +116,7 @@ def test_a_sweep_that_is_interrupted_leaves_no_empty_file(
 def test_a_place_that_cannot_be_is_found_before_any_work(simharness: Terminal, place: str, rule: str) -> None:
     """Each command that writes says so at once, and names what its user named, nothing of its own."""
     file = simharness.write("x.toml", HOLDS)
-    case = ("--seed", "1", "--strategy", "ps", "--policy", "own")
+    case = ("--seed", "1", "--option=training.strategy=ps", "--option=training.policy=own")
     for argv in (
         ("run", file),
         ("live", str(ROOT / "scenarios" / "smoke" / "mesh3.toml")),
@@ -124,12 +124,11 @@ def test_a_place_that_cannot_be_is_found_before_any_work(simharness: Terminal, p
         ("bugs",),
         ("swim", "calibrate"),
         ("sweep", file, "--seeds", "0..2"),
-        ("training", "sweep", *case),
-        ("supervisor", "batch", "--seeds", "0..2"),
-        ("supervisor", "minimise", "--seed", "1", "--shape", "slurm", "--bug", "LOCAL_CHOICE"),
+        ("sweep", "training", *case),
+        ("sweep", "supervisor", "--seeds", "0..2"),
         ("training", "report", "--quick"),
         ("training", "crosscheck"),
-        ("training", "sweep", *case, "--emit"),
+        ("sweep", "training", *case, "--emit"),
     ):
         said = simharness(*argv, *(() if argv[-1] == "--emit" else ("--out",)), place)
         assert (said.code, said.out, len(said.err.splitlines())) == (2, "", 3), (argv, said)

@@ -110,6 +110,16 @@ def test_a_patch_may_have_whole_paths(simharness: Terminal, project: Path) -> No
     assert (row["noticed"], row["detail"]) == (True, "tests/test_double.py::test_double")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["return 2 *", "import nonesuch", "return 2 * x\n+import nonesuch"])
+def test_a_patch_that_breaks_the_import_is_refused(simharness: Terminal, project: Path, line: str) -> None:
+    """A syntax error, and an import error in a test or before it. Any test would notice these."""
+    text = PATCH.format(file="src/math2/__init__.py", line=line).replace("+1,2", f"+1,{1 + len(line.splitlines())}")
+    project.joinpath("bugs", "wrong.patch").write_text(text, "utf-8")
+    said = simharness("bugs", "bugs", "tests/test_double.py")
+    assert (said.code, "rule: the patched code cannot be imported" in said.err) == (2, True)
+
+
 def test_a_patch_that_does_not_apply_is_refused(simharness: Terminal, project: Path) -> None:
     """Before any test runs, with every such patch."""
     for name in ("a", "b"):

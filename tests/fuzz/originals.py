@@ -142,8 +142,8 @@ def row_files() -> list[Tree]:
     """Return the row files of the three sweeps."""
     commands = (
         ("sweep", "gossip_flap", "--seeds", "0..3"),
-        ("training", "sweep", "--seeds", "0..1", "--max-workers", "3"),
-        ("supervisor", "batch", "--seeds", "0..30", "--shape", "slurm"),
+        ("sweep", "training", "--seeds", "0..1", "--option=training.max_workers=3"),
+        ("sweep", "supervisor", "--seeds", "0..3"),
     )
     found = []
     for command in commands:

@@ -24,13 +24,12 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple, NoReturn
 
 from simharness.cli.main import main as simharness
-from simharness.model.canonical_json import parse
 from simharness.model.errors import SimharnessError
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.sweep.row_file import RowFile, sealed
-from simharness.sweep.seed_run import RowForm, Totals
+from simharness.sweep.row_file import read_rows
+from simharness.sweep.target import Totals
 from simharness.systems.swim.calibration.compare import against_figures
 from simharness.systems.swim.calibration.corpus import read_reference, tolerances_for
 from simharness.systems.swim.calibration.metrics import Metrics
@@ -101,21 +100,10 @@ def _archive(case: Case) -> None:
 
 
 def _rows(case: Case) -> None:
-    """The checksums are made anew, so that the content is read."""
-    last, lines, newline = b"", list[bytes](), b"\n"
-    for line in case.files["rows"].split(newline):
-        try:
-            row = parse(line)
-            row.pop("check", None)
-            new, last = sealed(row, last)
-        except (ValueError, AttributeError, TypeError):
-            new = line
-        lines.append(new)
-    name = case.written({"rows": newline.join(lines)}) + "/rows"
-    _command("supervisor", "batch", "--merge", name)
-    with suppress(SimharnessError), RowFile(Path(name), form=RowForm) as rows:
-        for row in rows.read():
-            Totals().add(row)
+    name = case.written(case.files) + "/rows"
+    _command("sweep", "supervisor", "--seeds", "0..3", "--merge", name)
+    with suppress(SimharnessError):
+        Totals(row for _, row in read_rows(Path(name))[1])
     with suppress(SimharnessError):
         sweep_rows(name)
 

@@ -14,14 +14,12 @@ import pytest
 
 from simharness.model.errors import InputError, RefusedError
 from simharness.sweep.process_pool import ordered
-from simharness.systems.supervisor.commands.pool import tallies
-from simharness.systems.supervisor.world.batch import Task, run_block
 from tests.cli.support import HOLDS, Terminal, command, environment
 from tests.live.endings import MARK, PATIENCE_S, SIGNALS, marked, wait_until
 
-BATCH = ("supervisor", "batch", "--seeds", "0..90000", "--shape", "slurm", "--jobs", "2")
+SUPERVISOR = ("sweep", "supervisor", "--seeds", "0..90000", "--jobs", "2")
 SWEEP = ("sweep", "x.toml", "--seeds", "0..10000000", "--jobs", "2")
-TRAINING = ("training", "sweep", "--seeds", "0..90000", "--jobs", "2")
+TRAINING = ("sweep", "training", "--seeds", "0..90000", "--jobs", "2")
 BUGS = ("bugs", "--bug", "SINGLE_CANCEL_SWEEP", "--bug", "VERIFIED_STOPPED_AS_EVIDENCE", "--jobs", "2")
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="finds processes by /proc")
 
@@ -122,16 +120,6 @@ def test_a_signal_while_a_worker_starts(monkeypatch: pytest.MonkeyPatch, capfd: 
         done.set()
     assert len(started) == 2  # the worker and its watchdog
     assert capfd.readouterr().err == ""
-
-
-@pytest.mark.parametrize("first", [False, True])
-def test_tallies_do_not_depend_on_the_processes(first: bool) -> None:
-    """A block stops at the same seed with one process and with two."""
-    task = Task(first=0, last=110, shapes=("slurm",), bugs=("UNGATED_START",), index=1, shards=2)
-    plain = [run_block(task, block, stop_at_first=first) for block in task.blocks()]
-    plain = plain[:1] if first else plain
-    assert list(tallies(task, 1, stop_at_first=first)) == plain
-    assert list(tallies(task, 2, stop_at_first=first)) == plain
 
 
 _HOST = """
@@ -243,7 +231,7 @@ def _ended(process: "subprocess.Popen[bytes]", mark: str) -> bytes:
 def test_no_worker_outlives_its_command(tmp_path: Path, number: signal.Signals, whole_group: bool) -> None:
     """Ctrl-C, SIGTERM and SIGHUP, to the command alone or to all of it, end it with 130; after SIGKILL its workers end too."""
     mark = uuid4().hex
-    process = _started(tmp_path, mark, BATCH)
+    process = _started(tmp_path, mark, SUPERVISOR)
     time.sleep(0.3)  # what is asserted holds at any moment of it
     (os.killpg if whole_group else os.kill)(process.pid, number)
     err = _ended(process, mark)
@@ -266,9 +254,9 @@ def test_every_pool_ends_with_its_command(tmp_path: Path, argv: tuple[str, ...])
 
 @pytest.mark.slow
 @on_linux
-@pytest.mark.parametrize("argv", [SWEEP, BATCH])
+@pytest.mark.parametrize("argv", [SWEEP, SUPERVISOR])
 def test_rows_that_are_finished_stay(tmp_path: Path, argv: tuple[str, ...]) -> None:
-    """Ctrl-C ends a sweep and a batch in the middle; their files hold whole rows, from which the same line goes on."""
+    """Ctrl-C ends a sweep in the middle; its file holds whole rows, from which the same line goes on."""
     mark = uuid4().hex
     process = _started(tmp_path, mark, (*argv, "--out", "rows.ndjson"))
     rows = tmp_path.joinpath("rows.ndjson")

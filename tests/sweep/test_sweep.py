@@ -15,13 +15,16 @@ from msgspec.structs import replace
 from simharness import registry
 from simharness.cli.main import main
 from simharness.model.errors import InputError
+from simharness.overrides import Overrides
 from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.sweep.seed_run import TWICE_EVERY, FileSource, Totals, row_of
-from tests.cli.support import BREAKS, HOLDS
+from simharness.sweep.run_seeds import TWICE_EVERY
+from simharness.sweep.scenario_targets import FileTarget
+from simharness.sweep.target import Totals
+from tests.cli.support import BREAKS, HOLDS, Terminal
 from tests.documents import ROOT
 from tests.shrink.test_shrinker import noisy
 
@@ -36,7 +39,7 @@ def sweep(*words: str) -> int:
 
 
 def rows_in(path: Path) -> list[dict]:
-    return [orjson.loads(line) for line in path.read_bytes().splitlines()]
+    return [orjson.loads(line) for line in path.read_bytes().splitlines()[1:]]
 
 
 def echo_file(path: Path, assertion: str) -> Path:
@@ -72,31 +75,22 @@ def test_unknown_names_are_refused_with_the_choices() -> None:
 
 def test_rows_of_a_file_vary_its_seed() -> None:
     """The file's scenario under each seed; verdicts, first evidence and effects are counted."""
-    source = FileSource(name="noisy.toml", base=noisy())
-    row = row_of(source, 3, KINDS)
-    assert (row["space"], row["seed"], row["outcome"]) == ("noisy.toml", 3, "Fail")
-    assert row["failed"][0]["kind"] == "event_count"
+    target = FileTarget("noisy.toml", Overrides(), noisy())
+    row = target.row(3, {})
+    assert (row["seed"], row["outcome"], row["failed"][0]) == (3, "Fail", "event_count")
     assert row["verdicts"] == {"Fail": 2, "Pass": 1}
     assert set(row["faults"]) == {"loss_burst", "partition", "peer_kill", "heal"}
-    assert row["events_sha256"] != row_of(source, 4, KINDS)["events_sha256"]
+    assert row["digest"] != target.row(4, {})["digest"]
 
 
 def test_totals_keep_the_first_failing_row_and_silent_faults() -> None:
     """The lowest seed that failed, and fault kinds without any effect."""
-    totals = Totals()
-    for seed, outcome in enumerate(("Pass", "Fail", "Diverged", "Fail")):
-        totals.add(
-            {"seed": seed, "outcome": outcome, "verdicts": {outcome: 1}, "faults": {"heal": 0, "partition": seed}}
-        )
-    assert totals.first_failing == {
-        "seed": 1,
-        "outcome": "Fail",
-        "verdicts": {"Fail": 1},
-        "faults": {"heal": 0, "partition": 1},
-    }
-    assert sorted(totals.failing) == ["Diverged", "Fail"]
+    totals = Totals(
+        {"seed": seed, "case": {}, "digest": "", "outcome": outcome, "faults": {"heal": 0, "partition": seed}}
+        for seed, outcome in enumerate(("Pass", "Fail", "Diverged", "Fail"))
+    )
+    assert [row["seed"] for row in totals.failing] == [1, 2, 3]
     assert totals.silent == ("heal",)
-    assert Totals().first_failing is None
 
 
 def test_lost_determinism_is_seen(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -132,7 +126,7 @@ def test_a_torn_file_is_taken_up(tmp_path: Path) -> None:
     sweep(SPACE, "--seeds", "0..5", "--jobs", "1", "--out", str(whole))
     data = whole.read_bytes()
     second_line_end = data.index(b"\n", data.index(b"\n") + 1) + 1
-    for length in (0, second_line_end, second_line_end + 1, second_line_end + 40):
+    for length in (0, 20, second_line_end, second_line_end + 1, second_line_end + 40):
         cut.write_bytes(data[:length])
         assert sweep(SPACE, "--seeds", "0..5", "--jobs", "1", "--out", str(cut)) == 0
         assert cut.read_bytes() == data
@@ -192,21 +186,18 @@ def test_a_foreign_row_file_is_refused(
 @pytest.mark.parametrize(
     ("change", "line", "why"),
     [
-        (
-            lambda lines: [lines[0], lines[1].replace(b'"outcome":"', b'"outcome":"X'), lines[2]],
-            2,
-            "its checksum does not fit",
-        ),
-        (lambda lines: [lines[0], lines[2]], 2, "its checksum does not fit"),
-        (lambda lines: [lines[0], lines[1], lines[2][:-28] + b"}"], 3, "it has no checksum"),
-        (lambda lines: [b"words of somebody else"], 1, "it is no row of a sweep"),
+        (lambda lines: [lines[0], lines[1].replace(b'"outcome":"', b'"outcome":"X')], 2, "Invalid enum value"),
+        (lambda lines: [lines[0], lines[2]], 2, "it does not hold seed 0"),
+        (lambda lines: [lines[0], lines[1], lines[2][:-28]], 3, "it is no JSON"),
+        (lambda lines: [lines[0], lines[1].replace(b'"digest":"', b'"digest":"0')], 2, "running its seed again"),
+        (lambda lines: [b"words of somebody else"], 1, "it is no header of a sweep"),
     ],
 )
 @pytest.mark.slow
 def test_a_row_that_was_changed_is_refused(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], change: Any, line: int, why: str
 ) -> None:
-    """Edited, taken out from between others, without its checksum: the error names the line; the file stays as it is."""
+    """Edited, taken out from between others, cut off: the error names the line; the file stays as it is."""
     file = tmp_path / "rows"
     words = (SPACE, "--seeds", "0..3", "--jobs", "1", "--out", str(file))
     sweep(*words)
@@ -276,12 +267,32 @@ def test_a_failure_of_a_check_is_written_and_shrunk(
         (SPACE, "--seeds", "0..3", "--bug", "NONESUCH"),
         (SPACE, "--seeds", "0..3", "--option", "swim.profile=nonesuch"),
         ("missing.toml", "--seeds", "0..3"),
+        (SPACE,),
+        (SPACE, "--seed", "1", "--seeds", "0..3"),
+        (SPACE, "--seeds", "0..3", "--shard", "2/2"),
+        (SPACE, "--seed", "0", "--shard", "1/2"),
+        (SPACE, "--seeds", "0..3", "--trace"),
+        (SPACE, "--seeds", "0..3", "--merge", "rows"),
     ],
 )
 def test_bad_input(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
     """Exit code 2 and one structured error."""
     assert sweep(*words, "--jobs", "1") == 2
     assert capsys.readouterr().err.count("rule: ") == 1
+
+
+def test_one_run_is_traced_and_written(simharness: Terminal) -> None:
+    """The file of a seed gives the same events as the seed."""
+    first = simharness("sweep", SPACE, "--seed", "3", "--trace", "--emit", "x.toml", "--json").json
+    second = simharness("sweep", "x.toml", "--seed", "3", "--trace", "--json").json
+    assert first["trace"] == second["trace"] != []
+
+
+def test_the_required_counters_of_a_property(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`--coverage` requires what `--sim-coverage` does."""
+    monkeypatch.setattr(property_named(SPACE), "requires", ("event:MessageSent", "event:Never"))
+    said = simharness("sweep", SPACE, "--seed", "3", "--coverage", "--json")
+    assert (said.code, said.json["uncovered"]) == (3, ["no event:Never"])
 
 
 def test_exit_codes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,11 +13,11 @@ from simharness import PEER_KILL, EventCount, SimulationMachine, faults, meshes
 from simharness.model.checks import CheckResult, Trace, check, unique_per_key
 from simharness.model.errors import InputError
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
 from simharness.scenario.emit import emit
-from simharness.sweep.resumable import rows as resumed
-from simharness.sweep.row_file import Row, RowFile
-from simharness.sweep.seed_run import row_of
+from simharness.sweep.row_file import Header, RowFile
+from simharness.sweep.run_seeds import RunId, resumed_rows
+from simharness.sweep.scenario_targets import ExampleTarget
+from simharness.sweep.target import Row
 from tests.cli.support import Terminal
 
 _PROPERTY = """
@@ -155,9 +155,9 @@ def test_an_example_over_the_limit_of_its_property_is_aborted(simharness: Termin
 def test_a_file_of_one_foreign_line_is_kept(simharness: Terminal) -> None:
     """It begins like a row and has no line end, as a row has that was cut off."""
     notes = simharness.directory / "notes.json"
-    notes.write_text('{"space":"mine"}')
+    notes.write_text('{"sweep":"mine"}')
     assert simharness("sweep", write(simharness, "test_kept"), "--seed", "0", "--out", "notes.json").code == 2
-    assert notes.read_text() == '{"space":"mine"}'
+    assert notes.read_text() == '{"sweep":"mine"}'
 
 
 @pytest.mark.slow
@@ -182,8 +182,8 @@ def test_rows_of_other_code_are_refused(simharness: Terminal, changed: str) -> N
 
 
 def test_a_row_file_may_be_deleted_during_the_sweep(tmp_path: Path) -> None:
-    with RowFile(tmp_path / "rows") as file:
-        file.append({"space": "x"})
+    with RowFile(tmp_path / "rows", Header(sweep="x")) as file:
+        file.append({"seed": 0})
         tmp_path.joinpath("rows").unlink()
     assert list(tmp_path.iterdir()) == []
 
@@ -283,13 +283,17 @@ def test_failing_rows_of_fixed_code_are_refused(tmp_path: Path) -> None:
     """The fix changes the first row, and not the last one."""
 
     def sweep(*outcomes: str) -> list[Row]:
-        def row(seed: int) -> Row:
-            return {"space": "x", "outcome": outcomes[seed]}
+        def row(run: RunId) -> Row:
+            return {"seed": run.seed, "case": {}, "digest": "", "outcome": outcomes[run.seed]}
 
-        with RowFile(tmp_path / "rows") as file:
-            return list(resumed(range(2), row, 1, file=file, fields=lambda _: {}))
+        runs = iter([RunId(0, {}), RunId(1, {})])
+        with RowFile(tmp_path / "rows", Header(sweep="x")) as file:
+            resumed = list(resumed_rows(file, runs, row))
+            for run in runs:
+                file.append(row(run))
+        return resumed
 
-    assert sweep("Fail", "Pass") == sweep("Fail", "Pass")
+    assert [len(sweep("Fail", "Pass")) for _ in range(2)] == [0, 2]
     with pytest.raises(InputError, match="have changed"):
         sweep("Pass", "Pass")
 
@@ -302,8 +306,10 @@ def wraps_agree(run: Trace) -> CheckResult:
 
 def test_a_finding_inside_a_finding_is_explained() -> None:
     wrong = type("Wrong", (Idle,), {"__doc__": "Has a wrong check.", "assertions": (wraps_agree,)})
+    target = ExampleTarget("wrong")
+    target.draw = lambda seed, case: SeededExamples("wrong", wrong).example(seed)
     with pytest.raises(InputError, match="a CheckResult inside a CheckResult"):
-        row_of(SeededExamples("wrong", wrong), 1, KINDS)
+        target.row(1, {})
 
 
 def test_the_setup_of_pytest_is_run_or_named(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:

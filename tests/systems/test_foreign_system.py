@@ -99,6 +99,19 @@ def test_a_property_is_swept_and_finds_its_bug(simharness: Terminal) -> None:
     assert (said.code, [(row["found"], row["without_bug"]) for row in said.json]) == (0, [(True, "Pass")])
 
 
+def test_a_target_is_swept(simharness: Terminal) -> None:
+    """It has all options of `sweep`, although it only implements `run`."""
+    sweep = ("sweep", "queues", "--seeds", "0..4", "--jobs", "1", "--twice", "--shrink", "--json")
+    assert simharness(*sweep, "--out", "rows").json["outcomes"] == {"Pass": 8}
+    assert simharness(*sweep, "--out", "rows").json["resumed"] == 8
+    assert simharness(*sweep, "--bug", "off_by_one", "--option", "queues.doors=1").code == 0
+    first = simharness(*sweep, "--bug", "off_by_one").json["first_failing"]
+    assert (first["seed"], first["case"]) == (2, {"doors": "2"})
+    assert (
+        simharness(*first["replay"].partition("  (")[0].split()[1:]).code == 1
+    )  # without the note that nothing was shrunk
+
+
 @pytest.mark.slow
 def test_pytest_switches_the_bug_on(tmp_path: Path, site: Path) -> None:
     """With `--bug`; or with `--sim-option` in a project that has its own `--bug`. The help names no system."""

@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from simharness.properties.planted_bugs import PlantedBug
+from simharness.sweep.planted_bugs import PlantedBug
 
 _bug: Final = partial(PlantedBug, searched_with="raft_under_faults", budget=1_000)
 

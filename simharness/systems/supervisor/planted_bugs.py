@@ -5,11 +5,10 @@ from typing import Final
 
 import msgspec
 
-from simharness.properties.planted_bugs import Found, PlantedBug
-from simharness.systems.supervisor.config import SupervisorBug
-from simharness.systems.supervisor.world.minimise import minimise, regression
+from simharness.overrides import Overrides
+from simharness.sweep.planted_bugs import PlantedBug
+from simharness.systems.supervisor.sweep import Worlds
 from simharness.systems.supervisor.world.params import SHAPES, Shape
-from simharness.systems.supervisor.world.runner import run
 
 LONGER: Final = 3
 """Without invariant X1, a numbered invariant must find the bug within so many times its budget."""
@@ -18,24 +17,16 @@ LONGER: Final = 3
 class PlantedSupervisorBug(PlantedBug, frozen=True, kw_only=True):
     """A planted bug. The budget is the number of seeds of each shape."""
 
-    searched_with: str = "seeds of the supervisor's world"
+    searched_with: str = "supervisor"
     shapes: tuple[Shape, ...] = SHAPES
     skip: tuple[str, ...] = ()
     """Invariants that are not judged."""
 
-    def search(self, budget: int) -> Found:
-        """Run the seeds in order until an invariant finds the bug, and minimise that run. If none can, any violation counts."""
-        bugs, runs = frozenset({SupervisorBug(self.name)}), 0
-        for seed in range(budget):
-            for shape in self.shapes:
-                runs += 1
-                by = run(seed, shape, bugs=bugs, skip=self.skip).violated
-                if by is not None and (by in self.found_by or not self.found_by):
-                    found = run(seed, shape, bugs=bugs, skip=self.skip, keep=True)
-                    small = minimise(found, bugs=bugs, skip=self.skip)
-                    _, text = regression(small, found_with=(self.name,))
-                    return Found(runs=runs, by=by, size=small.size, scenario=text)
-        return Found(runs=runs)
+    def target(self) -> Worlds:
+        """Return the worlds of the bug's shapes."""
+        worlds = Worlds(self.searched_with, Overrides.parse([self.name]), {"shape": self.shapes})
+        worlds.skip = self.skip
+        return worlds
 
 
 def _bug(

@@ -1,44 +1,99 @@
-"""One seed of a sweep of the supervisor's world, as a row. Unlike a batch, a sweep can run on a cluster."""
+"""`simharness sweep supervisor`: each seed draws a world, and runs it in both shapes."""
 
-from typing import Annotated, NamedTuple
+from collections.abc import Callable, Iterable
+from shlex import join
+from types import MappingProxyType
+from typing import cast
 
-import msgspec
+import tomli_w
 
-from simharness.sweep.row_file import Row
-from simharness.systems.supervisor.config import Bugs
-from simharness.systems.supervisor.world.params import Shape
-from simharness.systems.supervisor.world.runner import Run, run
-
-
-class RowForm(msgspec.Struct):
-    """The fields that a row from a file must have."""
-
-    seed: Annotated[int, msgspec.Meta(ge=0)]
-    violated: str | None
-    message: str
+from simharness.model.process import rare_collections
+from simharness.model.units import NS_PER_S
+from simharness.sweep.target import Case, Row, RunFile, SweepTarget, Totals
+from simharness.systems.supervisor.config import SupervisorBug
+from simharness.systems.supervisor.world import runner
+from simharness.systems.supervisor.world.causes import CauseLog
+from simharness.systems.supervisor.world.coverage import missing
+from simharness.systems.supervisor.world.minimise import engine_document, minimise, regression
+from simharness.systems.supervisor.world.params import SHAPES, Shape, table
+from simharness.systems.supervisor.world.trace import last_lines
 
 
-class Worlds(NamedTuple):
-    """The settings of all runs of a sweep. Without a shape, each seed draws one."""
+class Worlds(SweepTarget):
+    """The worlds of the job supervisor.
 
-    shape: Shape | None
-    bugs: Bugs
+    With `size=mixed`, each odd seed has the largest world. That shows rare races in about half as many runs.
+    With `coverage=common`, only the counters that a thousand seeds reach are required.
+    """
 
-    def run(self, seed: int, *, keep: bool = False) -> Run:
-        """Run one seed. Odd seeds have the largest world, which shows rare races in about half as many runs."""
-        return run(seed, self.shape, is_large=seed % 2 == 1, bugs=self.bugs, keep=keep)
+    case_options = MappingProxyType({"shape": SHAPES})
+    options = MappingProxyType({"size": ("drawn", "mixed"), "coverage": ("all", "common")})
+    skip: tuple[str, ...] = ()
+    """Invariants that are not judged."""
 
-    def fields(self) -> Row:
-        """Return the fields that all rows share."""
-        return {"shape": self.shape, "bugs": sorted(map(str, self.bugs))}
-
-    def row_of(self, seed: int) -> Row:
-        """Run one seed and return its row."""
-        done = self.run(seed)
-        return self.fields() | {
-            "seed": seed,
-            "outcome": "Pass" if done.violated is None else "Fail",
-            "violated": done.violated,
-            "message": done.message,
-            "trace_hash": done.trace_hash,
+    @rare_collections()
+    def run(self, seed: int, case: Case) -> Row:
+        """Run one world to its end, or to the first violation."""
+        result = self.run_world(seed, case)
+        row: Row = {
+            "outcome": "Pass",
+            "digest": result.trace_hash,
+            "counters": dict.fromkeys(sorted(result.seen), 1),
+            "sums": {"steps": result.steps, "quiet_steps": result.quiet_steps},
+            "maxima": {"quiet_steps": result.quiet_steps},
         }
+        if result.violated is not None:
+            when = f"step {result.steps}, {result.now_ns // NS_PER_S} s"
+            note = f"invariant {result.violated}: {result.message} ({when})"
+            row |= {"outcome": "Fail", "failed": [result.violated], "notes": [note]}
+        return row
+
+    def run_world(self, seed: int, case: Case, *, keep: bool = False, causes: CauseLog | None = None) -> runner.Run:
+        """Return the run of a seed."""
+        is_large = self.settings["size"] == "mixed" and seed % 2 == 1
+        shape = cast("Shape", case["shape"])
+        return runner.run(seed, shape, is_large=is_large, bugs=self._bug_set, skip=self.skip, keep=keep, causes=causes)
+
+    @property
+    def _bug_set(self) -> frozenset[SupervisorBug]:
+        return frozenset(map(SupervisorBug, self.bugs))
+
+    def coverage_gaps(self, totals: Totals) -> list[str]:
+        """Return the required counters that no seed of a shape saw."""
+        common_only = self.settings["coverage"] == "common"
+        return [
+            f"no {name} ({shape})"
+            for shape in SHAPES
+            if shape in totals.counters
+            for name in missing(totals.counters[shape], shape, common_only=common_only)
+        ]
+
+    def trace(self, row: Row) -> list[str]:
+        """Return the events, calls and faults of a run."""
+        causes = CauseLog()
+        self.run_world(row["seed"], row["case"], causes=causes)
+        return list(causes.lines)
+
+    def explain(self, row: Row) -> Iterable[str]:
+        """Return the end of the trace, and the command that prints all of it."""
+        lines = [f"    {line}" for line in last_lines(self.trace(row))]
+        return [*lines, f"trace        {self.sweep_command(row['seed'], row['case'], '--trace')}"]
+
+    def file_of(self, row: Row) -> RunFile:
+        """Return a scenario with the parameters of the world. Its schedule is drawn again from the seed."""
+        result = self.run_world(row["seed"], row["case"])
+        config = {**table(result.profile), "bugs": list(self.bugs)}
+        text = tomli_w.dumps(engine_document(f"supervisor_{result.seed}", result, config))
+        header = self.file_header(row, fails=result.violated is not None)
+        return RunFile(header + text, result.steps, f"entries: {result.steps}")
+
+    def shrink(self, row: Row, progress: Callable[[int], None], check: str | None = None) -> RunFile:
+        """Return the smallest schedule that breaks the same invariant, as a regression scenario without the bugs."""
+        del progress, check  # it takes seconds, and a run ends at its first violation
+        small = minimise(self.run_world(row["seed"], row["case"], keep=True), bugs=self._bug_set, skip=self.skip)
+        return RunFile(regression(small, found_with=self.bugs)[1], small.size, f"entries: {small.size}")
+
+    def replay_command(self, row: Row, file: str) -> str | None:
+        """Return the command that runs the file with the bugs."""
+        words = ["simharness", "supervisor", "replay", "--from", file, *[f"--bug={name}" for name in self.bugs]]
+        return join(words) if row["outcome"] == "Fail" else None

@@ -10,13 +10,14 @@ SYSTEM: Final = System(
         "supervisor_invariants_hold": "simharness.systems.supervisor.checks:SupervisorInvariantsHold",
         "supervisor_settles_within": "simharness.systems.supervisor.checks:SupervisorSettlesWithin",
     },
+    targets={"supervisor": "simharness.systems.supervisor.sweep:Worlds"},
     bugs="simharness.systems.supervisor.planted_bugs:BUGS",
     options={"bug": Option({"supervisor": "bugs"}, "simharness.systems.supervisor.config:SupervisorBug", is_list=True)},
     commands={
         "supervisor": Command(
             "simharness.systems.supervisor.commands.supervisor",
-            "run the job supervisor's world by the seed: batches, replays, minimised failures",
-            "0 clean, or equal, 1 a violation, or a difference, 2 bad input, 3 a counter of --coverage stayed zero",
+            "replay a seed or a schedule of the job supervisor's world",
+            "0 clean, or equal, 1 a violation, or a difference, 2 bad input",
         )
     },
 )

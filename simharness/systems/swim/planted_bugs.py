@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from simharness.properties.machine import property_named
-from simharness.properties.planted_bugs import PlantedBug
+from simharness.sweep.planted_bugs import PlantedBug
 from simharness.systems.swim.bugs import description
 from simharness.systems.swim.config import Bug
 

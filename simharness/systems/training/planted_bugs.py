@@ -8,26 +8,20 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.model.errors import EngineAbort
 from simharness.model.links import LinkRef
 from simharness.model.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, RelayBuffer
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
-from simharness.properties.planted_bugs import Found, PlantedBug, with_file
-from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.scenario.emit import emit
-from simharness.shrink.shrinker import Shrinker
+from simharness.properties.seeded_examples import DrawnExample
+from simharness.sweep.planted_bugs import ABORT, PlantedBug
+from simharness.sweep.scenario_targets import ExampleTarget
+from simharness.sweep.target import Case
 from simharness.systems.training.assertions import TRAINING_INVARIANTS, TrainProgress
 from simharness.systems.training.commands.inputs import require_numpy
 from simharness.systems.training.config import POLICIES, STRATEGIES, STRATEGY_OF, Strategy
-from simharness.systems.training.schedules import Case, Mix, scenario_of
+from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
 from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job
 
-ABORT: Final = "abort"
-"""The finder of a bug if a guard of production stopped the run."""
-
-_SHRINKING_RUNS: Final = 60
 _PROGRESS: Final = "train_progress"
 _NAMES: Final = {
     **{f"I{number}": str(kind.__struct_config__.tag) for number, kind in enumerate(TRAINING_INVARIANTS, 1)},
@@ -38,29 +32,41 @@ _NAMES: Final = {
 class PlantedTrainingBug(PlantedBug, frozen=True, kw_only=True):
     """A planted bug under one strategy, and the mix of jobs and faults to search in."""
 
-    searched_with: str = "seeds of training jobs"
+    searched_with: str = "training"
     budget: int = 200
     strategy: Strategy
     mix: Mix
     guards: bool = False
     """Whether the guards of production are on. Then an abort, or any assertion, may find the bug."""
 
-    def check(self) -> None:
-        """Check that numpy is installed."""
+    def target(self) -> ExampleTarget:
+        """Return the jobs of the bug's mix."""
         require_numpy()
+        return _JobsWithBug(self)
 
-    def search(self, budget: int) -> Found:
-        """Run scenarios until one shows the bug, and shrink that one."""
-        runs = 0
-        for scenario in tries_of(self, budget):
-            runs += 1
-            failing = failing_in(scenario)
-            by = next((kind for kind in failing if self.guards or kind in self.found_by), None)
-            if by is not None:
-                small = smallest(scenario, by)
-                found = Found(runs=runs, by=by, size=len(small.mutations), scenario=emit(small))
-                return with_file(found)
-        return Found(runs=runs)
+    def scenario(self, seed: int) -> Scenario:
+        """Return a scenario of the search. The first is the schedule made for the bug, if there is one."""
+        fields = {"bugs": [self.name], "guards": self.guards}
+        if self.name in DIRECTED:
+            if seed == 0:
+                return DIRECTED[self.name](fields)
+            seed -= 1
+        mix = msgspec.structs.replace(self.mix, table={**self.mix.table, **fields})
+        return scenario_of(JobSeed(seed, self.strategy, POLICIES[seed % len(POLICIES)]), mix)
+
+
+class _JobsWithBug(ExampleTarget):
+    """The scenarios in which one bug is searched for."""
+
+    max_shrink_runs = 60  # there are over a hundred searches, and a run takes up to a second
+
+    def __init__(self, bug: PlantedTrainingBug) -> None:
+        super().__init__(bug.title)
+        self._bug = bug
+
+    def draw(self, seed: int, case: Case) -> DrawnExample:
+        del case
+        return DrawnExample(self._bug.scenario(seed))
 
 
 def _mix(*kinds: str, **fields: Any) -> Mix:
@@ -155,7 +161,7 @@ def _bugs(name: str) -> Iterator[PlantedTrainingBug]:
                 breaks=breaks,
                 variant=f"{strategy}, guards" if guards else strategy,
                 strategy=strategy,
-                found_by=tuple([_NAMES[kind] for kind in found_by.split()]),
+                found_by=(ABORT, *_NAMES.values()) if guards else tuple([_NAMES[kind] for kind in found_by.split()]),
                 mix=_MIXES.get(name) or _mix("kill"),
                 guards=guards,
             )
@@ -238,33 +244,3 @@ DIRECTED: Final[Mapping[str, Callable[[Mapping[str, Any]], Scenario]]] = {
     "STALE_CHUNK": stale_chunk,
 }
 """Schedules made for one bug each, which a random schedule meets seldom (training design, 18). A run without the bug passes."""
-
-
-# --- the search -----------------------------------------------------------------------------------------------------
-
-
-def tries_of(bug: PlantedTrainingBug, budget: int) -> Iterator[Scenario]:
-    """Yield the scenarios of a search. The first is the schedule made for the bug, if there is one."""
-    fields = {"bugs": [bug.name], "guards": bug.guards}
-    made = DIRECTED.get(bug.name)
-    if made is not None and budget:
-        yield made(fields)
-    mix = msgspec.structs.replace(bug.mix, table={**bug.mix.table, **fields})
-    for seed in range(budget - (made is not None)):
-        yield scenario_of(Case(seed, bug.strategy, POLICIES[seed % len(POLICIES)]), mix)
-
-
-def failing_in(scenario: Scenario) -> tuple[str, ...]:
-    """Return the kinds of the assertions that fail in a run, in their order, or that it was aborted."""
-    try:
-        verdicts = simulate(scenario, KINDS).verdicts
-    except EngineAbort:
-        return (ABORT,)
-    return tuple([verdict.kind for verdict in verdicts if verdict.outcome == "Fail"])
-
-
-def smallest(scenario: Scenario, by: str) -> Scenario:
-    """Shrink a run in which the assertion `by` fails, or that is aborted."""
-    kept = tuple([one for one in scenario.assertions if one.__struct_config__.tag == by])
-    alone = msgspec.structs.replace(scenario, assertions=kept)
-    return Shrinker(alone, KINDS, max_runs=_SHRINKING_RUNS).run().scenario

@@ -52,8 +52,8 @@ _LINKS: Final = ((300, 0, 0), (500, 0, 0), (500, 100, 0), (1_000, 100, 200_000),
 """Latency and jitter in microseconds, and the probability of a second delay in ppm."""
 
 
-class Case(NamedTuple):
-    """One run of a sweep."""
+class JobSeed(NamedTuple):
+    """The seed of a job, with its strategy and data policy."""
 
     seed: int
     strategy: Strategy
@@ -71,8 +71,8 @@ class Mix(msgspec.Struct, frozen=True, kw_only=True):
     kinds: tuple[str, ...] = ()
     """Fault kinds that are always on; none: every kind is on with probability 1/2."""
     workers: tuple[int, ...] = ()
-    """Numbers of workers to choose from; none: 1 to `most_workers`, by weight."""
-    most_workers: int = MAX_WORKERS
+    """Numbers of workers to choose from; none: 1 to `max_workers`, by weight."""
+    max_workers: int = MAX_WORKERS
     table: Mapping[str, Any] = {}
     """Fields that every job has."""
     start_ms: tuple[int, ...] = (0, 100, 100, 100)
@@ -82,7 +82,7 @@ class Mix(msgspec.Struct, frozen=True, kw_only=True):
 EVERYTHING: Final = Mix()
 
 
-def scenario_of(case: Case, mix: Mix = EVERYTHING, stream: Draws | None = None) -> Scenario:
+def scenario_of(case: JobSeed, mix: Mix = EVERYTHING, stream: Draws | None = None) -> Scenario:
     """Return the complete scenario of a case: job, faults, restoration, and what must hold. `stream` replaces the seed's."""
     draw = _Draw(stream or Root(case.seed).mutation(0))
     workers = _workers(draw, mix)
@@ -138,7 +138,7 @@ class _Draw:
 def _workers(draw: _Draw, mix: Mix) -> int:
     if mix.workers:
         return draw.of(mix.workers)
-    weights = _WEIGHTS[: mix.most_workers]
+    weights = _WEIGHTS[: mix.max_workers]
     at = draw.below(sum(weights))
     count = 1
     while at >= weights[count - 1]:
@@ -147,7 +147,7 @@ def _workers(draw: _Draw, mix: Mix) -> int:
     return count
 
 
-def _table(draw: _Draw, workers: int, case: Case) -> dict[str, Any]:
+def _table(draw: _Draw, workers: int, case: JobSeed) -> dict[str, Any]:
     """Draw a job. Both strategies draw alike; what one has no use for is dropped."""
     model = draw.of(MODELS)
     sizes = [1 + draw.below(6) for _ in range(workers)]

@@ -23,6 +23,7 @@ SYSTEM: Final = System(
         "ring_under_faults": f"{LIBRARY}/training/test_jobs.py:RingUnderFaults",
         "server_under_faults": f"{LIBRARY}/training/test_jobs.py:ServerUnderFaults",
     },
+    targets={"training": "simharness.systems.training.sweep:Jobs"},
     bugs="simharness.systems.training.planted_bugs:BUGS",
     options={
         "bug": Option(
@@ -34,7 +35,7 @@ SYSTEM: Final = System(
     commands={
         "training": Command(
             "simharness.systems.training.commands.training",
-            "data-parallel training: report, fault scenarios, sweep, benchmarks, cross-check",
+            "data-parallel training: report, fault scenarios, benchmarks, cross-check",
             "0 all Pass, 1 a Fail, 2 bad input, 3 nothing worse than Inconclusive, 4 engine abort; "
             "crosscheck: 1 not within tolerance",
         )

@@ -14,7 +14,7 @@ from simharness.run import Run, simulate
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.config import Strategy
 from simharness.systems.training.coverage import REQUIRED, covered, missing
-from simharness.systems.training.schedules import Case, Mix, scenario_of
+from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
 from simharness.systems.training.sweep import judged
 from tests.scenario_files.library import finished
 
@@ -24,7 +24,7 @@ Effect = Callable[[dict[str, Any]], bool]
 
 def drawn(strategy: Strategy, kind: str, seed: int) -> Scenario:
     """A short schedule of one kind of fault."""
-    return scenario_of(Case(seed, strategy, "own"), Mix(kinds=(kind,), workers=(2, 3), horizon_ms=800))
+    return scenario_of(JobSeed(seed, strategy, "own"), Mix(kinds=(kind,), workers=(2, 3), horizon_ms=800))
 
 
 @cache
@@ -135,7 +135,7 @@ def event_of(record: Record) -> dict[str, Any]:
 def tiny() -> Run:
     """Three workers and two parameters."""
     mix = Mix(kinds=("kill",), workers=(3,), horizon_ms=300, table={"model": "linear", "features": 1})
-    return simulate(scenario_of(Case(0, "ring", "own"), mix), KINDS)
+    return simulate(scenario_of(JobSeed(0, "ring", "own"), mix), KINDS)
 
 
 def test_faults_alone_count_nothing() -> None:
@@ -153,7 +153,7 @@ def test_what_invariants_count() -> None:
     row = judged(seen("one_death"))
     assert row["counters"]["orphan"] > 0
     assert row["counters"]["discriminating step"] == row["discriminating"] > 10
-    alone = simulate(scenario_of(Case(0, "ps", "own"), Mix(kinds=("slow",), workers=(1,), horizon_ms=300)), KINDS)
+    alone = simulate(scenario_of(JobSeed(0, "ps", "own"), Mix(kinds=("slow",), workers=(1,), horizon_ms=300)), KINDS)
     commits = [record.event for record in alone.ordered.events if isinstance(record, EventRecord)]
     short = sum(event["kind"] == "TrainCommit" and event["count"] < 4 for event in commits)
     row = judged(alone)

@@ -15,24 +15,29 @@ from simharness.registry import Kinds
 from simharness.run import evaluate, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
+from simharness.sweep.target import Row, Totals
+from simharness.systems.training import sweep
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.checks.update import JudgedStep, TrainUpdateMatchesReferenceChecker
-from simharness.systems.training.commands import sweep as training_sweep
 from simharness.systems.training.config import STRATEGIES
 from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.reference.update import Worst
 from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, SweepRow
 from simharness.systems.training.report.step_table import step_of
 from simharness.systems.training.schedules import KINDS as FAULTS
-from simharness.systems.training.schedules import MAX_WORKERS, Case, Mix, scenario_of
-from simharness.systems.training.sweep import MIN_SEEDS, Row, Space, Totals, judged, report, row_of
+from simharness.systems.training.schedules import MAX_WORKERS, JobSeed, Mix, scenario_of
+from simharness.systems.training.sweep import MIN_SEEDS, Jobs, coverage_gaps, judged, with_figures
+from tests.cli.support import Terminal
 
 KINDS: Final = Kinds()
-SMALL: Final = Space(most_workers=2)
-CASE: Final = Case(4, "ps", "own")
+SMALL: Final = Mix(max_workers=2)
+JOBS: Final = Jobs("training", chosen={"max_workers": ["2"]})
+SERVER: Final = {"strategy": "ps", "policy": "own"}
+OPTIONS: Final = ("--option=training.strategy=ps", "--option=training.policy=own", "--option=training.max_workers=2")
+CASE: Final = JobSeed(4, "ps", "own")
 
 
-def plain(case: Case) -> dict[str, Any]:
+def plain(case: JobSeed) -> dict[str, Any]:
     """A case's scenario without what its strategy and policy are."""
     scenario = scenario_of(case)
     drop = ("strategy", "data_policy", "backup_workers")
@@ -44,7 +49,7 @@ def plain(case: Case) -> dict[str, Any]:
 @pytest.mark.parametrize("seed", range(8))
 def test_a_seed_is_one_job_and_one_schedule(seed: int) -> None:
     """Ruling G11: under both strategies and policies the same network, faults, batches and pace; and the same every time."""
-    cases = list(Space().cases(seed))
+    cases = [JobSeed(seed, **case) for case in JOBS.cases]
     assert len(cases) == 4
     assert len({str(plain(case)) for case in cases}) == 1
     assert scenario_of(cases[0]) == scenario_of(cases[0])
@@ -52,7 +57,7 @@ def test_a_seed_is_one_job_and_one_schedule(seed: int) -> None:
 
 def test_the_space() -> None:
     """One to twelve workers, small ones often; every kind of fault; never equal batches; everything over before the quiet phase."""
-    scenarios = [scenario_of(Case(seed, "ring", "own")) for seed in range(150)]
+    scenarios = [scenario_of(JobSeed(seed, "ring", "own")) for seed in range(150)]
     counts = [len(scenario.peers) - 1 for scenario in scenarios]
     assert min(counts) == 1
     assert max(counts) == MAX_WORKERS
@@ -81,16 +86,16 @@ def test_the_space() -> None:
 
 def test_at_most_so_many_workers() -> None:
     """A mix may be narrower."""
-    assert max(len(scenario_of(Case(seed, "ring", "own"), SMALL.mix).peers) for seed in range(30)) == 3
-    assert {len(scenario_of(Case(seed, "ps", "own"), Mix(workers=(7,))).peers) for seed in range(5)} == {8}
+    assert max(len(scenario_of(JobSeed(seed, "ring", "own"), SMALL).peers) for seed in range(30)) == 3
+    assert {len(scenario_of(JobSeed(seed, "ps", "own"), Mix(workers=(7,))).peers) for seed in range(5)} == {8}
 
 
 @pytest.mark.slow
 def test_a_row_is_its_seeds() -> None:
     """The same row every time, in the form that the report reads; another order of runs changes nothing."""
-    row = row_of(CASE, SMALL, KINDS)
-    row_of(Case(5, "ring", "reshard"), SMALL, KINDS)
-    assert row_of(CASE, SMALL, KINDS) == row
+    row = JOBS.row(4, SERVER)
+    JOBS.row(5, {"strategy": "ring", "policy": "reshard"})
+    assert JOBS.row(4, SERVER) == row
     assert row["outcome"] == "Pass"
     assert row["steps"] > 50
     read = msgspec.convert(row, SweepRow)
@@ -102,11 +107,10 @@ def test_a_row_is_its_seeds() -> None:
 def test_the_emitted_file_is_the_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Section 17: `--emit` writes a file whose run has the row's digest; `--trace` shows faults and steps."""
     file = tmp_path / "case.toml"
-    named = ["training", "sweep", "--seed", "4", "--strategy", "ps", "--policy", "own", "--max-workers", "2"]
+    named = ["sweep", "training", "--seed", "4", *OPTIONS]
     assert main([*named, "--trace", "--emit", str(file)]) == 0
     out = capsys.readouterr().out
-    row = row_of(CASE, SMALL, KINDS)
-    assert row["digest"] in out
+    row = JOBS.row(4, SERVER)
     assert row["replay"] == f"simharness {' '.join(named)} --trace"
     assert out.count("TrainCommit") >= row["steps"]
     assert "peer_" in out or "clock_" in out or "burst" in out or "spike" in out
@@ -118,171 +122,107 @@ def test_the_emitted_file_is_the_run(tmp_path: Path, capsys: pytest.CaptureFixtu
 def test_the_command_counts_and_goes_on(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Of few seeds coverage is not asked (G16); a sweep that was stopped goes on from its rows and ends in the same file."""
     whole, parts = tmp_path / "whole.ndjson", tmp_path / "parts.ndjson"
-    common = ["training", "sweep", "--jobs", "1", "--max-workers", "2", "--strategy", "ps", "--policy", "own"]
+    common = ["sweep", "training", "--jobs", "1", *OPTIONS]
     assert main([*common, "--seeds", "4..6", "--out", str(whole)]) == 0
-    assert "coverage     too few runs to ask for coverage: 2 seeds of the 200 from which on" in capsys.readouterr().out
+    assert "coverage     not checked: that needs 200 seeds" in capsys.readouterr().out
     assert main([*common, "--seeds", "4..5", "--out", str(parts)]) == 0
     assert main([*common, "--seeds", "4..6", "--out", str(parts), "--json"]) == 0
     assert main([*common, "--seeds", "4..6", "--out", str(parts), "--twice"]) == 2  # these rows ran once
     assert parts.read_bytes() == whole.read_bytes()
-    lines = whole.read_bytes().splitlines()
+    header, *lines = whole.read_bytes().splitlines(keepends=True)
     assert [parse(line)["seed"] for line in lines] == [4, 5]
-    whole.write_bytes(lines[0].replace(b'"digest":"', b'"digest":"0') + b"\n")
+    whole.write_bytes(header + lines[0].replace(b'"digest":"', b'"digest":"0'))
     assert main([*common, "--seeds", "4..6", "--out", str(whole)]) == 2
 
 
 @pytest.mark.parametrize(
     "options",
     [
-        ("training", "sweep"),
-        ("training", "sweep", "--seed", "1", "--seeds", "1..2"),
-        ("training", "sweep", "--seed", "1", "--trace"),
-        ("training", "sweep", "--seed", "1", "--strategy", "star"),
-        ("training", "sweep", "--seed", "1", "--max-workers", "13"),
-        ("training", "sweep", "--seed", "1", "--shrink"),
-        ("training", "sweep", "--seed", "1", "--bug", "ONE_STEP_REFUTE"),
-        ("training", "sweep", "--seed", "1", "--option", "swim.profile=production"),
-        ("training", "sweep", "--seed", "1", "--strategy", "ps", "--policy", "own", "--trace", "--out", "x"),
-        ("training", "sweep", "--seed", "1", "--strategy", "ps", "--policy", "own", "--trace", "--jobs", "2"),
-        ("sweep", "gossip_flap", "--seed", "1", "--strategy", "ring"),
+        ("training", "--trace"),
+        ("training", "--option=training.strategy=star"),
+        ("training", "--option=training.max_workers=13"),
+        ("training", "--bug", "ONE_STEP_REFUTE"),
+        ("training", "--option", "swim.profile=production"),
+        ("gossip_flap", "--option=training.strategy=ring"),
     ],
 )
 def test_wrong_options(options: tuple[str, ...]) -> None:
     """What would do nothing, or is no name, is bad input."""
-    assert main(options) == 2
+    assert main(["sweep", *options, "--seed", "1"]) == 2
 
 
 def faked(strategy: str, **fields: Any) -> Row:
     """A row of a good run."""
-    return {
-        "seed": 1,
-        "strategy": strategy,
-        "policy": "own",
-        "workers": 3,
-        "outcome": "Pass",
-        "failed": [],
-        "notes": [],
-        "steps": 10,
-        "discriminating": 4,
-        "rollbacks": 1,
-        "ratio_ppm": 5,
-        "counters": dict.fromkeys(REQUIRED, 1),
-        **fields,
-    }
+    row = {"seed": 1, "case": {"strategy": strategy, "policy": "own"}, "outcome": "Pass", "digest": "d", "workers": 3}
+    row |= {"steps": 10, "discriminating": 4, "rollbacks": 1, "ratio_ppm": 5, "counters": dict.fromkeys(REQUIRED, 1)}
+    return with_figures(row | fields)
 
 
-def test_totals() -> None:
-    """Violations, stalls, counters and the share of discriminating runs are each seen."""
-    totals = Totals()
-    for strategy in STRATEGIES:
-        for _ in range(4):
-            totals.add(faked(strategy))
-    assert (totals.violations, totals.stalls, totals.zero_counters()) == (0, 0, {})
-    assert totals.discriminates_enough
-    totals.add(faked("ring", discriminating=0))
-    assert totals.discriminates_enough
-    totals.add(faked("ring", discriminating=0, workers=1))
-    assert totals.discriminates_enough
+def test_coverage() -> None:
+    """Ruling G16: each strategy must reach each required counter, and four of five runs with several workers must discriminate."""
+    totals = Totals(faked(strategy) for strategy in STRATEGIES for _ in range(4))
+    for row in (faked("ring", discriminating=0), faked("ring", discriminating=0, workers=1, ratio_ppm=7)):
+        totals.add(row)
+        assert coverage_gaps(totals) == []
     for _ in range(2):
         totals.add(faked("ps", discriminating=0))
-    assert not totals.discriminates_enough
-    totals.add(faked("ps", outcome="Fail", failed=["train_progress"]))
-    totals.add(faked("ps", outcome="Fail", failed=["train_weights"]))
-    totals.add(faked("ring", outcome="Abort", failed=["training-guard-ready"], ratio_ppm=7))
-    assert (totals.violations, totals.stalls) == (2, 1)
-    found = report(totals)
-    assert (found["steps"], found["rollbacks"], found["worst_ratio_ppm"]) == (150, 15, 7)
-    lacking = Totals()
-    lacking.add(faked("ps", counters={"epoch end": 1}))
-    assert "rollback" in lacking.zero_counters()["ps"]
-
-
-def batch(seeds: int, **fields: Any) -> Totals:
-    """So many seeds of good runs of the server, but for some fields."""
-    totals = Totals()
-    for seed in range(seeds):
-        totals.add(faked("ps", seed=seed, **fields))
-    return totals
-
-
-def test_coverage_is_asked_of_enough_seeds() -> None:
-    """Ruling G16: from 200 seeds on each required counter is due, and four of five runs discriminate; below, that is said."""
-    met = batch(MIN_SEEDS)
-    assert (met.doubts, met.coverage) == ((), "every required counter was met")
-    few = batch(MIN_SEEDS - 1, counters={}, discriminating=0)
-    assert few.doubts == ()
-    assert few.coverage == "too few runs to ask for coverage: 199 seeds of the 200 from which on every counter is due"
-    zero = batch(MIN_SEEDS, counters=dict.fromkeys(REQUIRED, 1) | {"rollback": 0})
-    assert zero.doubts == ("no rollback (ps)",)
-    blind = batch(MIN_SEEDS, discriminating=0)
-    assert blind.doubts == ("0 of 200 runs with several workers discriminate, at least 80 % must",)
-    assert batch(2, outcome="Inconclusive").doubts == ("2 runs are Inconclusive",)
-    assert report(zero)["doubts"] == zero.doubts
+    assert coverage_gaps(totals) == ["8 of 11 runs with several workers discriminate, at least 80 % must"]
+    assert (totals.sums["steps"], totals.sums["rollbacks"], totals.maxima) == (120, 12, {"ratio_ppm": 7})
+    lacking = faked("ps", counters=dict.fromkeys(REQUIRED, 1) | {"rollback": 0})
+    assert coverage_gaps(Totals([faked("ring"), lacking])) == ["no rollback (ps)"]
 
 
 @pytest.mark.parametrize(
-    ("fields", "code", "headline"),
+    ("seeds", "fields", "code", "headline"),
     [
-        ({}, 0, "clean"),
-        ({"discriminating": 0}, 3, "inconclusive"),
-        ({"discriminating": 0, "outcome": "Fail", "failed": ["train_weights"]}, 1, "violation"),
+        (MIN_SEEDS, {}, 0, "clean"),
+        (MIN_SEEDS - 1, {"discriminating": 0}, 0, "clean"),
+        (MIN_SEEDS, {"discriminating": 0}, 3, "inconclusive"),
+        (2, {"outcome": "Inconclusive"}, 3, "inconclusive"),
+        (MIN_SEEDS, {"outcome": "Fail", "failed": ["train_weights"]}, 1, "violation"),
     ],
 )
-def test_why_it_is_3(
-    fields: dict[str, Any],
-    code: int,
-    headline: str,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
+def test_coverage_is_required_of_enough_seeds(
+    simharness: Terminal, monkeypatch: pytest.MonkeyPatch, *, seeds: int, fields: Row, code: int, headline: str
 ) -> None:
-    """The first word and a line of its own say that a batch is inconclusive, and why."""
-    monkeypatch.setattr(
-        training_sweep,
-        "row_of",
-        lambda case, *_: faked(case.strategy, seed=case.seed, policy=case.policy, replay="r", **fields),
-    )
-    assert main(["training", "sweep", "--seeds", "0..200", "--jobs", "1"]) == code
-    out = capsys.readouterr().out
-    assert out.startswith(headline)
-    assert ("inconclusive since 0 of 800 runs with several workers discriminate" in out) == (code == 3)
+    """The first word says that a sweep is inconclusive, and another line says why."""
+    monkeypatch.setattr(Jobs, "run", lambda _, seed, case: faked(case["strategy"], seed=seed, case=case, **fields))
+    said = simharness("sweep", "training", "--seeds", f"0..{seeds}", "--jobs", "1")
+    assert (said.code, said.out.split()[0]) == (code, headline)
+    assert ("uncovered    0 of 800 runs with several" in said.out) == (code == 3 and seeds == MIN_SEEDS)
 
 
-def test_an_emitted_case_is_written_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The same command again has the same place; the trace as JSON is one value."""
-    file = tmp_path / "new" / "case.toml"
-    monkeypatch.setattr(training_sweep, "row_of", lambda case, *_: faked(case.strategy, digest="d"))
+def test_an_emitted_case_is_written_over(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The same command may run again."""
+    monkeypatch.setattr(Jobs, "run", lambda _, seed, case: faked(case["strategy"], seed=seed))
     for _ in range(2):
-        named = ["training", "sweep", "--seed", "4", "--strategy", "ps", "--policy", "own", "--max-workers", "2"]
-        assert main([*named, "--emit", str(file)]) == 0
-    assert file.read_text("utf-8").startswith("# A case of the sweep of training, ps, own, seed 4.\n")
+        assert simharness("sweep", "training", "--seed", "4", *OPTIONS, "--emit", "new/case.toml").code == 0
+    assert Path("new/case.toml").read_text("utf-8").startswith("# Seed 4 of training, ps, own.\n")
 
 
-def test_a_gross_bug_is_a_row(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """A wrong weighting is off by more millionths than 64 bits hold: the row says at least so many; the sweep goes on from it."""
+@pytest.mark.slow
+def test_a_bug_is_switched_on(simharness: Terminal) -> None:
+    """As in any other sweep. The file of the failing run has it."""
+    said = simharness("sweep", "training", "--seed", "4", *OPTIONS, "--bug", "float32_wire", "--json")
+    assert said.code in (1, 4)
+    assert simharness(*said.json["first_failing"]["replay"].split()[1:]).code == said.code
+
+
+@pytest.mark.slow
+def test_a_gross_bug_is_a_row(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A wrong weighting is off by more millionths than 64 bits hold. The row has the maximum, and the sweep resumes from it."""
     wrong = Mix(workers=(2,), horizon_ms=1_000, table={"bugs": ["UNWEIGHTED_MEAN"], "guards": False})
-    monkeypatch.setattr(Space, "mix", wrong)
-    ratios = [step.worst.ratio_ppm for step in update_steps(scenario_of(Case(3, "ps", "own"), wrong))]
+    monkeypatch.setattr(sweep, "Mix", lambda **_: wrong)
+    ratios = [step.worst.ratio_ppm for step in update_steps(scenario_of(JobSeed(3, "ps", "own"), wrong))]
     assert max(ratios) > 2**64
-    file = tmp_path / "rows.ndjson"
-    words = ["training", "sweep", "--jobs", "1", "--strategy", "ps", "--policy", "own", "--seed", "3"]
-    assert main([*words, "--out", str(file)]) == 1
-    out = capsys.readouterr().out
-    assert out.startswith("violation")
-    assert "worst at least 9223372036854.775 of the tolerance" in out
-    written = file.read_bytes()
-    row = parse(written)
-    assert (row["outcome"], row["failed"][0], row["ratio_ppm"]) == (
-        "Fail",
-        "train_update_matches_reference",
-        MAX_RATIO_PPM,
-    )
+    words = ["sweep", "training", "--seed", "3", *OPTIONS, "--out", "rows"]
+    assert simharness(*words).out.startswith("violation")
+    written = Path("rows").read_bytes()
+    row = parse(written.splitlines()[1])
+    assert (row["outcome"], row["failed"][0]) == ("Fail", "train_update_matches_reference")
     assert msgspec.convert({**row}, SweepRow).ratio_words == "at least 9.22e+12"
-    assert main([*words, "--out", str(file), "--json"]) == 1
-    assert parse(capsys.readouterr().out)["worst_ratio_ppm"] == MAX_RATIO_PPM == 2**63 - 1
-    assert file.read_bytes() == written
+    assert simharness(*words, "--json").json["maxima"]["ratio_ppm"] == MAX_RATIO_PPM == 2**63 - 1
+    assert Path("rows").read_bytes() == written
 
 
 def update_steps(scenario: Scenario) -> tuple[JudgedStep, ...]:
@@ -295,7 +235,7 @@ def update_steps(scenario: Scenario) -> tuple[JudgedStep, ...]:
 
 def test_a_tolerance_below_the_normal_range_makes_a_ratio_all_the_same() -> None:
     """Where the right step is no step, a wrong one is more tolerances off than a float holds: the report shows the largest."""
-    (first, *_) = update_steps(scenario_of(CASE, SMALL.mix))
+    (first, *_) = update_steps(scenario_of(CASE, SMALL))
     far = first._replace(worst=Worst("weights", 0, 2**1100, 1))
     assert step_of(far, 0.0).ratio == float_info.max
     assert step_of(first, 0.0).ratio == first.worst.ratio_ppm / 1_000_000
@@ -307,7 +247,7 @@ INFINITE, NO_NUMBER, WHOLE = "000000000000f07f", "000000000000f87f", "0000000000
 @pytest.mark.parametrize("vector", [INFINITE, NO_NUMBER, "", "00", WHOLE * 99], ids=lambda text: text[-16:])
 def test_vectors_that_are_no_state_are_a_row(vector: str) -> None:
     """Infinite, no numbers, too few or too many: invariant 1 says so."""
-    played = simulate(scenario_of(CASE, SMALL.mix), KINDS)
+    played = simulate(scenario_of(CASE, SMALL), KINDS)
     for record in played.ordered.events:
         if isinstance(record, EventRecord) and record.event["kind"] == "TrainApply":
             count = len(record.event["weights"]) // 16 if vector in (INFINITE, NO_NUMBER) else 1

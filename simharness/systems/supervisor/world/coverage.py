@@ -4,7 +4,7 @@ A clean run only means something if the faults fired. A counter is raised where 
 never where the fault is drawn.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from simharness.systems.supervisor.world.params import Shape
@@ -46,9 +46,3 @@ def required(shape: Shape, *, common_only: bool = False) -> tuple[str, ...]:
 def missing(counts: Mapping[str, int], shape: Shape, *, common_only: bool = False) -> tuple[str, ...]:
     """Return the required counters that no seed of the batch saw."""
     return tuple([name for name in required(shape, common_only=common_only) if not counts.get(name)])
-
-
-def count(into: dict[str, int], seen: Iterable[str]) -> None:
-    """Add one seed to the counts."""
-    for name in sorted(seen):
-        into[name] = into.get(name, 0) + 1

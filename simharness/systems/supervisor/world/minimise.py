@@ -11,6 +11,7 @@ import msgspec
 import tomli_w
 
 from simharness.model.units import NS_PER_S
+from simharness.shrink.passes import chunks
 from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.params import table
@@ -97,16 +98,12 @@ class _Search:
         return self._fails(fields, entries)
 
     def shorten(self) -> None:
-        """Remove parts, from halves down to single entries, and single ones again until none can go."""
-        size = max(1, len(self.entries) // 2)
-        while True:
-            before, start = len(self.entries), 0
-            while start < len(self.entries):
-                if not self._without(start, start + size):
-                    start += size
-            if size == 1 and len(self.entries) == before:
-                return
-            size = max(1, size // 2)
+        """Remove parts of the schedule until no entry can go."""
+        before = None
+        while before != len(self.entries):
+            before = len(self.entries)
+            for start, end in chunks(lambda: len(self.entries)):
+                self._without(start, end)
 
     def make_equal(self) -> None:
         """Replace parts by equal steps of one process, which are one line: overlapping parts, from the whole down to pairs."""

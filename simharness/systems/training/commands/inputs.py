@@ -10,10 +10,10 @@ import msgspec
 from simharness.bundle.files import read_named, structured_io
 from simharness.model.errors import InputError, Problem, RefusedError, ScenarioError, UsageError
 from simharness.model.safe_repr import printable, text_of
-from simharness.properties.planted_bugs import BugRow
 from simharness.registry import Kinds
 from simharness.scenario.build import Reconfigure
 from simharness.scenario.loader import Loaded, load
+from simharness.sweep.planted_bugs import BugRow
 from simharness.sweep.row_file import read_rows
 from simharness.systems.training.kind import NO_NUMPY, has_numpy
 from simharness.systems.training.report.report_schema import SweepRow
@@ -106,13 +106,14 @@ def _load(path: Path, kinds: Kinds, reconfigure: Reconfigure | None) -> Loaded:
 
 
 def sweep_rows(name: str) -> tuple[SweepRow, ...]:
-    """Read the rows that `training sweep --out` has written.
+    """Read the rows that `sweep training --out` has written.
 
     Raises:
-        InputError: If there is none, or one was changed, moved, cut off or taken twice, or says what no row can say.
+        InputError: If there is none, or one is cut off, malformed or there twice.
     """
     found: dict[tuple[int, str, str], SweepRow] = {}
-    for line, plain in read_rows(Path(name)):
+    for number, plain in read_rows(Path(name))[1]:
+        line = f"line {number}"
         row = _decoded(name, line, msgspec.json.encode(plain), SweepRow)
         key = row.seed, row.strategy, row.policy
         if key in found:

@@ -10,14 +10,14 @@ import msgspec
 
 from simharness.bundle.files import check_output_file, structured_io, write_file, write_files
 from simharness.cli import formatting, progress
-from simharness.cli.arguments import add_actions, refuse_with, small_count
+from simharness.cli.arguments import add_actions, refuse_with
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
-from simharness.cli.seed_options import add_seed_options
 from simharness.model.errors import InputError, UsageError, choose_bugs
 from simharness.model.safe_repr import printable
 from simharness.registry import Kinds
 from simharness.run import simulator_version
 from simharness.systems.training.commands import sweep
+from simharness.sweep.run_seeds import TWICE_EVERY
 from simharness.systems.training.commands.inputs import (
     bug_rows,
     files_of,
@@ -39,7 +39,7 @@ from simharness.systems.training.report.runner import (
     run_file,
     run_pairs,
 )
-from simharness.systems.training.sweep import Space, row_of
+from simharness.systems.training.sweep import Jobs
 from simharness.view import plotting
 
 FINDINGS: Final = Path(page.__file__).with_name("findings")
@@ -65,11 +65,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     summaries = {
         "report": "run every schedule under both strategies, measure, and write report.json and index.html",
         "scenarios": "run scenario files, and say of one that fails when it broke",
-        "sweep": "run generated jobs with generated faults, of many seeds",
         "bench": "print the time of a step, by formula and simulated",
         "crosscheck": "compare our arithmetic with PyTorch's DDP, run now (extra `torch`) or recorded",
     }
-    report, scenarios, sweep, bench, crosscheck = add_actions(parser, summaries)
+    report, scenarios, bench, crosscheck = add_actions(parser, summaries)
 
     report.add_argument("names", nargs="*", metavar="NAME", help=_SCENARIO)
     report.add_argument("--out", metavar="DIR", help="where (.simharness/training)")
@@ -84,14 +83,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--bug", metavar="NAME", action="append", default=[], help="switch it on and guards off, repeatable"
     )
 
-    add_seed_options(sweep)
-    sweep.add_argument("--strategy", metavar="NAME", action="append", default=[], help="only this one, repeatable")
-    sweep.add_argument("--policy", metavar="NAME", action="append", default=[], help="only this one, repeatable")
-    sweep.add_argument("--max-workers", type=small_count, metavar="N", help="workers at most (12)")
-    sweep.add_argument("--twice", action="store_true", help="run every case twice and compare the digests")
-    sweep.add_argument("--trace", action="store_true", help="print the timeline of the one case")
-    sweep.add_argument("--emit", metavar="FILE", help="write the scenario of the one case")
-
     bench.add_argument("--quick", action="store_true", help="fewer sizes")
 
     crosscheck.add_argument("--out", metavar="FILE", help="record what PyTorch gave")
@@ -103,7 +94,6 @@ def run(args: argparse.Namespace) -> int:
     actions: dict[str, Callable[[argparse.Namespace], int]] = {
         "report": _report,
         "scenarios": _scenarios,
-        "sweep": sweep.run,
         "bench": _bench,
         "crosscheck": _crosscheck,
     }
@@ -243,7 +233,7 @@ def _made(args: argparse.Namespace) -> Report:
         progress.step(f"{_CLEAN} with the model {model}, and with a wrong weighting")
         curves.append(invisible(files[_CLEAN], model, kinds, others=_OTHERS[args.quick]))
     if args.sweep is None:
-        sweep = _swept(_SEEDS[args.quick], kinds)
+        sweep = _swept(_SEEDS[args.quick])
     figures = bench(kinds, quick=args.quick, told=progress.step)
     progress.step("")
     made = Report(
@@ -274,13 +264,13 @@ def _by_name(files: Sequence[File]) -> dict[str, File]:
     return found
 
 
-def _swept(seeds: int, kinds: Kinds) -> tuple[SweepRow, ...]:
+def _swept(seeds: int) -> tuple[SweepRow, ...]:
     """Run the first seeds of the sweep under both strategies and both data policies."""
-    space = Space()
+    jobs = Jobs("training")
     rows = []
     for seed in range(seeds):
         progress.step(f"seed {seed} of {seeds}")
-        rows += [row_of(case, space, kinds) for case in space.cases(seed)]
+        rows += [jobs.row(seed, case, twice=seed % TWICE_EVERY == 0) for case in jobs.cases]
     return tuple(msgspec.convert(rows, list[SweepRow]))
 
 

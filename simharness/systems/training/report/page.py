@@ -11,7 +11,7 @@ from simharness.systems.training.report import charts
 from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, sightings
 from simharness.systems.training.report.bench import SILENT
 from simharness.systems.training.report.first_failure import INVARIANTS, aborted, when_it_fails
-from simharness.systems.training.report.report import clean_fails, curve_words, outcome_of, totals_of
+from simharness.systems.training.report.report import clean_fails, coverage_line, curve_words, outcome_of
 from simharness.systems.training.report.report_schema import STRATEGY_NAMES, Cell, Disagreement, Pair, Report, Run
 from simharness.view import plotting
 from simharness.view.templating import render, template_beside
@@ -197,7 +197,7 @@ def _by_explanation(others: Sequence[Disagreement]) -> list[list[Disagreement]]:
 
 
 _FUNCTIONS: Final = (
-    *(aborted, clean_fails, curve_words, outcome_of, totals_of, when_it_fails),
+    *(aborted, clean_fails, curve_words, outcome_of, coverage_line, when_it_fails),
     *(_ident, _run_id, _seconds, _step_rows, _verdict_rows, _fault_rows, _sweep_rows, _bug_rows, _effect_rows),
     *(_invariant_rows, _by_workers, _by_explanation),
 )

@@ -8,7 +8,8 @@ import msgspec
 from simharness.model.errors import InputError
 from simharness.model.safe_repr import text_of
 from simharness.model.units import NS_PER_S
-from simharness.properties.planted_bugs import BugRow
+from simharness.sweep.planted_bugs import BugRow
+from simharness.sweep.target import Totals
 from simharness.systems.training.report.bench import check_explained
 from simharness.systems.training.report.first_failure import INVARIANTS, aborted, when_it_fails
 from simharness.systems.training.report.report_schema import (
@@ -22,7 +23,7 @@ from simharness.systems.training.report.report_schema import (
     Run,
     SweepRow,
 )
-from simharness.systems.training.sweep import Totals
+from simharness.systems.training.sweep import MIN_SEEDS, coverage_gaps, with_figures
 
 if TYPE_CHECKING:
     from simharness.systems.training.report.crosscheck import Check  # which needs numpy: a report is rendered without
@@ -48,7 +49,7 @@ def outcome_of(report: Report) -> str:
     outcomes += ["Fail" if row.failing else row.outcome for row in report.sweep]
     outcomes += ["Fail" for each in report.invisible if not _seen(each.wrong)]
     outcomes += ["Fail" for bug in report.bugs if not bug.found and not bug.exempt]
-    outcomes += ["Inconclusive" for _ in totals_of(report.sweep).uncovered]
+    outcomes += ["Inconclusive" for _ in _uncovered(report.sweep) or ()]
     return next(word for word in ("Fail", "Inconclusive", "Pass") if word in outcomes or word == "Pass")
 
 
@@ -144,15 +145,24 @@ def sweep_line(rows: Sequence[SweepRow]) -> str:
     """Return the totals of a sweep."""
     failing = [row for row in rows if row.failing]
     said = f"{len(rows)} runs, {sum(row.steps for row in rows)} steps, {len(failing)} failing"
-    return f"{said}; first: {failing[0].replay}" if failing else f"{said}; {totals_of(rows).coverage}"
+    return f"{said}; first: {failing[0].replay}" if failing else f"{said}; {coverage_line(rows)}"
 
 
-def totals_of(rows: Sequence[SweepRow]) -> Totals:
-    """Return what the rows of a sweep come to."""
-    totals = Totals()
-    for row in rows:
-        totals.add(msgspec.to_builtins(row))
-    return totals
+def _uncovered(rows: Sequence[SweepRow]) -> list[str] | None:
+    """Return the gaps in the coverage of a sweep; None if it has too few seeds to require coverage."""
+    if len({row.seed for row in rows}) < MIN_SEEDS:
+        return None
+    plain = [with_figures(msgspec.to_builtins(row)) | {"case": {"strategy": row.strategy}} for row in rows]
+    return coverage_gaps(Totals(plain))
+
+
+def coverage_line(rows: Sequence[SweepRow]) -> str:
+    """Return the coverage of a sweep in words."""
+    gaps = _uncovered(rows)
+    if gaps is None:
+        seeds = len({row.seed for row in rows})
+        return f"too few runs to ask for coverage: {seeds} seeds of the {MIN_SEEDS} from which on every counter is due"
+    return "; ".join(gaps) or "every required counter was met"
 
 
 def bug_lines(bugs: Sequence[BugRow]) -> list[str]:

@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from simharness.model.units import U63_MAX, U64_MAX
-from simharness.properties.planted_bugs import BugRow
+from simharness.sweep.planted_bugs import BugRow
 from simharness.systems.training.config import Policy, Strategy
 
 Tag = Literal["assumed", "simulated"]

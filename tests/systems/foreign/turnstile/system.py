@@ -4,6 +4,7 @@ SYSTEM = sim.System(
     kinds={"turnstile": "turnstile.host:KIND"},
     checks={"within_capacity": "turnstile.checks:WithinCapacity"},
     properties={"never_overfull": "turnstile.properties:NeverOverfull"},
+    targets={"queues": "turnstile.target:Queues"},
     bugs="turnstile.properties:BUGS",
     options={
         "bug": sim.Option({"turnstile": "bugs"}, choices=("off_by_one",), is_list=True),

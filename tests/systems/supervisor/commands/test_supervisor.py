@@ -1,45 +1,67 @@
-"""`simharness supervisor`: batches that add up and go on, failures that replay and shrink, exit codes."""
+"""`simharness sweep supervisor` and `simharness supervisor replay`."""
 
 from pathlib import Path
 
 import pytest
 
-from simharness.systems.supervisor.world.batch import Tally, Task, run_block, total
+from simharness.sweep.run_seeds import Task
 from tests.cli.support import Terminal
 
-ONE_JOB = ("--jobs", "1")
+SWEEP = ("sweep", "supervisor", "--jobs", "1")
+SLURM = "--option=supervisor.shape=slurm"
+BROKEN = (*SWEEP, "--seed", "0", SLURM, "--bug", "ungated_start")
 
 
-def test_a_clean_batch_exits_with_0_and_an_uncovered_one_with_3(simharness: Terminal) -> None:
+def printed_command(out: str, label: str) -> list[str]:
+    """Return the arguments of the command in a line of the summary."""
+    (words,) = [line.split()[2:] for line in out.splitlines() if line.startswith(f"{label} ")]
+    return words
+
+
+def test_a_clean_sweep_exits_with_0_and_an_uncovered_one_with_3(simharness: Terminal) -> None:
     """Four seeds are clean, and far too few to have seen everything."""
-    argv = ("supervisor", "batch", "--seeds", "0..4", "--shape", "slurm", "--json", *ONE_JOB)
+    argv = (*SWEEP, "--seeds", "0..4", SLURM, "--json")
     said = simharness(*argv)
-    assert (said.code, said.json["runs"], said.json["breaches"]) == (0, {"slurm": 4}, [])
+    assert (said.code, said.json["runs"], said.json["first_failing"], said.json["uncovered"]) == (0, 4, None, None)
     said = simharness(*argv, "--coverage")
-    assert said.code == 3
-    assert "outcome_lost" in said.json["uncovered"]["slurm"]
-    assert [*said.json] == ["task", *Tally.__struct_fields__, "uncovered", "seconds"]
+    assert (said.code, "no outcome_lost (slurm)" in said.json["uncovered"]) == (3, True)
+    common = simharness(*argv, "--coverage", "--option=supervisor.coverage=common").json["uncovered"]
+    assert common
+    assert "no outcome_lost (slurm)" not in common
 
 
 def test_a_violation_says_so_first_and_names_its_replay(simharness: Terminal) -> None:
-    """The bugs come first, then the verdict, then invariant, place, last steps and both commands."""
-    said = simharness("supervisor", "batch", "--seed", "0", "--shape", "slurm", "--bug", "ungated_start", *ONE_JOB)
-    assert said.code == 1
-    lines = said.out.splitlines()
-    assert lines[0] == "bugs switched on: UNGATED_START"
-    assert lines[1].startswith("violation")
-    assert lines[2].startswith("invariant 4: ")
-    assert "    simharness supervisor minimise --seed 0 --shape slurm --bug UNGATED_START" in lines
-    traced = simharness("supervisor", "batch", "--seed", "0", "--shape", "slurm", "--trace", "--bug", "UNGATED_START")
-    assert traced.code == 1
-    *_, cause, violation, _ = traced.out.splitlines()
-    assert cause.endswith("1/1/1 is created")
+    """The first line has the verdict and the bugs. The printed commands show the same violation."""
+    said = simharness(*BROKEN)
+    headline = said.out.splitlines()[0]
+    assert (said.code, headline.split()[0], headline.endswith("switched on: UNGATED_START")) == (1, "violation", True)
+    assert "first        seed 0, slurm: invariant 4: " in said.out
+    traced = simharness(*printed_command(said.out, "trace"))
+    *_, cause, violation = traced.out.partition("\nviolation")[0].splitlines()
+    assert (traced.code, cause.endswith("1/1/1 is created")) == (1, True)
     assert "VIOLATION    invariant 4: 1/1/1 is open, but no Open was ever sent for it" in violation
+    assert simharness(*printed_command(said.out, "replay"), "--json").json["violated"] == "4"
+
+
+@pytest.mark.parametrize("size", ["drawn", "mixed"])
+def test_the_emitted_file_is_the_run(simharness: Terminal, size: str) -> None:
+    """Also that of a large world."""
+    simharness(*SWEEP, "--seed", "1", SLURM, f"--option=supervisor.size={size}", "--emit", "x.toml", "--out", "rows")
+    replayed = simharness("supervisor", "replay", "--from", "x.toml", "--json").json
+    assert f'"digest":"{replayed["hashes"][0]}"' in Path("rows").read_text("utf-8")
+
+
+def test_each_second_mixed_world_is_large() -> None:
+    """It has the maximum of steps and supervisors."""
+    worlds = Task("supervisor", options=("supervisor.size=mixed",)).target()
+    profiles = [worlds.run_world(seed, {"shape": "slurm"}).profile for seed in (0, 1, 3)]
+    sizes = [(profile.steps, profile.supervisors, profile.lock) for profile in profiles]
+    assert sizes[0] != sizes[1] == sizes[2] == (1_200, 3, "everyone")
 
 
 def test_a_trace_names_causes(simharness: Terminal) -> None:
     """It has events, calls, faults and changes of objects, and no step without an effect."""
-    out = simharness("supervisor", "batch", "--seed", "4", "--shape", "slurm", "--trace").out
+    out = simharness(*SWEEP, "--seed", "4", SLURM, "--trace").out
     for says in (
         "sup0         record 2: submission_authorised n=1 resume=0 why=first",
         "sup0.0       sends Start 1/1",
@@ -51,58 +73,18 @@ def test_a_trace_names_causes(simharness: Terminal) -> None:
     assert "FsWrite" not in out
 
 
-def test_a_failing_seed_shrinks_to_a_file(simharness: Terminal, tmp_path: Path) -> None:
-    """The minimised schedule is short, and the file has no bug in it; its header names the one that found it."""
-    out = str(tmp_path / "small.toml")
-    argv = ("--seed", "0", "--shape", "slurm", "--bug", "UNGATED_START", "--out", out, "--json")
-    said = simharness("supervisor", "minimise", *argv)
-    assert said.code == 0
-    assert 0 < said.json["size"] <= 12 < said.json["before"]
-    text = Path(out).read_text("utf-8")
+def test_a_failing_seed_shrinks_to_a_file(simharness: Terminal) -> None:
+    """The file has no bug in it; its header names the bug. The printed command fails, and passes without the bug."""
+    replay = printed_command(simharness(*BROKEN, "--shrink").out, "replay")
+    text = Path(replay[3]).read_text("utf-8")
     assert "# expected: pass-now" in text
     assert "invariant 4 at seed 0 in the shape slurm, found with UNGATED_START, minimised" in text
     assert "bugs" not in text
-
-
-def test_the_line_that_minimise_prints_shows_the_failure(simharness: Terminal) -> None:
-    """Parents are made; the printed command fails with the same invariant, without the bug it passes; once more is no harm."""
-    argv = (
-        "supervisor",
-        "minimise",
-        "--seed",
-        "0",
-        "--shape",
-        "slurm",
-        "--bug",
-        "ungated_start",
-        "--out",
-        "a/b.toml",
-    )
-    said = simharness(*argv)
-    assert said.code == 0
-    (line,) = [line.split()[2:] for line in said.out.splitlines() if line.startswith("replay ")]
-    assert line == ["supervisor", "replay", "--from", "a/b.toml", "--bug", "UNGATED_START"]
-    said = simharness(*line)
+    said = simharness(*replay)
     assert (said.code, said.out.splitlines()[0]) == (1, "bugs switched on: UNGATED_START")
     assert said.out.splitlines()[2].startswith("invariant 4: ")
-    assert simharness(*line, "--json").json["violated"] == "4"
-    said = simharness(*line[:4])
+    said = simharness(*replay[:4])
     assert (said.code, said.out.split()[0]) == (0, "clean")
-    assert simharness(*argv).code == 0
-
-
-@pytest.mark.parametrize("out", ["notes", "link", "folder", "notes/x.toml", "/dev/full"])
-def test_minimise_destroys_nothing(simharness: Terminal, monkeypatch: pytest.MonkeyPatch, out: str) -> None:
-    """A file of somebody else, a link to it, a directory, a device: refused before anything is run, and left as they are."""
-    monkeypatch.setattr("simharness.systems.supervisor.commands.seed.run_seed", None)
-    Path("notes").write_text("mine", "utf-8")
-    Path("link").symlink_to("notes")
-    Path("folder").mkdir()
-    before = simharness.tree()
-    argv = ("--seed", "0", "--shape", "slurm", "--bug", "ungated_start", "--out", out)
-    said = simharness("supervisor", "minimise", *argv)
-    assert (said.code, said.err.splitlines()[0]) == (2, f"file: {out}")
-    assert (simharness.tree(), Path("link").is_symlink()) == (before, True)
 
 
 @pytest.mark.parametrize(
@@ -115,12 +97,6 @@ def test_minimise_destroys_nothing(simharness: Terminal, monkeypatch: pytest.Mon
         (("replay", "--from", "x", "--seed", "1"), "--seed"),
         (("replay",), "(arguments)"),
         (("replay", "--seed", "1"), "--shape"),
-        (("minimise", "--seed", "1", "--shape", "slurm", "--jobs", "2"), "(arguments)"),
-        (("minimise", "--shape", "slurm"), "(arguments)"),
-        (("batch", "--seed", "1", "--common"), "--common"),
-        (("batch", "--seed", "1", "--from", "x"), "(arguments)"),
-        (("batch", "--merge", "x", "--twice"), "--twice"),
-        (("batch", "--seed", "1", "--trace", "--twice"), "--twice"),
     ],
 )
 def test_an_option_that_would_do_nothing_is_refused(simharness: Terminal, argv: tuple[str, ...], field: str) -> None:
@@ -136,67 +112,48 @@ def test_a_seed_replays(simharness: Terminal) -> None:
     assert (said.code, said.json["equal"], len(set(said.json["hashes"]))) == (0, True, 1)
 
 
-def test_shards_add_up_and_a_stopped_batch_goes_on(simharness: Terminal, tmp_path: Path) -> None:
-    """Two shards merge to the batch; a file that was cut off in a line is taken up where it is whole."""
-    argv = ("supervisor", "batch", "--seeds", "0..7", "--shape", "slurm", "--json", *ONE_JOB)
-    whole = simharness(*argv).json
-    files = []
-    for shard in ("0/2", "1/2"):
-        files.append(str(tmp_path / shard[0]))
-        assert simharness(*argv, "--shard", shard, "--out", files[-1]).code == 0
-    both = simharness("supervisor", "batch", "--merge", *files, "--json").json
-    assert [both[key] for key in ("runs", "counters", "digest", "steps")] == [
-        whole[key] for key in ("runs", "counters", "digest", "steps")
-    ]
-    path = Path(files[0])
-    data = path.read_bytes()
-    path.write_bytes(data[:-20])
-    assert simharness(*argv, "--shard", "0/2", "--out", files[0]).code == 0
-    assert path.read_bytes() == data
-    path.write_bytes(data.replace(b'"steps":', b'"steps":1'))
-    for words in ((*argv, "--shard", "0/2", "--out", files[0]), ("supervisor", "batch", "--merge", *files)):
-        said = simharness(*words)
-        assert (said.code, "line 2" in said.err, "its checksum does not fit" in said.err) == (2, True, True)
-    path.write_bytes(b"words")
-    assert (simharness(*argv, "--out", files[0]).code, path.read_bytes()) == (2, b"words")
-    path.write_bytes(data)
-    assert simharness(*argv, "--out", files[0]).code == 2
-    assert simharness("supervisor", "batch", "--merge", files[0]).code == 2
+@pytest.mark.slow
+def test_shards_add_up(simharness: Terminal) -> None:
+    """Two shards merge to the whole sweep. A missing, repeated, unfinished or foreign shard is refused."""
+    argv = ("sweep", "supervisor", "--seeds", "3..8", SLURM, "--json")
+    for index in "01":
+        assert simharness(*argv, "--jobs", "1", "--shard", f"{index}/2", "--out", index).code == 0
+    assert simharness(*argv, "--merge", "1", "0").json == simharness(*argv, "--jobs", "1").json
+    for words in (("--merge", "0"), ("--merge", "0", "0"), ("--twice", "--merge", "0", "1"), ("--out", "0")):
+        assert simharness(*argv, *words).code == 2
+    *lines, last = Path("0").read_bytes().splitlines(keepends=True)
+    for data, rule in (
+        (b"".join(lines), "the shard is not finished"),
+        (b"".join([*lines, last[:-20]]), "it is cut off"),
+        (b"".join([*lines, last]).replace(b'"sources":"', b'"sources":"0'), "other sources"),
+    ):
+        Path("0").write_bytes(data)
+        said = simharness(*argv, "--merge", "0", "1")
+        assert (said.code, rule in said.err) == (2, True)
+
+
+@pytest.mark.slow
+def test_rows_on_a_cluster_are_those_of_one_process(simharness: Terminal) -> None:
+    """Byte for byte."""
+    pytest.importorskip("distributed")
+    simharness(*SWEEP, "--seeds", "0..10", "--out", "alone")
+    simharness("sweep", "supervisor", "--seeds", "0..10", "--jobs", "2", "--out", "cluster", "--dask")
+    alone, cluster = (Path(name).read_bytes() for name in ("alone", "cluster"))
+    assert (cluster, cluster.count(b"\n")) == (alone, 21)
 
 
 @pytest.mark.parametrize(
     "argv",
     [
-        ("batch",),
-        ("batch", "--seed", "1", "--seeds", "0..2"),
-        ("batch", "--seeds", "2..1"),
-        ("batch", "--seed", "1", "--shape", "pbs"),
-        ("batch", "--seed", "1", "--bug", "nothing"),
-        ("batch", "--seed", "1", "--shard", "2/2"),
-        ("minimise", "--seed", "1"),
-        ("minimise", "--seed", "1", "--shape", "slurm"),
-        ("replay", "--seeds", "0..2", "--shape", "slurm"),
+        (*SWEEP, "--seed", "1", "--option=supervisor.shape=pbs"),
+        (*SWEEP, "--seed", "1", "--option=supervisor.shap=slurm"),
+        (*SWEEP, "--seed", "1", "--option=supervisor.size=drawn", "--option=supervisor.size=mixed"),
+        (*SWEEP, "--seed", "1", "--bug", "nothing"),
+        (*SWEEP, "--seed", "1", "--trace"),
+        ("supervisor", "replay", "--seeds", "0..2", "--shape", "slurm"),
     ],
 )
 def test_bad_input_exits_with_2(simharness: Terminal, argv: tuple[str, ...]) -> None:
     """Each is one structured error; nothing runs."""
-    said = simharness("supervisor", *argv)
-    assert said.code == 2
-    assert "rule: " in said.err
-
-
-def test_blocks_of_any_cut_add_up() -> None:
-    """Digest and counters do not depend on how seeds were dealt out."""
-    whole = Task(first=3, last=9, shapes=("kubeflow",))
-    parts = [Task(first=3, last=9, shapes=("kubeflow",), index=i, shards=3) for i in range(3)]
-    dealt = total(run_block(part, block) for part in parts for block in part.blocks())
-    assert dealt == total(run_block(whole, block) for block in whole.blocks())
-    assert sorted(seed for part in parts for block in part.blocks() for seed in part.seeds(block)) == [*range(3, 9)]
-
-
-def test_blocks_are_counted_without_making_them() -> None:
-    """The file of a batch may state any number of seeds."""
-    for first, last, shards in ((0, 0, 1), (0, 1, 1), (3, 103, 1), (3, 104, 1), (0, 701, 3), (9, 2, 1)):
-        task = Task(first=first, last=last, shards=shards)
-        assert task.block_count == len([*task.blocks()])
-    assert Task(first=0, last=2**64, shapes=("slurm",)).block_count == -(-(2**64) // 100)
+    said = simharness(*argv)
+    assert (said.code, "rule: " in said.err) == (2, True)

@@ -6,7 +6,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.systems.supervisor.world.batch import Task, run_block, total
+from simharness.sweep.run_seeds import Task, rows
+from simharness.sweep.target import Totals
 from simharness.systems.supervisor.world.runner import run
 from tests.systems.supervisor.world import cross_check
 from tests.systems.supervisor.world.cross_check import apart
@@ -16,10 +17,8 @@ from tests.systems.supervisor.world.cross_check import apart
 def test_the_reference_range_gives_the_digest_that_is_checked_in() -> None:
     """The same seeds come to the same traces on every machine and under every Python."""
     reference = tomllib.loads(Path(__file__).with_name("reference_digests.toml").read_text("utf-8"))
-    task = Task(first=reference["first"], last=reference["last"])
-    whole = total(run_block(task, block) for block in task.blocks())
-    assert whole.breaches == ()
-    assert whole.hexdigest() == reference["digest"]
+    totals = Totals(rows(Task("supervisor"), range(reference["first"], reference["last"]), 1))
+    assert (totals.failing, totals.digest) == ([], reference["digest"])
 
 
 def test_the_ways_to_judge_a_seed_agree() -> None:

@@ -1,7 +1,6 @@
 """What a report on training is given: everything is judged before anything is run, and nothing is left where it is refused."""
 
 from collections.abc import Sequence
-from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +9,6 @@ import pytest
 
 from simharness.model import canonical_json
 from simharness.model.errors import InputError
-from simharness.sweep.row_file import sealed
 from simharness.systems.training.commands import training as training_command
 from simharness.systems.training.commands.inputs import bug_rows
 from simharness.systems.training.commands.inputs import sweep_rows as read_rows
@@ -21,7 +19,7 @@ from tests.systems.training.report.reports import small, sweep_rows
 
 OWN = str(ROOT / "scenarios" / "training" / "clean_own.toml")
 SERVER = str(ROOT / "scenarios" / "training" / "clean_own_ps.toml")
-ROWS = [msgspec.to_builtins(row) for row in sweep_rows()]
+ROWS = [msgspec.to_builtins(row) | {"case": {}} for row in sweep_rows()]
 ROW: dict[str, Any] = {
     "system": "training",
     "bug": "DUP_PUSH",
@@ -33,12 +31,8 @@ ROW: dict[str, Any] = {
 
 
 def lines(rows: Sequence[dict[str, Any]]) -> list[bytes]:
-    """The lines of a row file, each with its check."""
-    found, last = [], b""
-    for row in rows:
-        line, last = sealed(row, last)
-        found.append(line + b"\n")
-    return found
+    """The lines of a row file."""
+    return [canonical_json.compact(line) + b"\n" for line in ({"sweep": "training"}, *rows)]
 
 
 def test_the_rows_of_a_sweep(tmp_path: Path) -> None:
@@ -60,24 +54,26 @@ def without(place: int, name: str) -> list[dict[str, Any]]:
 
 WHOLE = lines(ROWS)
 WRONG: dict[str, tuple[bytes, str, str]] = {
-    "empty": (b"", "(rows)", "it holds no row"),
-    "junk": (b"junk\n", "line 1", "it has no checksum"),
-    "no check": (b"".join(canonical_json.compact(row) + b"\n" for row in ROWS), "line 1", "it has no checksum"),
+    "empty": (b"", "line 1", "it is no header"),
+    "no rows": (WHOLE[0], "(rows)", "it holds no row"),
+    "junk": (b"junk\n", "line 1", "it is no header"),
+    "no header": (b"".join(WHOLE[1:]), "line 1", "it is no header"),
     "array": (canonical_json.compact(ROWS), "line 1", "it is cut off"),
-    "junk behind": (b"".join([*WHOLE, b"junk\n"]), "line 11", "it has no checksum"),
-    "blank": (b"".join([*WHOLE, b"\n"]), "line 11", "it has no checksum"),
-    "edited": (b"".join(WHOLE).replace(b'"steps":100', b'"steps":999', 3), "line 1", "its checksum does not fit"),
-    "twice": (b"".join([*WHOLE, WHOLE[-1]]), "line 11", "its checksum does not fit"),
-    "taken out": (b"".join([*WHOLE[:3], *WHOLE[4:]]), "line 4", "its checksum does not fit"),
-    "cut": (b"".join(WHOLE)[:-10], "line 10", "it is cut off"),
-    "sealed twice": (b"".join(lines([*ROWS, ROWS[2]])), "line 11", "seed 400, ring, own stands in a line before"),
-    "no steps": (b"".join(lines(without(2, "steps"))), "line 3", "missing required field `steps`"),
-    "no counters": (b"".join(lines(without(4, "counters"))), "line 5", "missing required field `counters`"),
-    "a word": (b"".join(lines(changed(1, steps="7"))), "line 2", "Expected `int`, got `str` - at `$.steps`"),
-    "negative": (b"".join(lines(changed(1, steps=-1))), "line 2", "Expected `int` >= 0 - at `$.steps`"),
-    "beyond": (b"".join(lines(changed(1, steps=2**63))), "line 2", "Expected `int` <= 9223372036854775807"),
-    "strategy": (b"".join(lines(changed(9, strategy="star"))), "line 10", "Invalid enum value 'star'"),
-    "of SWIM": (lines([{"space": "gossip_flap", "seed": 0}])[0], "line 1", "missing required field `workers`"),
+    "junk behind": (b"".join([*WHOLE, b"junk\n"]), "line 12", "it is no JSON"),
+    "blank": (b"".join([*WHOLE, b"\n"]), "line 12", "it is no JSON"),
+    "cut": (b"".join(WHOLE)[:-10], "line 11", "it is cut off"),
+    "twice": (b"".join(lines([*ROWS, ROWS[2]])), "line 12", "seed 400, ring, own stands in a line before"),
+    "no steps": (b"".join(lines(without(2, "steps"))), "line 4", "missing required field `steps`"),
+    "no counters": (b"".join(lines(without(4, "counters"))), "line 6", "missing required field `counters`"),
+    "a word": (b"".join(lines(changed(1, steps="7"))), "line 3", "Expected `int`, got `str` - at `$.steps`"),
+    "negative": (b"".join(lines(changed(1, steps=-1))), "line 3", "Expected `int` >= 0 - at `$.steps`"),
+    "beyond": (b"".join(lines(changed(1, steps=2**63))), "line 3", "Expected `int` <= 9223372036854775807"),
+    "strategy": (b"".join(lines(changed(9, strategy="star"))), "line 11", "Invalid enum value 'star'"),
+    "of SWIM": (
+        b"".join(lines([{"seed": 0, "case": {}, "outcome": "Pass", "digest": ""}])),
+        "line 2",
+        "missing required field `workers`",
+    ),
 }
 
 
@@ -96,14 +92,10 @@ def test_rows_that_no_sweep_has_written(simharness: Terminal, monkeypatch: pytes
 
 
 def test_a_number_of_70_bits_is_refused(tmp_path: Path) -> None:
-    """Such a row cannot be made by ours, but its check can be computed."""
-    line, last = sealed(ROWS[0] | {"steps": 123_456_789}, b"")
-    body = line[: -len(b',"check":"0123456789abcdef"}')].replace(b"123456789", str(2**70).encode())
-    check = blake2b(body + b"}", digest_size=8).hexdigest().encode()
-    assert last != check
+    """JSON allows it, but no sweep writes it."""
     file = tmp_path / "rows.ndjson"
-    file.write_bytes(body + b',"check":"' + check + b'"}\n')
-    with pytest.raises(InputError, match=r"field: line 1\nrule: Expected `int`, got `float` - at `\$\.steps`"):
+    file.write_bytes(b"".join(lines(changed(0, steps=123_456_789))).replace(b"123456789", str(2**70).encode()))
+    with pytest.raises(InputError, match=r"field: line 2\nrule: Expected `int`, got `float` - at `\$\.steps`"):
         read_rows(str(file))
 
 

@@ -114,9 +114,9 @@ def test_foreign_files_stay(simharness: Terminal, made: str) -> None:
             place.joinpath(name).symlink_to("/dev/null")
         else:
             place.joinpath(name).mkdir()
-        case = ("--seed", "1", "--strategy", "ps", "--policy", "own", "--emit", f"d/{name}")
+        case = ("--seed", "1", "--option=training.strategy=ps", "--option=training.policy=own", "--emit", f"d/{name}")
         words = {
-            "emit.toml": ("training", "sweep", *case),
+            "emit.toml": ("sweep", "training", *case),
             "record.json": ("training", "crosscheck", "--out", "d/record.json"),
         }.get(name, ("training", "report", "--out", "d"))
         before = simharness.tree()
@@ -198,7 +198,7 @@ def without_numpy(directory: Path, *words: str) -> subprocess.CompletedProcess[s
         ("training", "bench"),
         ("training", "crosscheck"),
         ("training", "crosscheck", "--from", DDP),
-        ("training", "sweep", "--seed", "1"),
+        ("sweep", "training", "--seed", "1"),
         ("bugs", "--system", "training"),
         ("run", OWN),
     ],

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import msgspec
 
-from simharness.properties.planted_bugs import BugRow
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
+from simharness.sweep.planted_bugs import BugRow
 from simharness.systems.training.report.report_schema import (
     Bench,
     Cell,
@@ -95,7 +95,7 @@ def sweep_rows() -> tuple[SweepRow, ...]:
                 rollbacks=1,
                 ratio_ppm=500_000,
                 digest="d",
-                replay=f"simharness training sweep --seed {400 * seed} --strategy {strategy} --policy own --trace",
+                replay=f"simharness sweep training --seed {400 * seed} --option=training.strategy={strategy} --trace",
                 failed=("train_weights",) if seed == 3 else (),
                 counters={},
             )

@@ -14,7 +14,7 @@ from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.coverage import covered
 from simharness.systems.training.reference.ieee import decode
 from simharness.systems.training.report.first_failure import INVARIANTS
-from simharness.systems.training.schedules import Case, Mix, scenario_of
+from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
 from simharness.systems.training.sweep import judged
 from tests.scenario_files.library import finished, records, verdicts
 
@@ -120,7 +120,7 @@ def test_9_orphans_and_other_owners(end: str) -> None:
     """Entry 9: the samples of an absent owner wait for it, and are orphans if the epoch ends first; shared ones change hands."""
     assert judged(run_of(f"one_death{end}"))["counters"]["orphan"] > 0
     shared = simulate(
-        scenario_of(Case(1, "ps" if end else "ring", "reshard"), Mix(kinds=("kill",), workers=(3,))), Kinds()
+        scenario_of(JobSeed(1, "ps" if end else "ring", "reshard"), Mix(kinds=("kill",), workers=(3,))), Kinds()
     )
     row = judged(shared)
     assert row["outcome"] == "Pass"
@@ -170,7 +170,7 @@ def test_14_nothing_to_contribute() -> None:
     assert counts("clean_own")["empty contribution"] > 0
     table = {"model": "linear", "features": 1, "min_workers": 1}
     mix = Mix(kinds=("total",), workers=(3,), horizon_ms=800, table=table)
-    row = judged(simulate(scenario_of(Case(6, "ring", "own"), mix), Kinds()))
+    row = judged(simulate(scenario_of(JobSeed(6, "ring", "own"), mix), Kinds()))
     assert row["outcome"] == "Pass"
     assert row["counters"]["view of one member"] > 0
     assert row["counters"]["P < N"] > 0

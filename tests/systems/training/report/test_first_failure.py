@@ -17,22 +17,20 @@ from simharness.model.records import EventRecord, MutationRecord
 from simharness.model.scenario import Scenario
 from simharness.run import Run, simulate
 from simharness.systems.training import sweep
-from simharness.systems.training.commands import sweep as training_sweep
-from simharness.systems.training.commands.sweep import timeline
 from simharness.systems.training.events import TrainView
 from simharness.systems.training.parameter_server import ServerHub
-from simharness.systems.training.planted_bugs import BUGS, PlantedTrainingBug, tries_of
+from simharness.systems.training.planted_bugs import BUGS, PlantedTrainingBug
 from simharness.systems.training.report.first_failure import WAY_ON, aborted, first_break, stopped, way_on
 from simharness.systems.training.report.report_schema import Abort
 from simharness.systems.training.report.runner import run_file
-from simharness.systems.training.schedules import Case, Mix, scenario_of
-from simharness.systems.training.sweep import Space, judged, row_of
+from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
+from simharness.systems.training.sweep import Jobs, judged, timeline
 from tests.documents import ROOT
 from tests.systems.training.report.reports import KINDS, file
 
 SAID: Final = "aborted at 0.180920 s virtual, at w0: training-guard-hole, the ring of step 7 ended with 64 of 72 bytes"
-CASE: Final = Case(2, "ring", "own")
-NAMED: Final = ("--seed", "2", "--strategy", "ring", "--policy", "own")
+CASE: Final = JobSeed(2, "ring", "own")
+NAMED = ["--seed", "2", "--option=training.strategy=ring", "--option=training.policy=own"]
 
 
 def turned(played: Run) -> dict[int, tuple[int, int | None]]:
@@ -56,7 +54,7 @@ def turned(played: Run) -> dict[int, tuple[int, int | None]]:
 
 def failing(bug: PlantedTrainingBug) -> tuple[Run, tuple[Verdict, ...]]:
     """Return the first run of a search in which anything fails, and its verdicts."""
-    for scenario in tries_of(bug, bug.budget):
+    for scenario in map(bug.scenario, range(bug.budget)):
         played = simulate(scenario, KINDS)
         verdicts = played.verdicts
         if any(verdict.outcome == "Fail" for verdict in verdicts):
@@ -203,21 +201,15 @@ def test_the_command_goes_where_the_sweep_sends_you(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The sweep names the abort in words and how to go on; its `--trace` line shows the run; its file is judged without guards."""
-    for module in (sweep, training_sweep):
-        monkeypatch.setattr(module, "scenario_of", lambda *_: guarded())
-    assert main(["training", "sweep", "--seeds", "2..3", *NAMED[2:], "--jobs", "1"]) == 4
-    out = capsys.readouterr().out
-    assert out.startswith("abort        1 ring: 1 violation, 0 stalls")
-    (line,) = [line for line in out.splitlines() if line.startswith("Abort ")]
-    assert line.endswith(f"--trace  {SAID}")
-    assert f"to go on     {WAY_ON}" in out
+    monkeypatch.setattr(sweep, "scenario_of", lambda *_: guarded())
+    monkeypatch.chdir(tmp_path)
     case = tmp_path / "case.toml"
-    assert main(["training", "sweep", *NAMED, "--trace", "--emit", str(case)]) == 4
-    shown = capsys.readouterr().out.splitlines()
-    assert " Abort  " in shown[-4]
-    assert shown[-3].startswith("Abort        7 steps, ")
-    assert shown[-3].endswith(f"digest {simulate(guarded(), KINDS, catch_abort=True).digest}")
-    assert shown[-2].strip() == SAID
+    assert main(["sweep", "training", *NAMED, "--trace", "--emit", str(case)]) == 4
+    out = capsys.readouterr().out
+    assert " Abort  " in out.partition("\nabort        training, 1 seed")[0].splitlines()[-1]
+    assert f"first        seed 2, ring, own: {SAID}" in out
+    assert f"trace        simharness sweep training {' '.join(NAMED)} --trace" in out
+    assert f"to go on     {WAY_ON}" in out
 
     clean = str(ROOT / "scenarios" / "training" / "clean_own.toml")
     assert main(["training", "scenarios", str(case), clean]) == 4
@@ -245,7 +237,7 @@ def test_a_record_that_no_bundle_takes_is_an_abort(monkeypatch: pytest.MonkeyPat
         return plain(self) | {"load": 0.5}
 
     monkeypatch.setattr(TrainView, "record", marred)
-    row = row_of(CASE, Space(), KINDS)
+    row = Jobs("training").row(CASE.seed, {"strategy": CASE.strategy, "policy": CASE.policy})
     assert (row["outcome"], row["failed"][0]) == ("Abort", "unwritable-event")
     assert row["notes"][0].endswith("unwritable-event, load: float 0.5 is not JSON without floats")
     assert row["steps"] == 0

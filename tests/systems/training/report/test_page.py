@@ -289,7 +289,7 @@ def test_the_summary() -> None:
     assert lines[5].split()[2] == "X+++++"
     assert lines[6].strip().startswith("broke at step 2, 0.")
     rest = "\n".join(lines[9:])
-    assert "sweep        10 runs, 1000 steps, 2 failing; first: simharness training sweep --seed 1200 " in rest
+    assert "sweep        10 runs, 1000 steps, 2 failing; first: simharness sweep training --seed 1200 " in rest
     assert "found        1 of 1 planted bugs" in rest
     assert "largest disagreement: ring, N = 4, 100,000 parameters: assumed 4.40 ms, simulated 4.48 ms" in rest
     assert "findings     2, 1 of them misleading" in rest

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.properties.machine import property_named
-from simharness.properties.planted_bugs import bugs_of, with_file
+from simharness.properties import session_options
 from simharness.registry import systems
+from simharness.sweep.planted_bugs import bugs_of, with_file
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.swim.config import Bug
 from simharness.systems.training.config import TrainingBug
@@ -41,22 +41,21 @@ def test_a_bug_is_found_twice_in_the_same_way(name: str) -> None:
     assert bug.search(bug.budget) == found
 
 
-def test_a_search_leaves_the_property_alone() -> None:
-    """A search seeds its own subclass of the property."""
-    machine = property_named(PAUSE.searched_with)
-    before = getattr(machine, "_hypothesis_internal_use_seed", None)
+def test_a_search_leaves_the_session_alone() -> None:
+    """The bug is off again for what runs later in the process."""
     assert PAUSE.search(1).runs == 1
-    assert getattr(machine, "_hypothesis_internal_use_seed", None) == before
+    assert session_options.current().options.overrides.bugs == ()
 
 
 def test_what_is_wrong_with_a_result() -> None:
     """Another assertion, a scenario that is too large, and a file that shows something else."""
-    strict = replace(PAUSE, found_by=("no_flap_while_probes_ok",), max_faults=0)
+    other = replace(PAUSE, found_by=("message_size_bounded",))
+    assert other.problems(other.search(3)) == (f"{PAUSE.name} was not found by pause_excused in 3 runs",)
+    strict = replace(PAUSE, max_faults=0)
     found = strict.search(strict.budget)
-    assert [text.split(" ", 2)[1] for text in strict.problems(found)] == ["was", "shrank"]
+    assert [text.split(" ", 2)[1] for text in strict.problems(found)] == ["shrank"]
     assert found.without_bug == "Pass"
     sound = replace(found, problems=())
-    assert with_file(sound, "0").problems == ("the file's run has another digest than the run that was found",)
     repaired = replace(sound, scenario=sound.scenario.replace(f'"{PAUSE.name}",', ""))
     assert with_file(repaired).problems == (f"the shrunk file does not show {found.by}",)
 

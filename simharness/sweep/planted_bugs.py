@@ -1,0 +1,175 @@
+"""Planted bugs: systems contain bugs that a scenario can switch on. `simharness bugs` checks that each one is found (ruling K1).
+
+A property that never fails may be unable to find anything. `System.bugs` names the planted bugs of a system.
+"""
+
+from collections.abc import Iterable
+from typing import Annotated, Final
+
+import msgspec
+
+from simharness import registry
+from simharness.model.code_reference import load_reference
+from simharness.model.scenario import Scenario
+from simharness.model.units import U63_MAX
+from simharness.overrides import without_bugs
+from simharness.properties.judge_run import judge_example, run_example
+from simharness.properties.shrink_failure import MAX_RUNS, MAX_TOTAL_DISPATCHES
+from simharness.registry import KINDS
+from simharness.run import simulate
+from simharness.scenario.loader import loads
+from simharness.sweep.run_seeds import Task
+from simharness.sweep.scenario_targets import PropertyTarget, ScenarioTarget
+from simharness.sweep.target import FAILING, Row, SweepTarget
+
+ABORT: Final = "abort"
+NONDETERMINISM: Final = "nondeterminism"
+"""With `ABORT`, the entries of `found_by` that are no checks: the run is aborted, or two runs of a seed differ."""
+
+_RUNS: Final = 8
+"""How often a file is run again if its runs should differ. With two members, a random order is the same in half of the runs."""
+_Count = Annotated[int, msgspec.Meta(ge=0, le=U63_MAX)]
+
+
+class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of the search for one planted bug."""
+
+    runs: int
+    """The number of runs up to the first failure that counts; the whole budget if there was none."""
+    by: str | None = None
+    """The assertion, check or other failure that found the bug; None if nothing did."""
+    size: int | None = None
+    """The number of mutations after shrinking; None if the failure was not shrunk."""
+    scenario: str = ""
+    """The scenario file that shows the failure."""
+    without_bug: str | None = None
+    """The outcome of that file without the bug: Pass, Inconclusive, Fail, Abort or Diverged. None if it is no scenario file."""
+    problems: tuple[str, ...] = ()
+    """How the failure differs from the expected one."""
+
+
+class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
+    """A bug that a scenario can switch on, and the search that must find it. The search is a sweep.
+
+    Example:
+        PlantedBug(name="never_expires", breaks="a lease has no end", searched_with="leases", found_by=("one_holder",), budget=50)
+    """
+
+    name: str
+    """Its name in scenarios."""
+    breaks: str
+    """What the system does wrong, in one sentence."""
+    searched_with: str
+    """The property or target that must find it, as `simharness sweep` names it."""
+    found_by: tuple[str, ...]
+    """The assertions or invariants of which one must fail. Empty if none can."""
+    budget: int
+    """The number of seeds within which it must be found."""
+    variant: str = ""
+    """What distinguishes several searches for the same bug, such as a strategy."""
+    exempt: str = ""
+    """Why nothing can find the bug. Then it must not be found."""
+    max_faults: int | None = None
+    """The most faults that the shrunk scenario may have."""
+    max_peers: int | None = None
+    """The most peers that the shrunk scenario may have."""
+
+    @property
+    def title(self) -> str:
+        """The name with the variant."""
+        return f"{self.name} ({self.variant})" if self.variant else self.name
+
+    def target(self) -> SweepTarget:
+        """Return what the search runs, with the bug switched on. A subclass may narrow it.
+
+        Raises:
+            InputError: If the search cannot run here, for example because a library is missing.
+        """
+        target = Task(self.searched_with, bugs=(self.name,)).target()
+        if isinstance(target, PropertyTarget):  # shrink as far as pytest does
+            target.max_shrink_runs, target.max_shrink_dispatches = MAX_RUNS, MAX_TOTAL_DISPATCHES
+        return target
+
+    def search(self, budget: int) -> SearchResult:
+        """Run the first `budget` seeds until a check of `found_by` fails, and shrink that run. If it is empty, any check counts."""
+        target, runs = self.target(), 0
+        for seed in range(budget):
+            for case in target.cases:
+                runs += 1
+                row = target.row(seed, case, twice=NONDETERMINISM in self.found_by)
+                for check in _failures(row):
+                    if not self.found_by or check.rpartition(":")[2] in self.found_by:
+                        return self._shrink(target, row, SearchResult(runs=runs, by=check))
+        return SearchResult(runs=runs)
+
+    def _shrink(self, target: SweepTarget, row: Row, result: SearchResult) -> SearchResult:
+        """Return the result of a search with its shrunk file, and with what is wrong with that file."""
+        file = target.shrink(row, lambda _: None, result.by)
+        if file is None:
+            return result
+        peers = len(loads(file.text, KINDS).peers)
+        sizes = (("faults", file.faults, self.max_faults), ("peers", peers, self.max_peers))
+        problems = [
+            f"{self.name} shrank to {count} {what}; {limit} are allowed"
+            for what, count, limit in sizes
+            if limit is not None and count > limit
+        ]
+        result = msgspec.structs.replace(result, size=file.faults, scenario=file.text, problems=tuple(problems))
+        return with_file(result) if isinstance(target, ScenarioTarget) else result
+
+    def problems(self, result: SearchResult) -> tuple[str, ...]:
+        """Return how a result differs from what the table says; empty if it does not."""
+        if self.exempt:
+            return () if result.by is None else (f"{self.title} was found: remove the exemption",)
+        if result.by is None:
+            return (f"{self.title} was not found by {self.searched_with} in {result.runs} runs",)
+        if result.without_bug in FAILING:
+            return *result.problems, f"the shrunk file of {self.title} also fails without the bug"
+        return result.problems
+
+
+class BugRow(msgspec.Struct, frozen=True, kw_only=True):
+    """The result for one planted bug, as `simharness bugs --json` prints it."""
+
+    system: str
+    bug: str
+    variant: str = ""
+    found: bool
+    exempt: bool = False
+    by: str | None
+    runs: _Count
+    size: _Count | None
+    without_bug: str | None = None
+    seconds: _Count = 0
+
+    def __post_init__(self) -> None:
+        """Refuse a contradiction."""
+        if self.found != bool(self.by):
+            raise ValueError("`by` is given if, and only if, `found` is true")
+
+
+def bugs_of(systems: Iterable[str]) -> list[tuple[str, PlantedBug]]:
+    """Return the planted bugs of some systems, each with its system."""
+    tables = {name: system.bugs for name, system in registry.systems().items()}
+    return [(name, bug) for name in systems if (table := tables[name]) for bug in load_reference(table)]
+
+
+def _failures(row: Row) -> list[str]:
+    """Return what has failed in a run, by the names that `found_by` uses."""
+    return {"Abort": [ABORT], "Diverged": [NONDETERMINISM]}.get(row["outcome"]) or list(row.get("failed", ()))
+
+
+def with_file(result: SearchResult) -> SearchResult:
+    """Return a result with the outcome of its scenario file without the bug. It is a problem if the file passes with the bug."""
+    faulty, correct = loads(result.scenario, KINDS), loads(result.scenario, KINDS, reconfigure=without_bugs)
+    outcome = _outcome_of_reruns if result.by == NONDETERMINISM else _outcome
+    problems = [] if outcome(faulty) in FAILING else [f"the shrunk file does not show {result.by}"]
+    return msgspec.structs.replace(result, without_bug=outcome(correct), problems=(*result.problems, *problems))
+
+
+def _outcome(scenario: Scenario) -> str:
+    return judge_example(run_example(scenario, KINDS), KINDS, twice=False).outcome
+
+
+def _outcome_of_reruns(scenario: Scenario) -> str:
+    return "Fail" if len({simulate(scenario, KINDS).digest for _ in range(_RUNS + 1)}) > 1 else "Pass"

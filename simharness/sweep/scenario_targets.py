@@ -1,0 +1,243 @@
+"""Targets whose runs are scenarios: a scenario file with other seeds, and the examples of a property."""
+
+import hashlib
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from simharness.bundle.digest import event_lines
+from simharness.model.assertions import Verdict
+from simharness.model.code_reference import load_reference
+from simharness.model.execution import BUDGET_RULES, RUNAWAY
+from simharness.model.mutations import kind_of
+from simharness.model.safe_repr import describe_exception, file_and_line
+from simharness.model.scenario import Scenario, faults_of
+from simharness.model.units import NS_PER_S
+from simharness.overrides import Overrides
+from simharness.properties import session_options
+from simharness.properties.failures import run_command
+from simharness.properties.judge_run import first_difference_again, judge_example, run_example
+from simharness.properties.machine import property_named, required_counters
+from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, examples_of, examples_of_machine
+from simharness.properties.vacuity import Goals
+from simharness.registry import KINDS
+from simharness.run import simulate
+from simharness.scenario.emit import emit
+from simharness.shrink.shrinker import Shrinker
+from simharness.sweep.process_comparison import Comparison, compare_processes
+from simharness.sweep.target import Case, Row, RunFile, ShrinkInterrupted, SweepTarget, Totals
+
+_SEEDS_TO_SEARCH: Final = 20
+"""A bug or an option is refused if it applies to no peer of so many seeds."""
+_RERUNS: Final = 4
+"""How often a scenario runs twice while it shrinks. A difference may appear in some runs only."""
+_PYTEST_SETUP: Final = rb"autouse *= *True|usefixtures\(|def (setup_module|setUpModule|setUp|setUpClass)\("
+
+
+class ScenarioTarget(SweepTarget):
+    """A target that draws a scenario for each run. It can write, trace and shrink that scenario."""
+
+    max_shrink_runs = 5_000
+    max_shrink_dispatches = 1 << 62
+    _last: tuple[int, Case, DrawnExample] | None = None
+
+    def draw(self, seed: int, case: Case) -> DrawnExample:
+        """Return the scenario of a run."""
+        raise NotImplementedError
+
+    def example(self, seed: int, case: Case) -> DrawnExample:
+        """Return the scenario of a run, with the bugs and options in it."""
+        with self._session():
+            return self.draw(seed, case)
+
+    def check(self) -> None:
+        """Refuse a bug or an option that applies to no peer."""
+        runs = ((seed, case) for seed in range(_SEEDS_TO_SEARCH) for case in self.cases)
+        self.overrides.refuse_if_unused(self.example(*run).scenario for run in runs)
+
+    def trace(self, row: Row) -> Iterable[str]:
+        """Return the events of the run, as a bundle has them."""
+        example = self._example_of(row)
+        run = simulate(example.scenario, KINDS, limits=example.limits, catch_abort=True)
+        return (line.decode().rstrip() for line in event_lines(run.records))
+
+    def file_of(self, row: Row) -> RunFile:
+        """Return the scenario of a run."""
+        example = self._example_of(row)
+        with self._session():
+            return self._file(row, example.origin().with_limits(example.scenario))
+
+    def shrink(self, row: Row, progress: Callable[[int], None], check: str | None = None) -> RunFile:
+        """Shrink the scenario of a run, within what its property could have drawn."""
+        example = self._example_of(row)
+        other_failures = [kind for kind in row["failed"] if check is not None and kind != check]
+        with self._session():
+            origin = example.origin()
+            scenario = origin.with_limits(example.scenario)
+            assertions = tuple([claim for claim in scenario.assertions if kind_of(claim) not in other_failures])
+            shrinker = Shrinker(
+                replace(scenario, assertions=assertions),
+                KINDS,
+                origin=origin,
+                max_runs=self.max_shrink_runs,
+                max_total_dispatches=self.max_shrink_dispatches,
+                limits=example.limits,
+                differs=_runs_differ if row["outcome"] == "Diverged" else None,
+                progress=lambda state: progress(state.runs),
+            )
+            try:
+                shrunk = shrinker.run()
+            except KeyboardInterrupt:
+                raise ShrinkInterrupted(self._file(row, shrinker.so_far().scenario)) from None
+        return self._file(row, shrunk.scenario)._replace(is_complete=shrunk.complete)
+
+    def replay_command(self, row: Row, file: str) -> str | None:
+        """Return the command that runs the file, with the limit that the run has exceeded."""
+        if not _is_shown_by_file(row):
+            return None
+        has_exceeded = any(rule in BUDGET_RULES for rule in row["failed"])
+        return run_command(file, self._example_of(row).limits if has_exceeded else RUNAWAY)
+
+    def compare_processes(self, row: Row) -> Comparison:
+        """Run the scenario in new processes."""
+        example = self._example_of(row)
+        return compare_processes(example.scenario, example.limits, has_failed=_is_shown_by_file(row))
+
+    def _session(self) -> AbstractContextManager[object]:
+        """Strategies take the bugs and options from the current session, also when the shrinker draws again."""
+        return session_options.using(session_options.Options(overrides=self.overrides))
+
+    def _example_of(self, row: Row) -> DrawnExample:
+        """Draw the example of a row again, but only once: a property with rules must run to be drawn."""
+        if self._last is None or self._last[:2] != (row["seed"], row["case"]):
+            self._last = row["seed"], row["case"], self.example(row["seed"], row["case"])
+        return self._last[2]
+
+    def _file(self, row: Row, scenario: Scenario) -> RunFile:
+        text = self.file_header(row, fails=_is_shown_by_file(row)) + emit(scenario, brief=True)
+        faults = len(faults_of(scenario))
+        size = f"peers: {len(scenario.peers)}, mutations: {faults}, {_seconds(scenario.duration_ns)}"
+        return RunFile(text, faults, size)
+
+
+def _seconds(time_ns: int) -> str:
+    return f"{time_ns // NS_PER_S}.{time_ns % NS_PER_S * 1_000 // NS_PER_S:03} s"
+
+
+def _is_shown_by_file(row: Row) -> bool:
+    """Tell whether a run of the file shows the failure. It shows no difference between two runs, and no `assert` of a rule."""
+    return row["outcome"] in ("Fail", "Abort") and bool(row.get("failed"))
+
+
+def _runs_differ(scenario: Scenario) -> bool:
+    return any(first_difference_again(simulate(scenario, KINDS), KINDS) is not None for _ in range(_RERUNS))
+
+
+class ExampleTarget(ScenarioTarget):
+    """A target whose scenarios are judged as pytest judges the examples of a property."""
+
+    def row(self, seed: int, case: Case, *, twice: bool = False) -> Row:
+        """Return the row of a run. The second run starts from the scenario file; a failing run always has one."""
+        drawn = self.example(seed, case)
+        scenario = drawn.scenario
+        example = drawn.ran or run_example(scenario, KINDS, drawn.limits)._replace(goals=drawn.goals)
+        result = judge_example(example, KINDS, twice=twice)
+        row: Row = {
+            "seed": seed,
+            "case": dict(case),
+            "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
+            "outcome": result.outcome,
+        }
+        if (abort := result.abort) is not None:
+            error = {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}
+            row |= {"digest": "", "failed": [abort.rule], "notes": [], "error": error}
+        else:
+            faults = (*scenario.mutations, *(triggered.mutation for triggered in scenario.triggered))
+            failed = [verdict for verdict in result.verdicts if verdict.outcome == "Fail"]
+            row |= {
+                "digest": example.run.digest,
+                "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in result.verdicts).items())),
+                "failed": [verdict.kind for verdict in failed],
+                "notes": [*map(_note, failed)],
+                "faults": {kind: result.counters[kind] for kind in sorted(map(kind_of, faults))},
+                "goals": result.goals,
+                "counters": dict(sorted(result.counters.items())),
+            }
+        if drawn.failed_assert is not None:
+            location = file_and_line(drawn.failed_assert)  # without its text, which may hold a set or an address
+            row |= {"outcome": "Fail", "failed_assert": location, "notes": [*row["notes"], f"the assert in {location}"]}
+        return row
+
+    def explain(self, row: Row) -> Iterator[str]:
+        """Yield the text of a failed `assert`."""
+        if (error := self._example_of(row).failed_assert) is not None:
+            yield f"error        {describe_exception(error)}"
+
+
+def _note(verdict: Verdict) -> str:
+    peer = verdict.parameters.get("peer")
+    about = "" if peer is None else f" about {peer}"
+    when = f" at {_seconds(verdict.failing.virtual_time_ns)}" if verdict.failing else ""
+    return f"{verdict.name} {verdict.kind}{about}{when}"
+
+
+class FileTarget(ExampleTarget):
+    """A scenario file whose seed is varied."""
+
+    def __init__(self, name: str, overrides: Overrides, scenario: Scenario) -> None:
+        super().__init__(name, overrides)
+        self._scenario = scenario
+
+    def draw(self, seed: int, case: Case) -> DrawnExample:
+        """Return the file's scenario with another seed."""
+        del case
+        return DrawnExample(replace(self._scenario, seed=seed))
+
+
+class PropertyTarget(ExampleTarget):
+    """A property, by its registered name or its test id.
+
+    Raises:
+        InputError: If the name is no property, or its code cannot be imported.
+    """
+
+    def __init__(self, name: str, overrides: Overrides) -> None:
+        super().__init__(name, overrides)
+        self._files = _files_of_test(name)
+        if SEPARATOR not in name:
+            self._machine = property_named(name)
+            self._examples = examples_of_machine(name, self._machine)
+            return
+        with self._session():
+            for conftest in self._files[:-1]:  # as pytest does, since they may change the code under test
+                load_reference(f"{conftest}:__name__")
+            self._examples = examples_of(name)
+        test = load_reference(name.replace(SEPARATOR, ":", 1).partition(SEPARATOR)[0])
+        self._machine = getattr(test, "machine", test)
+
+    def draw(self, seed: int, case: Case) -> DrawnExample:
+        """Return the example of a seed."""
+        del case
+        return self._examples.example(seed)
+
+    def goals(self) -> Goals:
+        """Return a missed goal for each file with automatic fixtures or set-up functions, which a sweep cannot run."""
+        return {f"setup:{file.name}": False for file in self._files if re.search(_PYTEST_SETUP, file.read_bytes())}
+
+    def coverage_gaps(self, totals: Totals) -> list[str]:
+        """Return the counters that `--sim-coverage` requires and that stayed zero."""
+        return [f"no {name}" for name in required_counters(self._machine) if not totals.counters[""][name]]
+
+
+def _files_of_test(test_id: str) -> list[Path]:
+    """Return each `conftest.py` from the working directory down, then the test module. Nothing if it is no test id."""
+    module, here = Path(test_id.partition(SEPARATOR)[0]), Path.cwd()
+    if SEPARATOR not in test_id or not module.is_file():
+        return []
+    folders = [folder for folder in reversed(module.resolve().parents) if folder.is_relative_to(here)]
+    return [*[file for folder in folders if (file := folder.joinpath("conftest.py")).is_file()], module]

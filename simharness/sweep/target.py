@@ -1,0 +1,265 @@
+"""What a sweep runs: a target turns a seed into a row, and shrinks a row. `Totals` adds the rows up."""
+
+import shlex
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from hashlib import blake2b
+from itertools import product
+from types import MappingProxyType
+from typing import Annotated, Any, ClassVar, Final, Literal, NamedTuple
+
+import msgspec
+
+from simharness.model.safe_repr import printable
+from simharness.model.units import U63_MAX
+from simharness.overrides import BUG, Overrides
+from simharness.properties.vacuity import Goals, add_goals, missed_goals
+from simharness.sweep.process_comparison import Comparison
+
+Row = dict[str, Any]
+"""The result of one run, as a JSON object without floats. `RowForm` has its common fields."""
+Case = Mapping[str, str]
+"""One of the runs of a seed, such as `{"strategy": "ring"}`. It is empty if a seed has one run."""
+
+FAILING: Final = ("Fail", "Abort", "Diverged")
+FILE_MARK: Final = "# Seed "
+"""The start of the scenario file of a run."""
+
+_Count = Annotated[int, msgspec.Meta(ge=0, le=U63_MAX)]
+_NO_OPTIONS: Final[Mapping[str, Any]] = MappingProxyType({})
+_NO_OVERRIDES: Final = Overrides()
+_MAX_FAILING_ROWS: Final = 10
+
+
+class RowForm(msgspec.Struct, kw_only=True):
+    """The fields of a row that a sweep reads. A target may add others."""
+
+    seed: Annotated[int, msgspec.Meta(ge=0)]
+    case: dict[str, str]
+    outcome: Literal["Pass", "Inconclusive", "Fail", "Abort", "Diverged"]
+    digest: str
+    """Equal for equal runs."""
+    failed: list[str] = []
+    """The checks that failed, or the rule that aborted the run."""
+    notes: list[str] = []
+    """The same in words."""
+    verdicts: dict[Literal["Pass", "Inconclusive", "Fail"], _Count] = {}
+    faults: dict[str, _Count] = {}
+    """For each kind of fault in the run, how many had an effect."""
+    goals: dict[str, bool] = {}
+    counters: dict[str, _Count] = {}
+    """What happened in the run, for `--coverage`."""
+    sums: dict[str, _Count] = {}
+    """Figures to add up over all runs."""
+    maxima: dict[str, _Count] = {}
+    """Figures of which the sweep reports the maximum."""
+
+
+class RunFile(NamedTuple):
+    """A run as a scenario file."""
+
+    text: str
+    faults: int
+    size: str
+    """Its size in words."""
+    is_complete: bool = True
+    """False if shrinking stopped at a limit."""
+
+
+class ShrinkInterrupted(KeyboardInterrupt):
+    """Ctrl-C during a shrink. `smallest` is the result so far."""
+
+    def __init__(self, smallest: RunFile) -> None:
+        super().__init__()
+        self.smallest = smallest
+
+
+class SweepTarget:
+    """What `simharness sweep NAME` runs. Name a subclass in `System.targets`. Only `run` is required.
+
+    Each process builds its own instance, so a row must depend on the seed, the case and the options alone.
+
+    Example:
+        class Rooms(sim.SweepTarget):
+            case_options = {"crowd": ("small", "large")}
+
+            def run(self, seed, case):
+                visitors = simulate_room(seed, case["crowd"], self.bugs)
+                failed = ["within_capacity"] if visitors > CAPACITY else []
+                return {"outcome": "Fail" if failed else "Pass", "digest": str(visitors), "failed": failed}
+    """
+
+    case_options: ClassVar[Mapping[str, Sequence[str]]] = _NO_OPTIONS
+    """Each seed runs with every combination of these values. `--option TARGET.NAME=VALUE` selects values."""
+    options: ClassVar[Mapping[str, Sequence[str]]] = _NO_OPTIONS
+    """Further options and their values. The first value is the default."""
+    coverage_from_seeds: ClassVar[int | None] = None
+    """A sweep of so many seeds checks its coverage without `--coverage`."""
+
+    def __init__(
+        self, name: str, overrides: Overrides = _NO_OVERRIDES, chosen: Mapping[str, Sequence[str]] = _NO_OPTIONS
+    ) -> None:
+        self.name, self.overrides = name, overrides
+        self.settings = {option: chosen.get(option, values)[0] for option, values in self.options.items()}
+        """The value of each of `options`."""
+        selected = [
+            [value for value in values if value in chosen.get(option, values)]
+            for option, values in self.case_options.items()
+        ]
+        self.cases: list[Case] = [dict(zip(self.case_options, values, strict=True)) for values in product(*selected)]
+        """The runs of each seed, in order."""
+
+    @property
+    def bugs(self) -> tuple[str, ...]:
+        """The planted bugs that are switched on."""
+        settings = [group[0] for group in self.overrides.settings]
+        return tuple(dict.fromkeys([setting.value for setting in settings if setting.name.endswith(f".{BUG}")]))
+
+    def check(self) -> None:
+        """Raise an `InputError` if the sweep cannot run, for example because a library is missing."""
+
+    def run(self, seed: int, case: Case) -> Row:
+        """Run once. Return `outcome`, `digest` and any further fields of `RowForm`."""
+        raise NotImplementedError
+
+    def row(self, seed: int, case: Case, *, twice: bool = False) -> Row:
+        """Return the row of a run. With `twice`, its outcome is `Diverged` if a second run has another digest."""
+        row = {"seed": seed, "case": dict(case), **self.run(seed, case)}
+        if twice and self.run(seed, case)["digest"] != row["digest"]:
+            row["outcome"] = "Diverged"
+        return row
+
+    def coverage_gaps(self, totals: "Totals") -> list[str]:
+        """Return what the runs should have reached and did not, each in a few words."""
+        del totals
+        return []
+
+    def goals(self) -> Goals:
+        """Return the goals that belong to no run."""
+        return {}
+
+    def trace(self, row: Row) -> Iterable[str]:
+        """Return what happens in a run, for `--trace`."""
+        del row
+        return ()
+
+    def explain(self, row: Row) -> Iterable[str]:
+        """Return the lines to print below the first failure."""
+        del row
+        return ()
+
+    def file_of(self, row: Row) -> RunFile | None:
+        """Return a run as a scenario file; None if the target has no such files."""
+        del row
+        return None
+
+    def shrink(self, row: Row, progress: Callable[[int], None], check: str | None = None) -> RunFile | None:
+        """Return a smaller scenario file with the failure of a row; None if the target cannot shrink.
+
+        Args:
+            row: A failing row.
+            progress: Takes the number of runs so far.
+            check: The entry of `failed` that must still fail. By default it is the earliest failure.
+        """
+        del row, progress, check
+        return None
+
+    def replay_command(self, row: Row, file: str) -> str | None:
+        """Return the command that shows the failure of a row from its file; None if one run of the file does not show it."""
+        del row, file
+        return None
+
+    def compare_processes(self, row: Row) -> Comparison:
+        """Return how a run differs between new processes."""
+        del row
+        return Comparison()
+
+    def sweep_command(self, seed: int, case: Case, *more: str) -> str:
+        """Return the sweep that repeats one run."""
+        changed = {option: value for option, value in self.settings.items() if value != self.options[option][0]}
+        options = [f"--option={self.name}.{option}={value}" for option, value in {**case, **changed}.items()]
+        words = ["simharness", "sweep", self.name, "--seed", str(seed), *options, *self.overrides.words(), *more]
+        return shlex.join(words)
+
+    def file_header(self, row: Row, *, fails: bool) -> str:
+        """Return the comment with which the scenario file of a run begins."""
+        title = ", ".join([f"{row['seed']} of {self.name}", *row["case"].values()])
+        expected = "fail-until-fix" if fails else "pass-now"
+        lines = [f"{FILE_MARK}{title}.", "#", f"# reproduces: {describe(row)}", f"# expected: {expected}"]
+        return "".join([f"{printable(line)}\n" for line in lines]) + "# extends: none\n\n"
+
+
+def case_name(case: Case) -> str:
+    """Return the values of a case as one name."""
+    return " ".join(case.values())
+
+
+def describe(row: Row) -> str:
+    """Return the first failure of a row in words, or else its outcome."""
+    outcomes = {"Diverged": "two runs of it differ", "Inconclusive": "an Inconclusive verdict", "Pass": "a passing run"}
+    return printable(outcomes.get(row["outcome"]) or (row.get("notes") or row.get("failed") or [row["outcome"]])[0])
+
+
+class Totals:
+    """The results of a sweep so far. Rows are added in the order of seeds."""
+
+    def __init__(self, rows: Iterable[Row] = ()) -> None:
+        self.seeds = self.runs = 0
+        self.outcomes: Counter[str] = Counter()
+        self.verdicts: Counter[str] = Counter()
+        self.failed: Counter[str] = Counter()
+        """The number of runs in which each check failed."""
+        self.faults: Counter[str] = Counter()
+        """For each kind of fault, how many had an effect; 0 if all were injected without effect."""
+        self.goals: Goals = {}
+        self.counters: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        """The counters of each case, by `case_name`."""
+        self.sums: Counter[str] = Counter()
+        self.maxima: dict[str, int] = {}
+        self.first: Row | None = None
+        self.failing: list[Row] = []
+        """The first few rows that are worse than Inconclusive."""
+        self.undecided: Row | None = None
+        """The first row that is Inconclusive."""
+        self._digest = 0
+        self._last_seed: int | None = None
+        for row in rows:
+            self.add(row)
+
+    def add(self, row: Row) -> None:
+        """Count one row."""
+        seed, case, outcome = row["seed"], case_name(row["case"]), row["outcome"]
+        self.runs += 1
+        self.seeds += seed != self._last_seed
+        self._last_seed = seed
+        self.outcomes[outcome] += 1
+        self.verdicts.update(row.get("verdicts", {}))
+        self.failed.update(dict.fromkeys(row.get("failed", ()), 1))
+        self.faults.update(row.get("faults", {}))
+        add_goals(self.goals, row.get("goals", {}))
+        self.counters[case].update(row.get("counters", {}))
+        self.sums.update(row.get("sums", {}))
+        for name, value in row.get("maxima", {}).items():
+            self.maxima[name] = max(value, self.maxima.get(name, 0))
+        self._digest += int.from_bytes(blake2b(f"{case} {seed} {row['digest']}".encode(), digest_size=16).digest())
+        self.first = self.first or row
+        if outcome == "Inconclusive":
+            self.undecided = self.undecided or row
+        if outcome in FAILING and len(self.failing) < _MAX_FAILING_ROWS:
+            self.failing.append(row)
+
+    @property
+    def digest(self) -> str:
+        """The digest of all runs. It is a sum, so the digests of shards add up to that of the whole sweep."""
+        return f"{self._digest % (1 << 128):032x}"
+
+    @property
+    def is_inconclusive(self) -> bool:
+        """Whether a verdict was Inconclusive, a fault kind never had an effect, or the Pass is vacuous."""
+        is_undecided = self.verdicts["Inconclusive"] or self.outcomes["Inconclusive"]
+        return bool(is_undecided or self.silent or missed_goals(self.goals))
+
+    @property
+    def silent(self) -> tuple[str, ...]:
+        """The fault kinds that were injected and never had an effect."""
+        return tuple(kind for kind, count in sorted(self.faults.items()) if not count)
