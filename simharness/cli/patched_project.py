@@ -284,7 +284,7 @@ def _environment(copy: Path) -> dict[str, str]:
 
 
 def _test(copy: Path, tests: Sequence[str], limit_s: int | None, artefacts: Path | None = None) -> PatchResult:
-    """Run pytest in the copy. Failed properties write their files to `place`, if pytest has our plugin."""
+    """Run pytest in the copy. Failed properties write their files to `artefacts`, if pytest has our plugin."""
     options: tuple[str, ...] = ("-x", "-q", "-rfE", "--tb=no", "--hypothesis-seed=0")
     if artefacts is not None and entry_points(group="pytest11", name="simharness"):
         options += ("--sim-artefacts", str(artefacts))
@@ -306,10 +306,13 @@ def _test(copy: Path, tests: Sequence[str], limit_s: int | None, artefacts: Path
         return PatchResult(failed=False, detail="", seconds=seconds)
     output = (child.stdout + child.stderr).decode(errors="replace")
     first = _FAILED.search(output)
+    import_error = broken[0] if (broken := _NOT_IMPORTED.search(output)) else ""
     if child.returncode in _TESTS_FAILED and first is not None:
-        return PatchResult(failed=True, detail=first[1], seconds=seconds)
+        return PatchResult(failed=True, detail=first[1], seconds=seconds, import_error=import_error)
     last = (output.strip().splitlines() or [f"exit code {child.returncode}"])[-1]
-    return PatchResult(failed=_NO_TEST.search(last) is None, detail=last, seconds=seconds, ran=False)
+    return PatchResult(
+        failed=_NO_TEST.search(last) is None, detail=last, seconds=seconds, ran=False, import_error=import_error
+    )
 
 
 def _keep_failure(copy: Path, artefacts: Path) -> str:

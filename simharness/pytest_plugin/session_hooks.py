@@ -20,7 +20,7 @@ from simharness.properties import session_options
 from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, folder, raised
 from simharness.properties.faults import ENDS
 from simharness.properties.judge_run import add_to_stats, diverged, judge_example
-from simharness.properties.machine import required_counters, SimulationMachine, limits_of
+from simharness.properties.machine import SimulationMachine, limits_of, required_counters
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary

@@ -14,7 +14,7 @@ from simharness.model.scenario import Scenario
 from simharness.model.units import U63_MAX
 from simharness.overrides import without_bugs
 from simharness.properties.judge_run import judge_example, run_example
-from simharness.properties.shrink_failure import MAX_RUNS, MAX_TOTAL_DISPATCHES
+from simharness.properties.shrinking import MAX_RUNS, MAX_TOTAL_DISPATCHES
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.loader import loads

@@ -16,7 +16,6 @@ from simharness.model.errors import InputError, UsageError, choose_bugs
 from simharness.model.safe_repr import printable
 from simharness.registry import Kinds
 from simharness.run import simulator_version
-from simharness.systems.training.commands import sweep
 from simharness.sweep.run_seeds import TWICE_EVERY
 from simharness.systems.training.commands.inputs import (
     bug_rows,
