@@ -327,9 +327,15 @@ def _reproduce(args: argparse.Namespace, target: SweepTarget, row: Row, comparis
     if shrunk is None:
         return {"replay": replay}
     return {
-        "shrunk": f"from {file.size} to {shrunk.size}{'' if shrunk.is_complete else '; stopped at its limit'}",
+        "shrunk": f"from {_size(file)} to {_size(shrunk)}{'' if shrunk.is_complete else '; stopped at its limit'}",
         "replay": target.replay_command(row, _write(target, row, shrunk, "-shrunk")) or replay,
     }
+
+
+def _size(file: RunFile) -> str:
+    if file.scenario is None:
+        return formatting.count(file.faults, "entry", "entries")
+    return formatting.describe_size(file.scenario)
 
 
 def _shrink(args: argparse.Namespace, target: SweepTarget, row: Row) -> RunFile | None:

@@ -70,7 +70,7 @@ class SeededExamples:
     """The examples of a property, by seed."""
 
     def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
-        self.name, self._sample = name, sampler(_examples(machine))
+        self.name, self.machine, self._sample = name, machine, sampler(_examples(machine))
 
     def example(self, seed: int) -> DrawnExample:
         """Run an example and return it, with the faults that the rules of the property have injected.
@@ -146,7 +146,7 @@ def examples_of(target: str) -> SeededExamples:
     machine = getattr(test, "machine", test)
     if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
         raise InputError(
-            file=target, field="SPACE", rule="is no property; name a test class such as TestX = X.TestCase"
+            file=target, field="TARGET", rule="is no property; name a test class such as TestX = X.TestCase"
         )
     for claim in machine.assertions:
         if isinstance(claim, FunctionType):
@@ -154,12 +154,7 @@ def examples_of(target: str) -> SeededExamples:
                 reference_of(claim)
             except TypeError as error:
                 raise InputError(file=target, field="assertions", rule=str(error)) from None
-    return examples_of_machine(target, machine)
-
-
-def examples_of_machine(name: str, machine: type[SimulationMachine]) -> SeededExamples:
-    """Return the examples of a property."""
-    return SeededExamples(name, machine)
+    return SeededExamples(target, machine)
 
 
 def scenarios(machine: type[SimulationMachine]) -> st.SearchStrategy[Scenario]:

@@ -7,7 +7,7 @@ valid for any strategy, however it is written.
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, partial
 from operator import attrgetter
 from typing import Any, Final
 
@@ -239,6 +239,11 @@ _RERUNS: Final = 4
 """How often a scenario is run twice, to see a difference that appears in some runs only."""
 
 
+def runs_differ(scenario: Scenario, kinds: KindRegistry) -> bool:
+    """Tell whether two runs of a scenario differ, in any of a few attempts."""
+    return any(first_difference_again(simulate(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
+
+
 def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: Limits) -> Failure:
     """Return the failure with a smaller scenario, as far as the limits allow. The observer gets every smaller one.
 
@@ -256,9 +261,6 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
             best = _judged(progress.best, best, kinds, limits)
         session.observer.shrinking(best, progress.percent)
 
-    def differs(scenario: Scenario) -> bool:
-        return any(first_difference_again(simulate(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
-
     try:
         shrunk = Shrinker(
             failure.scenario,
@@ -267,7 +269,7 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
             max_runs=MAX_RUNS,
             max_total_dispatches=MAX_TOTAL_DISPATCHES,
             limits=limits,
-            differs=differs if failure.kind == "nondeterminism" else None,
+            differs=partial(runs_differ, kinds=kinds) if failure.kind == "nondeterminism" else None,
             progress=update,
         ).run()
     except InputError:  # one run of the file does not show the failure

@@ -19,7 +19,7 @@ from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.loader import loads
 from simharness.sweep.run_seeds import Task
-from simharness.sweep.scenario_targets import PropertyTarget, ScenarioTarget
+from simharness.sweep.scenario_targets import PropertyTarget
 from simharness.sweep.target import FAILING, Row, SweepTarget
 
 ABORT: Final = "abort"
@@ -107,7 +107,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
         file = target.shrink(row, lambda _: None, result.by)
         if file is None:
             return result
-        peers = len(loads(file.text, KINDS).peers)
+        peers = 0 if file.scenario is None else len(file.scenario.peers)
         sizes = (("faults", file.faults, self.max_faults), ("peers", peers, self.max_peers))
         problems = [
             f"{self.name} shrank to {count} {what}; {limit} are allowed"
@@ -115,7 +115,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
             if limit is not None and count > limit
         ]
         result = msgspec.structs.replace(result, size=file.faults, scenario=file.text, problems=tuple(problems))
-        return with_file(result) if isinstance(target, ScenarioTarget) else result
+        return result if file.scenario is None else with_file(result)
 
     def problems(self, result: SearchResult) -> tuple[str, ...]:
         """Return how a result differs from what the table says; empty if it does not."""

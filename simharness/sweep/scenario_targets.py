@@ -5,6 +5,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -17,13 +18,13 @@ from simharness.model.execution import BUDGET_RULES, RUNAWAY
 from simharness.model.mutations import kind_of
 from simharness.model.safe_repr import describe_exception, file_and_line
 from simharness.model.scenario import Scenario, faults_of
-from simharness.model.units import NS_PER_S
 from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import run_command
-from simharness.properties.judge_run import first_difference_again, judge_example, run_example
+from simharness.properties.judge_run import judge_example, run_example
 from simharness.properties.machine import property_named, required_counters
-from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, examples_of, examples_of_machine
+from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, SeededExamples, examples_of
+from simharness.properties.shrinking import runs_differ
 from simharness.properties.vacuity import Goals
 from simharness.registry import KINDS
 from simharness.run import simulate
@@ -34,8 +35,6 @@ from simharness.sweep.target import Case, Row, RunFile, ShrinkInterrupted, Sweep
 
 _SEEDS_TO_SEARCH: Final = 20
 """A bug or an option is refused if it applies to no peer of so many seeds."""
-_RERUNS: Final = 4
-"""How often a scenario runs twice while it shrinks. A difference may appear in some runs only."""
 _PYTEST_SETUP: Final = rb"autouse *= *True|usefixtures\(|def (setup_module|setUpModule|setUp|setUpClass)\("
 
 
@@ -87,7 +86,7 @@ class ScenarioTarget(SweepTarget):
                 max_runs=self.max_shrink_runs,
                 max_total_dispatches=self.max_shrink_dispatches,
                 limits=example.limits,
-                differs=_runs_differ if row["outcome"] == "Diverged" else None,
+                differs=partial(runs_differ, kinds=KINDS) if row["outcome"] == "Diverged" else None,
                 progress=lambda state: progress(state.runs),
             )
             try:
@@ -120,22 +119,12 @@ class ScenarioTarget(SweepTarget):
 
     def _file(self, row: Row, scenario: Scenario) -> RunFile:
         text = self.file_header(row, fails=_is_shown_by_file(row)) + emit(scenario, brief=True)
-        faults = len(faults_of(scenario))
-        size = f"peers: {len(scenario.peers)}, mutations: {faults}, {_seconds(scenario.duration_ns)}"
-        return RunFile(text, faults, size)
-
-
-def _seconds(time_ns: int) -> str:
-    return f"{time_ns // NS_PER_S}.{time_ns % NS_PER_S * 1_000 // NS_PER_S:03} s"
+        return RunFile(text, len(faults_of(scenario)), scenario)
 
 
 def _is_shown_by_file(row: Row) -> bool:
     """Tell whether a run of the file shows the failure. It shows no difference between two runs, and no `assert` of a rule."""
     return row["outcome"] in ("Fail", "Abort") and bool(row.get("failed"))
-
-
-def _runs_differ(scenario: Scenario) -> bool:
-    return any(first_difference_again(simulate(scenario, KINDS), KINDS) is not None for _ in range(_RERUNS))
 
 
 class ExampleTarget(ScenarioTarget):
@@ -182,7 +171,7 @@ class ExampleTarget(ScenarioTarget):
 def _note(verdict: Verdict) -> str:
     peer = verdict.parameters.get("peer")
     about = "" if peer is None else f" about {peer}"
-    when = f" at {_seconds(verdict.failing.virtual_time_ns)}" if verdict.failing else ""
+    when = f" (at {verdict.failing.virtual_time_ns} ns)" if verdict.failing else ""
     return f"{verdict.name} {verdict.kind}{about}{when}"
 
 
@@ -210,15 +199,12 @@ class PropertyTarget(ExampleTarget):
         super().__init__(name, overrides)
         self._files = _files_of_test(name)
         if SEPARATOR not in name:
-            self._machine = property_named(name)
-            self._examples = examples_of_machine(name, self._machine)
+            self._examples = SeededExamples(name, property_named(name))
             return
         with self._session():
             for conftest in self._files[:-1]:  # as pytest does, since they may change the code under test
                 load_reference(f"{conftest}:__name__")
             self._examples = examples_of(name)
-        test = load_reference(name.replace(SEPARATOR, ":", 1).partition(SEPARATOR)[0])
-        self._machine = getattr(test, "machine", test)
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the example of a seed."""
@@ -231,7 +217,7 @@ class PropertyTarget(ExampleTarget):
 
     def coverage_gaps(self, totals: Totals) -> list[str]:
         """Return the counters that `--sim-coverage` requires and that stayed zero."""
-        return [f"no {name}" for name in required_counters(self._machine) if not totals.counters[""][name]]
+        return [f"no {name}" for name in required_counters(self._examples.machine) if not totals.counters[""][name]]
 
 
 def _files_of_test(test_id: str) -> list[Path]:

@@ -11,6 +11,7 @@ from typing import Annotated, Any, ClassVar, Final, Literal, NamedTuple
 import msgspec
 
 from simharness.model.safe_repr import printable
+from simharness.model.scenario import Scenario
 from simharness.model.units import U63_MAX
 from simharness.overrides import BUG, Overrides
 from simharness.properties.vacuity import Goals, add_goals, missed_goals
@@ -60,8 +61,9 @@ class RunFile(NamedTuple):
 
     text: str
     faults: int
-    size: str
-    """Its size in words."""
+    """The number of mutations, or of entries if the target has its own schedules."""
+    scenario: Scenario | None = None
+    """The scenario; None if the target has its own schedules."""
     is_complete: bool = True
     """False if shrinking stopped at a limit."""
 

@@ -161,6 +161,12 @@ def test_sweep(simharness: Terminal) -> None:
     assert shape(said.json) == documented("sweep")
 
 
+def test_supervisor(simharness: Terminal) -> None:
+    """A seed that replays."""
+    said = simharness("supervisor", "replay", "--seed", "1", "--shape", "slurm", "--json")
+    assert shape(said.json) == documented("supervisor")
+
+
 def test_bugs_and_watch() -> None:
     """A planted bug and a turn of the watch loop, without a search and without watching."""
     assert [*BugRow.__struct_fields__] == [*documented("bugs")[0]]

@@ -14,7 +14,7 @@ from simharness.model.mutations import Partition, PeerKill, PeerResurrect, kind_
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.properties.faults import FAULTS
 from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import examples_of_machine
+from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.simulation import Simulation
 from simharness.registry import KINDS
 from simharness.run import simulate
@@ -152,7 +152,7 @@ def test_a_disagreement_is_seen():
 @pytest.mark.parametrize("name", registry.names("properties"))
 def test_stream_and_bundle_agree_on_the_examples_of_the_library(name):
     """The machine stops at a Fail of the stream, and reports that of the bundle."""
-    drawn = examples_of_machine(name, property_named(name)).example(1).scenario
+    drawn = SeededExamples(name, property_named(name)).example(1).scenario
     built_in = tuple(assertion for assertion in drawn.assertions if not isinstance(assertion, NamedCheck))
     run = simulate(replace(drawn, assertions=built_in), KINDS)
     assert disagreements(run.ordered, run.verdicts, stream(run.scenario, run.records, run.termination)) == []

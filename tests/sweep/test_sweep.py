@@ -284,7 +284,8 @@ def test_bad_input(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -
 def test_one_run_is_traced_and_written(simharness: Terminal) -> None:
     """The file of a seed gives the same events as the seed."""
     first = simharness("sweep", SPACE, "--seed", "3", "--trace", "--emit", "x.toml", "--json").json
-    second = simharness("sweep", "x.toml", "--seed", "3", "--trace", "--json").json
+    seed = loads(Path("x.toml").read_text("utf-8"), KINDS).seed
+    second = simharness("sweep", "x.toml", "--seed", str(seed), "--trace", "--json").json
     assert first["trace"] == second["trace"] != []
 
 

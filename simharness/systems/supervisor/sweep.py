@@ -85,13 +85,13 @@ class Worlds(SweepTarget):
         config = {**table(result.profile), "bugs": list(self.bugs)}
         text = tomli_w.dumps(engine_document(f"supervisor_{result.seed}", result, config))
         header = self.file_header(row, fails=result.violated is not None)
-        return RunFile(header + text, result.steps, f"entries: {result.steps}")
+        return RunFile(header + text, result.steps)
 
     def shrink(self, row: Row, progress: Callable[[int], None], check: str | None = None) -> RunFile:
         """Return the smallest schedule that breaks the same invariant, as a regression scenario without the bugs."""
         del progress, check  # it takes seconds, and a run ends at its first violation
         small = minimise(self.run_world(row["seed"], row["case"], keep=True), bugs=self._bug_set, skip=self.skip)
-        return RunFile(regression(small, found_with=self.bugs)[1], small.size, f"entries: {small.size}")
+        return RunFile(regression(small, found_with=self.bugs)[1], small.size)
 
     def replay_command(self, row: Row, file: str) -> str | None:
         """Return the command that runs the file with the bugs."""

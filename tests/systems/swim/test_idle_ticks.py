@@ -3,7 +3,7 @@
 import pytest
 
 from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import examples_of_machine
+from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.systems.swim.node import SwimNode
@@ -19,7 +19,7 @@ CASES = [
 @pytest.mark.parametrize(("name", "seed"), CASES)
 def test_against_a_node_that_works_at_every_tick(name: str, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Events and snapshots are equal, and the oracle really has more ticks."""
-    scenario = examples_of_machine(name, property_named(name)).example(seed).scenario
+    scenario = SeededExamples(name, property_named(name)).example(seed).scenario
     ticks, tick = [], SwimNode.tick
     monkeypatch.setattr(SwimNode, "tick", lambda node, now_ns: ticks.append(now_ns) or tick(node, now_ns))
     skipping, few = simulate(scenario, KINDS).records, len(ticks)
