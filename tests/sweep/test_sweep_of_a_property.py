@@ -77,7 +77,7 @@ def test_a_seed_gives_the_same_example_in_each_process(simharness: Terminal) -> 
         assert said.json["faults"]["peer_kill"] > 0
         rows.append(simharness.directory.joinpath(f"{jobs}.ndjson").read_bytes())
     assert rows[0] == rows[1]
-    assert len({line.partition(b"scenario_sha256")[2][:70] for line in rows[0].splitlines()}) == 10
+    assert len({line.partition(b"scenario_sha256")[2][:70] for line in rows[0].splitlines()[1:]}) == 10
 
 
 def test_a_failing_example_is_written_and_shrunk(simharness: Terminal) -> None:
