@@ -10,7 +10,7 @@ from simharness.cli import arguments, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import ABORTED, INCONCLUSIVE, PASSED
 from simharness.cli.stdio import print_error
-from simharness.live.run import LiveResult, refuse, run_live
+from simharness.live.run import LiveResult, check_run, run_live
 from simharness.model.errors import EngineAbort
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
@@ -45,7 +45,7 @@ def run(args: argparse.Namespace) -> int:
     bugs = bugs_switched_on(scenario)
     report: dict[str, Any] = {"file": file, "seed": scenario.seed, "bugs": bugs}
     out = Path(args.out) if args.out is not None else _RUNS.joinpath(default_name(args.file))
-    refuse(loaded, out, args.address, file=file)
+    check_run(loaded, out, args.address, file=file)
     if not args.json:
         formatting.print_bugs(bugs)
         processes = formatting.count(len(scenario.peers) + len(scenario.relays), "process", "processes")

@@ -1,7 +1,7 @@
 """The messages between a process of a live run and its coordinator, over the standard input and output of the process.
 
-A message is a line of JSON. The coordinator sends `Setup`, then `Go`, then nothing. The process ends when the coordinator's
-end of the pipe closes, for whatever reason.
+A message is a line of JSON. The coordinator sends `SetupCommand`, then `StartCommand`, then nothing. The process ends when the
+coordinator's end of the pipe closes, for whatever reason.
 """
 
 import os
@@ -16,7 +16,7 @@ from simharness.scenario.resolved import read_resolved
 _read_once = cache(read_resolved)
 
 
-class Setup(msgspec.Struct, frozen=True, kw_only=True, tag=True):
+class SetupCommand(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """The configuration of a process."""
 
     scenario_toml: str
@@ -32,7 +32,7 @@ class Setup(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     socket_fd: int
     """The inherited socket of the subject. It is already bound."""
     key: bytes
-    """Key of the digest that ends each datagram of this run."""
+    """Key of the signature that ends each datagram of this run."""
     disks: str
     """The directory with a disk for each peer. It outlives the processes."""
     tap: bool
@@ -44,21 +44,21 @@ class Setup(msgspec.Struct, frozen=True, kw_only=True, tag=True):
         return _read_once(self.scenario_toml)
 
 
-class Go(msgspec.Struct, frozen=True, kw_only=True, tag=True):
+class StartCommand(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """Starts the run, or this instance of the subject. All times except `start_ns` count from the start of the run."""
 
     start_ns: int
     """The common start of all processes, on the monotonic clock of the machine."""
-    born_ns: int = 0
-    deaf_until_ns: int = 0
+    instance_start_ns: int = 0
+    drop_sent_before_ns: int = 0
     """Messages that were sent earlier are dropped, because they were for an earlier instance."""
 
 
-class Ready(msgspec.Struct, frozen=True, tag=True):
-    """The process is ready and waits for `Go`."""
+class ReadyReport(msgspec.Struct, frozen=True, tag=True):
+    """The process is ready and waits for `StartCommand`."""
 
 
-class Event(msgspec.Struct, frozen=True, tag=True):
+class EventReport(msgspec.Struct, frozen=True, tag=True):
     """One event line of the bundle."""
 
     at_ns: int
@@ -67,7 +67,7 @@ class Event(msgspec.Struct, frozen=True, tag=True):
     event: dict[str, Any]
 
 
-class Snapshot(msgspec.Struct, frozen=True, tag=True):
+class SnapshotReport(msgspec.Struct, frozen=True, tag=True):
     """One snapshot of the subject."""
 
     at_ns: int
@@ -75,7 +75,7 @@ class Snapshot(msgspec.Struct, frozen=True, tag=True):
     snapshot: bytes
 
 
-class Seen(msgspec.Struct, frozen=True, tag=True):
+class ActivityReport(msgspec.Struct, frozen=True, tag=True):
     """One input of a host, or one frame that it sent. Inputs other than frames are only reported if the run has a `tap`.
 
     `what` is `tick`, `timer`, `slow`, `received`, `failed`, or `sent`. `other` is the peer at the other end of a frame or of a
@@ -92,11 +92,11 @@ class Seen(msgspec.Struct, frozen=True, tag=True):
     """When a received frame was sent."""
 
 
-class Halted(msgspec.Struct, frozen=True, tag=True):
+class HaltReport(msgspec.Struct, frozen=True, tag=True):
     """The subject has halted. Its process continues."""
 
 
-class Failed(msgspec.Struct, frozen=True, tag=True):
+class FailureReport(msgspec.Struct, frozen=True, tag=True):
     """The process cannot continue."""
 
     rule: str
@@ -104,7 +104,7 @@ class Failed(msgspec.Struct, frozen=True, tag=True):
     at_ns: int
 
 
-class Done(msgspec.Struct, frozen=True, tag=True):
+class FinalReport(msgspec.Struct, frozen=True, tag=True):
     """The run is over, and this is the last report."""
 
     late_ns: int
@@ -113,18 +113,18 @@ class Done(msgspec.Struct, frozen=True, tag=True):
     """Number of datagrams that did not belong to this run. They were dropped."""
 
 
-_Order = TypeVar("_Order", Setup, Go)
+_Command = TypeVar("_Command", SetupCommand, StartCommand)
 
-Report = Ready | Event | Snapshot | Seen | Halted | Failed | Done
+Report = ReadyReport | EventReport | SnapshotReport | ActivityReport | HaltReport | FailureReport | FinalReport
 """A message from a process to its coordinator."""
 
 
-def packed(value: msgspec.Struct) -> bytes:
+def encode_message(value: msgspec.Struct) -> bytes:
     """Return the encoded message."""
     return msgspec.json.encode(value) + b"\n"
 
 
-def write(fd: int, data: bytes) -> None:
+def write_all(fd: int, data: bytes) -> None:
     """Write all data immediately, without a buffer, so that nothing is lost when this process is killed.
 
     Raises:
@@ -134,7 +134,7 @@ def write(fd: int, data: bytes) -> None:
         data = data[os.write(fd, data) :]
 
 
-def read(file: BinaryIO, form: type[_Order]) -> _Order:
+def read_command(file: BinaryIO, command_type: type[_Command]) -> _Command:
     """Read a message of the coordinator. This blocks, so a process reads only before its part of the run begins.
 
     Raises:
@@ -143,10 +143,10 @@ def read(file: BinaryIO, form: type[_Order]) -> _Order:
     line = file.readline()
     if not line.endswith(b"\n"):
         raise EOFError
-    return msgspec.json.decode(line, type=form)
+    return msgspec.json.decode(line, type=command_type)
 
 
-class Reports:
+class ReportReader:
     """Splits the bytes of a pipe into reports. The bytes may arrive in pieces of any size."""
 
     def __init__(self) -> None:

@@ -1,22 +1,42 @@
 """Starts the processes of a live run, applies the mutations of the timeline to them, and collects their reports."""
 
 import asyncio
+import os
 import secrets
 import signal
+import socket
+import subprocess
+import sys
 import time
-from collections.abc import Callable, Iterator
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import count
+from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
-from simharness.live.channel import Done, Event, Failed, Go, Halted, Report, Seen, Setup, Snapshot
-from simharness.live.datagrams import KEY_BYTES
-from simharness.live.processes import Child, bound_sockets
-from simharness.live.traffic import Traffic
+from simharness.child_process import ChildProcess
+from simharness.live.channel import (
+    ActivityReport,
+    EventReport,
+    FailureReport,
+    FinalReport,
+    HaltReport,
+    ReadyReport,
+    Report,
+    ReportReader,
+    SetupCommand,
+    SnapshotReport,
+    StartCommand,
+    encode_message,
+    write_all,
+)
+from simharness.live.datagrams import KEY_BYTES, unframe
 from simharness.model.call_trace import Message
 from simharness.model.errors import EngineAbort
-from simharness.model.execution import Termination
-from simharness.model.host import KindRegistry
+from simharness.model.execution import MAX_MESSAGES, Termination
+from simharness.model.host import Kind, KindRegistry, Wire
 from simharness.model.mutations import Mutation, PeerKill, PeerPause, PeerResurrect, RelayBoot, RelayKill
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.model.scenario import Scenario
@@ -24,19 +44,173 @@ from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.run import kinds_of
 from simharness.scenario.emit import emit
 
+_PACKAGE_ROOT: Final = str(Path(__file__).parents[2])
+_BOOT: Final = "import sys; sys.path.insert(0, sys.argv[1]); from simharness.live.process_entry import main; main()"
+_CLEANUP_S: Final = 5
+"""How long a process may take to remove the disks of the run, after the coordinator was killed."""
+_READ_BYTES: Final = 1 << 16
+_MAX_ERROR_CHARS: Final = 500
+_SendKey = tuple[str, str, int]
+"""Sender, receiver and time of sending."""
 _LEAD_NS: Final = 100 * NS_PER_MS
-"""Time from sending `Go` to the common start."""
+"""Time from sending `StartCommand` to the common start."""
 
-_STEP_S: Final = 0.05
-_BOOT_PATIENCE_S: Final = 120
-_END_PATIENCE_S: Final = 60
+_POLL_INTERVAL_S: Final = 0.05
+_BOOT_TIMEOUT_S: Final = 120
+_END_TIMEOUT_S: Final = 60
 
 
-class _Life(NamedTuple):
+class NodeHandle:
+    """The coordinator's side of the process of one peer or relay.
+
+    Args:
+        loop: The coordinator's event loop.
+        setup: The configuration of the process.
+        bound: Its socket, which it inherits.
+        on_report: Receives every report, and None after the last one.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        setup: SetupCommand,
+        bound: socket.socket,
+        on_report: Callable[["NodeHandle", Report | None], object],
+    ) -> None:
+        self.subject, self.instance = setup.subject, setup.instance
+        self.ready = self.done = self.expected_to_die = False
+        self._loop, self._on_report, self._reports = loop, on_report, ReportReader()
+        self._process = ChildProcess(
+            [sys.executable, "-c", _BOOT, _PACKAGE_ROOT],
+            grace_s=_CLEANUP_S,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            pass_fds=(bound.fileno(),),
+        )
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        self._in_fd, self._out_fd = self._process.stdin.fileno(), self._process.stdout.fileno()
+        loop.add_reader(self._out_fd, self._on_output)
+        self._send(encode_message(setup))
+
+    def start(self, start_command: StartCommand) -> None:
+        """Start its part of the run."""
+        self._send(encode_message(start_command))
+
+    def signal(self, number: signal.Signals) -> None:
+        """Send it a signal, if it still runs."""
+        self._process.send_signal(number)
+
+    def kill(self) -> None:
+        """End the process and all its children, and wait until it has ended."""
+        self.expected_to_die = True
+        self._process.kill()
+        self._drain()
+
+    def close(self) -> None:
+        """Kill the process if it still runs, and close its pipes."""
+        self.kill()
+        self._loop.remove_reader(self._out_fd)
+        self._process.stop()
+
+    def describe_exit(self) -> str:
+        """Return how a process ended by itself."""
+        code = self._process.wait()
+        assert self._process.stderr is not None
+        os.set_blocking(self._process.stderr.fileno(), False)  # a worker process of it may keep the pipe open
+        text = (self._process.stderr.read() or b"").decode(errors="replace").strip()
+        return f"the process ended with {code}" + (f": {text.splitlines()[-1][:_MAX_ERROR_CHARS]}" if text else "")
+
+    def _send(self, data: bytes) -> None:
+        with suppress(BrokenPipeError):  # the process has ended, and the end of its reports shows that
+            write_all(self._in_fd, data)
+
+    def _on_output(self) -> None:
+        data = os.read(self._out_fd, _READ_BYTES)
+        for report in self._reports.feed(data):
+            self.ready = self.ready or isinstance(report, ReadyReport)
+            self.done = self.done or isinstance(report, FinalReport)
+            self._on_report(self, report)
+        if not data:
+            self._loop.remove_reader(self._out_fd)
+            self._on_report(self, None)
+
+    def _drain(self) -> None:
+        """Read the remaining reports of a killed process."""
+        os.set_blocking(self._out_fd, False)
+        with suppress(BlockingIOError):
+            while data := os.read(self._out_fd, _READ_BYTES):
+                for report in self._reports.feed(data):
+                    self._on_report(self, report)
+
+
+def bound_sockets(address: str, nodes: list[str]) -> dict[str, socket.socket]:
+    """Bind a UDP socket for every peer and relay, at ports that the system chooses.
+
+    Raises:
+        OSError: If this machine does not have the address.
+    """
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    sockets: dict[str, socket.socket] = {}
+    for node in nodes:
+        sockets[node] = socket.socket(family, socket.SOCK_DGRAM)
+        sockets[node].bind((address, 0))
+    return sockets
+
+
+class Traffic:
+    """Collects the frames that hosts have sent and received."""
+
+    def __init__(self) -> None:
+        self._sent: list[ActivityReport] = []
+        self._received: defaultdict[_SendKey, deque[int]] = defaultdict(deque)
+
+    def add(self, activity: ActivityReport) -> None:
+        """Note a frame. Other inputs of hosts are ignored."""
+        if activity.what == "sent":
+            self._sent.append(activity)
+        elif activity.what == "received":
+            self._received[activity.other, activity.host_id, activity.sent_at_ns].append(activity.at_ns)
+
+    @property
+    def is_too_long(self) -> bool:
+        """Whether there are more messages than a bundle takes."""
+        return len(self._sent) > MAX_MESSAGES
+
+    def messages(self, events: Iterable[EventReport], kinds: Mapping[str, Kind], end_ns: int) -> Iterator[Message]:
+        """Yield the messages in the order of sending. `events` tell which were lost; `kinds` are the kinds of the peers."""
+        lost: defaultdict[_SendKey, deque[tuple[str, int]]] = defaultdict(deque)
+        for report in events:
+            event = report.event
+            if event["kind"] in ("DropOnSend", "DropOnDelivery"):
+                send_key = event["from"], event["to"], event.get("sent_at_ns", report.at_ns)
+                lost[send_key].append((event["reason"], report.at_ns))
+        for activity in sorted(self._sent, key=lambda activity: activity.at_ns):
+            send_key = activity.host_id, activity.other, activity.at_ns
+            reason, ended_at_ns, received_by = "", end_ns, None
+            if arrivals := self._received.get(send_key):
+                ended_at_ns, received_by = arrivals.popleft(), 0
+            elif losses := lost.get(send_key):
+                reason, ended_at_ns = losses.popleft()
+            yield Message(
+                source=activity.host_id,
+                target=activity.other,
+                wire=Wire(*unframe(activity.frame)),
+                kind=kinds[activity.other],
+                sent_at_ns=activity.at_ns,
+                sent_by=0,
+                ended_at_ns=ended_at_ns,
+                lost=reason,
+                received_by=received_by,
+            )
+
+
+class _Restart(NamedTuple):
     """A later instance of a peer or a relay: the mutation that starts it, and its number."""
 
-    begins_with: int
-    vertex: str
+    mutation_index: int
+    node: str
     instance: int
 
 
@@ -46,7 +220,7 @@ class Coordinator:
     The processes of later instances are started with the others and wait, so that a restart takes no time.
 
     Args:
-        scenario: The scenario to run. It has passed `check`.
+        scenario: The scenario to run. It has passed `check_scenario`.
         address: The loopback address of every socket.
         tap: Receives every input and every frame of the hosts. Optional.
         watch: Called several times per second with the time since the start.
@@ -56,16 +230,16 @@ class Coordinator:
         self,
         scenario: Scenario,
         address: str,
-        tap: Callable[[Seen], object] | None,
+        tap: Callable[[ActivityReport], object] | None,
         watch: Callable[[int], object],
     ) -> None:
         self._scenario, self._address, self._tap, self._watch = scenario, address, tap, watch
-        self._events: list[Event] = []
-        self._snapshots: list[tuple[str, Snapshot]] = []
+        self._events: list[EventReport] = []
+        self._snapshots: list[tuple[str, SnapshotReport]] = []
         self._traffic = Traffic()
-        self._children: list[Child] = []
-        self._current: dict[str, Child] = {}
-        self._standby: dict[int, Child] = {}
+        self._children: list[NodeHandle] = []
+        self._current: dict[str, NodeHandle] = {}
+        self._standby: dict[int, NodeHandle] = {}
         self._killed_ns: dict[str, int] = {}
         self._halted: dict[str, None] = {}
         self._paused_until_ns: dict[str, int] = {}
@@ -79,7 +253,7 @@ class Coordinator:
 
     # --- the run ---------------------------------------------------------------------------------------------------
 
-    async def play(self) -> Termination:
+    async def run(self) -> Termination:
         """Run to the end of the scenario. All processes are ended, also after an error.
 
         Raises:
@@ -87,33 +261,35 @@ class Coordinator:
             OSError: If the address is not available, or a process cannot be started.
         """
         asyncio.get_running_loop().set_exception_handler(self._on_exception)
-        vertices = [peer.id for peer in self._scenario.peers] + [relay.id for relay in self._scenario.relays]
-        sockets = bound_sockets(self._address, vertices)
+        nodes = [peer.id for peer in self._scenario.peers] + [relay.id for relay in self._scenario.relays]
+        sockets = bound_sockets(self._address, nodes)
         key = secrets.token_bytes(KEY_BYTES)
         disks = TemporaryDirectory(prefix="simharness-live-", ignore_cleanup_errors=True)
-        ports = {vertex: bound.getsockname()[1] for vertex, bound in sockets.items()}
+        ports = {node: bound.getsockname()[1] for node, bound in sockets.items()}
 
-        def start(vertex: str, instance: int) -> Child:
-            setup = Setup(
+        def spawn(node: str, instance: int) -> NodeHandle:
+            setup = SetupCommand(
                 scenario_toml=emit(self._scenario),
-                subject=vertex,
+                subject=node,
                 instance=instance,
                 address=self._address,
                 ports=ports,
-                socket_fd=sockets[vertex].fileno(),
+                socket_fd=sockets[node].fileno(),
                 key=key,
                 disks=disks.name,
                 tap=self._tap is not None,
             )
-            child = Child(asyncio.get_running_loop(), setup, sockets[vertex], self._heard)
+            child = NodeHandle(asyncio.get_running_loop(), setup, sockets[node], self._on_report)
             self._children.append(child)
             return child
 
         try:
-            self._current = {vertex: start(vertex, 0) for vertex in vertices}
-            self._standby = {life.begins_with: start(life.vertex, life.instance) for life in _rebirths(self._scenario)}
-            await self._until(lambda: all(child.ready for child in self._children), _BOOT_PATIENCE_S)
-            await self._run()
+            self._current = {node: spawn(node, 0) for node in nodes}
+            self._standby = {
+                restart.mutation_index: spawn(restart.node, restart.instance) for restart in _restarts(self._scenario)
+            }
+            await self._wait_until(lambda: all(child.ready for child in self._children), _BOOT_TIMEOUT_S)
+            await self._follow_timeline()
         finally:
             for timer in self._timers:
                 timer.cancel()
@@ -124,33 +300,33 @@ class Coordinator:
             disks.cleanup()
         return Termination(reason="duration", at_ns=self._scenario.duration_ns)
 
-    async def _run(self) -> None:
+    async def _follow_timeline(self) -> None:
         duration_ns = self._scenario.duration_ns
         self._start_ns = time.monotonic_ns() + _LEAD_NS
         for child in self._current.values():
-            child.go(Go(start_ns=self._start_ns))
+            child.start(StartCommand(start_ns=self._start_ns))
         for index, mutation in sorted(enumerate(self._scenario.mutations), key=lambda item: item[1].at_ns):
             if mutation.at_ns <= duration_ns:
-                self._at(mutation.at_ns, self._do, index, mutation)
-        self._at(duration_ns, self._wake_all)
-        await self._until(lambda: self._now() >= duration_ns, duration_ns / NS_PER_S + _END_PATIENCE_S)
-        await self._until(self._is_over, _END_PATIENCE_S)
+                self._at(mutation.at_ns, self._apply_mutation, index, mutation)
+        self._at(duration_ns, self._resume_all)
+        await self._wait_until(lambda: self._now() >= duration_ns, duration_ns / NS_PER_S + _END_TIMEOUT_S)
+        await self._wait_until(self._is_over, _END_TIMEOUT_S)
 
     def _is_over(self) -> bool:
         """Return whether every live process has sent its last report."""
         return all(child.done or child.expected_to_die for child in self._current.values())
 
-    async def _until(self, reached: Callable[[], bool], patience_s: float) -> None:
-        give_up_ns = time.monotonic_ns() + int(patience_s * NS_PER_S)
+    async def _wait_until(self, reached: Callable[[], bool], timeout_s: float) -> None:
+        deadline_ns = time.monotonic_ns() + int(timeout_s * NS_PER_S)
         while not reached():
-            if time.monotonic_ns() > give_up_ns:
+            if time.monotonic_ns() > deadline_ns:
                 silent = ", ".join(
                     child.subject for child in self._children if not (child.done or child.expected_to_die)
                 )
                 raise EngineAbort(rule="live-process-silent", detail=f"nothing came from {silent}")
             if self._start_ns:
                 self._watch(min(max(0, self._now()), self._scenario.duration_ns))
-            await asyncio.sleep(_STEP_S)
+            await asyncio.sleep(_POLL_INTERVAL_S)
             if self._failure is not None:
                 raise self._failure
 
@@ -163,72 +339,74 @@ class Coordinator:
 
     # --- the timeline ----------------------------------------------------------------------------------------------
 
-    def _do(self, index: int, mutation: Mutation) -> None:
+    def _apply_mutation(self, index: int, mutation: Mutation) -> None:
         """Apply a mutation that needs the coordinator. The processes apply all others themselves."""
         match mutation:
-            case PeerKill(peer=vertex) | RelayKill(relay=vertex):
-                self._kill(vertex, mutation.at_ns)
-            case PeerResurrect(peer=vertex) | RelayBoot(relay=vertex) if index in self._standby:
-                self._revive(vertex, mutation.at_ns, self._standby.pop(index))
-            case PeerPause(peer=vertex, duration_ns=duration_ns):
-                self._pause(vertex, mutation.at_ns + duration_ns)
+            case PeerKill(peer=node) | RelayKill(relay=node):
+                self._kill(node, mutation.at_ns)
+            case PeerResurrect(peer=node) | RelayBoot(relay=node) if index in self._standby:
+                self._restart(node, mutation.at_ns, self._standby.pop(index))
+            case PeerPause(peer=node, duration_ns=duration_ns):
+                self._pause(node, mutation.at_ns + duration_ns)
 
-    def _kill(self, vertex: str, at_ns: int) -> None:
-        if vertex not in self._killed_ns:
-            self._killed_ns[vertex] = at_ns
-            self._paused_until_ns.pop(vertex, None)
-            self._current[vertex].kill()
+    def _kill(self, node: str, at_ns: int) -> None:
+        if node not in self._killed_ns:
+            self._killed_ns[node] = at_ns
+            self._paused_until_ns.pop(node, None)
+            self._current[node].kill()
 
-    def _revive(self, vertex: str, at_ns: int, successor: Child) -> None:
-        """Replace a process that is dead or has halted by its successor (ruling E8)."""
-        if vertex not in self._killed_ns and vertex not in self._halted:
+    def _restart(self, node: str, at_ns: int, successor: NodeHandle) -> None:
+        """Replace a process that is dead or has halted by its successor. A peer that still runs is not restarted."""
+        if node not in self._killed_ns and node not in self._halted:
             successor.kill()
             return
-        self._current[vertex].kill()
-        self._current[vertex] = successor
-        self._halted.pop(vertex, None)
-        successor.go(
-            Go(start_ns=self._start_ns, born_ns=at_ns, deaf_until_ns=self._killed_ns.pop(vertex, at_ns)),
+        self._current[node].kill()
+        self._current[node] = successor
+        self._halted.pop(node, None)
+        successor.start(
+            StartCommand(
+                start_ns=self._start_ns, instance_start_ns=at_ns, drop_sent_before_ns=self._killed_ns.pop(node, at_ns)
+            ),
         )
 
-    def _pause(self, vertex: str, until_ns: int) -> None:
-        if vertex not in self._killed_ns and until_ns > self._paused_until_ns.get(vertex, 0):
-            self._paused_until_ns[vertex] = until_ns
-            self._current[vertex].signal(signal.SIGSTOP)
-            self._at(until_ns, self._wake, vertex, until_ns)
+    def _pause(self, node: str, until_ns: int) -> None:
+        if node not in self._killed_ns and until_ns > self._paused_until_ns.get(node, 0):
+            self._paused_until_ns[node] = until_ns
+            self._current[node].signal(signal.SIGSTOP)
+            self._at(until_ns, self._resume, node, until_ns)
 
-    def _wake(self, vertex: str, until_ns: int) -> None:
+    def _resume(self, node: str, until_ns: int) -> None:
         """End a pause, unless a longer pause or a death has replaced it."""
-        if self._paused_until_ns.get(vertex) == until_ns:
-            del self._paused_until_ns[vertex]
-            self._current[vertex].signal(signal.SIGCONT)
+        if self._paused_until_ns.get(node) == until_ns:
+            del self._paused_until_ns[node]
+            self._current[node].signal(signal.SIGCONT)
 
-    def _wake_all(self) -> None:
+    def _resume_all(self) -> None:
         """Resume all paused processes, so that they notice the end of the run."""
-        for vertex, until_ns in [*self._paused_until_ns.items()]:
-            self._wake(vertex, until_ns)
+        for node, until_ns in [*self._paused_until_ns.items()]:
+            self._resume(node, until_ns)
 
     # --- reports ---------------------------------------------------------------------------------------------------
 
-    def _heard(self, child: Child, report: Report | None) -> None:
+    def _on_report(self, child: NodeHandle, report: Report | None) -> None:
         match report:
-            case Event():
+            case EventReport():
                 self._events.append(report)
-            case Snapshot():
+            case SnapshotReport():
                 self._snapshots.append((child.subject, report))
-            case Seen():
+            case ActivityReport():
                 self._traffic.add(report)
                 if self._tap is not None:
                     self._tap(report)
-            case Halted():
+            case HaltReport():
                 self._halted[child.subject] = None
-            case Done():
+            case FinalReport():
                 self.late_ns = max(self.late_ns, report.late_ns)
                 self.foreign_datagrams += report.foreign_datagrams
-            case Failed(rule=rule, detail=detail, at_ns=at_ns):
+            case FailureReport(rule=rule, detail=detail, at_ns=at_ns):
                 self._fail(EngineAbort(rule=rule, detail=detail, host_id=child.subject, at_ns=at_ns))
             case None if not (child.done or child.expected_to_die):
-                self._fail(EngineAbort(rule="live-process-died", detail=child.last_words(), host_id=child.subject))
+                self._fail(EngineAbort(rule="live-process-died", detail=child.describe_exit(), host_id=child.subject))
 
     def _on_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """End the run after an unexpected error in the event loop."""
@@ -240,7 +418,7 @@ class Coordinator:
     # --- afterwards ------------------------------------------------------------------------------------------------
 
     @property
-    def everybody_lives(self) -> bool:
+    def all_peers_alive(self) -> bool:
         """Whether no peer is dead at the end."""
         return not any(peer.id in self._killed_ns for peer in self._scenario.peers)
 
@@ -267,12 +445,12 @@ class Coordinator:
             yield SnapshotRecord(snapshot.at_ns, next(sequence), host_id, snapshot.kind_tag, snapshot.snapshot)
 
 
-def _rebirths(scenario: Scenario) -> Iterator[_Life]:
+def _restarts(scenario: Scenario) -> Iterator[_Restart]:
     """Yield every instance that may start during the run. A peer that nothing has killed may have halted by itself."""
-    lives: dict[str, int] = {}
+    instances: dict[str, int] = {}
     for index, mutation in sorted(enumerate(scenario.mutations), key=lambda item: item[1].at_ns):
         match mutation:
-            case PeerResurrect(peer=vertex) | RelayBoot(relay=vertex):
-                lives[vertex] = lives.get(vertex, 0) + 1
+            case PeerResurrect(peer=node) | RelayBoot(relay=node):
+                instances[node] = instances.get(node, 0) + 1
                 if mutation.at_ns <= scenario.duration_ns:
-                    yield _Life(index, vertex, lives[vertex])
+                    yield _Restart(index, node, instances[node])

@@ -1,8 +1,8 @@
 """The datagrams of a live run: one for each message, over UDP.
 
-A datagram is an envelope, a frame and a digest. The envelope describes the path of a message through simulated links. The frame is
-`u32 big-endian tag length | tag | payload`, with exactly production's bytes. The digest is made with a random key of the run,
-because any program can send to a loopback socket. A datagram with a wrong digest does not belong to this run.
+A datagram is an envelope, a frame and a signature. The envelope describes the path of a message through simulated links. The frame
+is `u32 big-endian tag length | tag | payload`, with exactly production's bytes. The signature is a hash with a random key of
+the run, because any program can send to a loopback socket. A datagram with a wrong signature does not belong to this run.
 """
 
 import asyncio
@@ -28,11 +28,11 @@ _HEADER: Final = struct.Struct(">BHHQQ")
 REFUSALS: Final[tuple[DropReason, ...]] = ("relay_queue_full", "lossy")
 """The reasons for which a relay may refuse a message."""
 
-_FRAME: Final = len(REFUSALS)
+_NO_REFUSAL: Final = len(REFUSALS)
 
 HEADER_BYTES: Final = _HEADER.size
 KEY_BYTES: Final = 16
-_SEAL_BYTES: Final = 16
+_SIGNATURE_BYTES: Final = 16
 
 
 class Envelope(NamedTuple):
@@ -48,52 +48,52 @@ class Envelope(NamedTuple):
     refusal: DropReason | None = None
     """Why a relay refused the message. The frame is then empty, and the datagram goes back to the source."""
 
-    def before(self, frame: bytes) -> bytes:
+    def pack(self, frame: bytes) -> bytes:
         """Return the datagram of a frame."""
-        kind = _FRAME if self.refusal is None else REFUSALS.index(self.refusal)
+        kind = _NO_REFUSAL if self.refusal is None else REFUSALS.index(self.refusal)
         return _HEADER.pack(kind, *self[:4]) + frame
 
 
-def opened(datagram: bytes) -> tuple[Envelope, bytes]:
+def unpack_envelope(datagram: bytes) -> tuple[Envelope, bytes]:
     """Return the header and the frame of a datagram."""
     kind, source, target, sent_ns, due_ns = _HEADER.unpack_from(datagram)
-    refusal = None if kind == _FRAME else REFUSALS[kind]
+    refusal = None if kind == _NO_REFUSAL else REFUSALS[kind]
     return Envelope(source, target, sent_ns, due_ns, refusal), datagram[HEADER_BYTES:]
 
 
-def sealed(data: bytes, key: bytes) -> bytes:
-    """Return a datagram with its digest."""
-    return data + blake2b(data, key=key, digest_size=_SEAL_BYTES).digest()
+def sign(data: bytes, key: bytes) -> bytes:
+    """Return a datagram with its signature."""
+    return data + blake2b(data, key=key, digest_size=_SIGNATURE_BYTES).digest()
 
 
-def unsealed(datagram: bytes, key: bytes) -> bytes | None:
-    """Return a datagram without its digest, or None if it does not belong to the run of this key or was changed."""
-    data = datagram[:-_SEAL_BYTES]
-    return data if compare_digest(sealed(data, key), datagram) else None
+def verify(datagram: bytes, key: bytes) -> bytes | None:
+    """Return a datagram without its signature, or None if it does not belong to the run of this key or was changed."""
+    data = datagram[:-_SIGNATURE_BYTES]
+    return data if compare_digest(sign(data, key), datagram) else None
 
 
 def frame(tag: str, payload: bytes) -> bytes:
-    """Return the datagram of a message."""
+    """Return the frame of a message."""
     name = tag.encode()
     return b"%b%b%b" % (len(name).to_bytes(_LENGTH_BYTES, "big"), name, payload)
 
 
-def unframe(datagram: bytes) -> tuple[str, bytes]:
-    """Return tag and payload of a datagram.
+def unframe(data: bytes) -> tuple[str, bytes]:
+    """Return tag and payload of a frame.
 
     Raises:
         ValueError: If it is no frame.
     """
-    start = _LENGTH_BYTES + int.from_bytes(datagram[:_LENGTH_BYTES], "big")
-    if len(datagram) < max(start, _LENGTH_BYTES):
-        raise ValueError(f"{len(datagram)} bytes are no frame")
+    start = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES], "big")
+    if len(data) < max(start, _LENGTH_BYTES):
+        raise ValueError(f"{len(data)} bytes are no frame")
     try:
-        return datagram[_LENGTH_BYTES:start].decode(), datagram[start:]
+        return data[_LENGTH_BYTES:start].decode(), data[start:]
     except UnicodeDecodeError:
         raise ValueError("the tag of the frame is not UTF-8") from None
 
 
-class Endpoint(asyncio.DatagramProtocol):
+class UdpSocket(asyncio.DatagramProtocol):
     """A bound UDP socket on the running event loop. It passes each datagram to `received`."""
 
     def __init__(self, received: Callable[[bytes], object]) -> None:
@@ -101,7 +101,7 @@ class Endpoint(asyncio.DatagramProtocol):
         self._transport: asyncio.DatagramTransport | None = None
 
     @classmethod
-    async def open(cls, bound: socket, received: Callable[[bytes], object]) -> "Endpoint":
+    async def open(cls, bound: socket, received: Callable[[bytes], object]) -> "UdpSocket":
         """Create an endpoint for a bound socket."""
         endpoint = cls(received)
         loop = asyncio.get_running_loop()

@@ -1,4 +1,4 @@
-"""Common code of the processes of peers and relays: clock, socket, timeline, records."""
+"""Common code of the processes of peers and relays: clock, socket, links, timeline, records."""
 
 import asyncio
 import time
@@ -8,53 +8,109 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.live.channel import Done, Event, Failed, Go, Setup, packed, write
-from simharness.live.datagrams import MAX_DATAGRAM, Endpoint, Envelope, opened, sealed, unsealed
-from simharness.live.links import OwnLinks
+from simharness.live.channel import (
+    EventReport,
+    FailureReport,
+    FinalReport,
+    SetupCommand,
+    StartCommand,
+    encode_message,
+    write_all,
+)
+from simharness.live.datagrams import MAX_DATAGRAM, Envelope, UdpSocket, sign, unpack_envelope, verify
 from simharness.model.errors import EngineAbort
 from simharness.model.mutations import Mutation, Partition, PeerKill, PeerResurrect, RelayKill
-from simharness.model.network import Notice
+from simharness.model.network import Arrive, Drop, Notice, SendOutcome
 from simharness.model.units import NS_PER_S
+from simharness.network.in_flight import InFlight
+from simharness.network.link_network import LinkNetwork, Relayed
 
-_LONGEST_DETAIL: Final = 500
+_MAX_DETAIL_CHARS: Final = 500
 
 
-class Vertex(ABC):
-    """One process of the run, from `Go` to its end.
+class OutgoingLinks(LinkNetwork):
+    """Applies the simulator's link rules (§5.4, §5.5) to the messages of one process.
+
+    For a relayed message, this covers the way to the relay. The relay's process applies the rest.
+    """
+
+    def next_hop(self, source: str, target: str) -> str:
+        """Return the first hop of this pair: the relay or the target."""
+        route = self._routes[source][target]
+        return route.relay.id if isinstance(route, Relayed) else target
+
+    def onward(
+        self, relay: str, source: str, target: str, byte_len: int, sent_at_ns: int, now_ns: int
+    ) -> Arrive | None:
+        """Send a message from a relay to its target. Return None if it is lost.
+
+        `sent_at_ns` is the time at which the source sent it.
+        """
+        message_id = self._next_id
+        self._next_id = message_id + 1
+        crossing = self._relay_leg(relay, target).transmit(message_id, byte_len, now_ns, now_ns)
+        if crossing is None:
+            return None
+        flight = InFlight(crossing.at_ns, message_id, source, target, sent_at_ns, relay, now_ns)
+        self._inboxes[target].add(flight, now_ns)
+        return crossing
+
+    def is_down_for(self, relay: str, source: str, target: str, now_ns: int) -> bool:
+        """Return whether a relay refuses this ordered pair."""
+        return self._relays[relay].is_down_for(source, target, now_ns)
+
+    def _forward(
+        self, route: Relayed, source: str, target: str, byte_len: int, sent_at_ns: int, tag: str, late_ns: int
+    ) -> SendOutcome:
+        """Send over the first leg of a relayed route. A live run has no faults of single kinds of messages."""
+        del tag, late_ns
+        refused = self._refused(route.relay, source, target, byte_len, sent_at_ns)
+        if refused is not None:
+            return refused
+        message_id = self._next_id
+        self._next_id = message_id + 1
+        crossing = route.inbound.transmit(message_id, byte_len, sent_at_ns, sent_at_ns)
+        return Drop("lossy") if crossing is None else crossing
+
+
+class NodeProcess(ABC):
+    """One process of the run, from `StartCommand` to its end.
 
     Every process knows the scenario and the common start, and follows the mutations by its own clock. Before it sends or records
     anything, it applies all mutations of the links up to that time. A process that the timeline kills stops all activity at that
     time and waits for the signal.
     """
 
-    def __init__(self, setup: Setup, go: Go, out_fd: int) -> None:
-        self._scenario, self._go, self._out_fd = setup.scenario, go, out_fd
+    def __init__(self, setup: SetupCommand, start_command: StartCommand, out_fd: int) -> None:
+        self._scenario, self._start_command, self._out_fd = setup.scenario, start_command, out_fd
         self.id = setup.subject
-        self._links = OwnLinks(setup.scenario)
+        self._links = OutgoingLinks(setup.scenario)
         self._peer_ids = tuple(peer.id for peer in setup.scenario.peers)
-        self._place = {peer_id: place for place, peer_id in enumerate(self._peer_ids)}
-        self._addresses = {vertex: (setup.address, port) for vertex, port in setup.ports.items()}
-        self._now_ns = go.born_ns
-        self._timeline = sorted(setup.scenario.mutations, key=lambda item: item.at_ns)
-        self._reached = 0
-        self._partitions = tuple(item for item in setup.scenario.mutations if isinstance(item, Partition))
+        self._peer_index = {peer_id: index for index, peer_id in enumerate(self._peer_ids)}
+        self._addresses = {node: (setup.address, port) for node, port in setup.ports.items()}
+        self._now_ns = start_command.instance_start_ns
+        self._timeline = sorted(setup.scenario.mutations, key=lambda mutation: mutation.at_ns)
+        self._next_mutation = 0
+        self._partitions = tuple(mutation for mutation in setup.scenario.mutations if isinstance(mutation, Partition))
         self._dead: dict[str, None] = {}
-        self._end_ns = min(_killed_ns(self._timeline, self.id, go.born_ns), setup.scenario.duration_ns)
+        self._end_ns = min(
+            _killed_ns(self._timeline, self.id, start_command.instance_start_ns), setup.scenario.duration_ns
+        )
         self.over = asyncio.Event()
         self.late_ns = 0
         self._key, self._foreign_datagrams = setup.key, 0
-        self._endpoint: Endpoint
+        self._socket: UdpSocket
         self._loop: asyncio.AbstractEventLoop
 
-    async def play(self, bound: Any) -> None:
+    async def run(self, bound: Any) -> None:
         """Take part in the run until its end. A process that will be killed waits for the signal."""
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(self._on_exception)
-        self._endpoint = await Endpoint.open(bound, self._on_datagram)
+        self._socket = await UdpSocket.open(bound, self._on_datagram)
         self._start()
         self.at(self._end_ns, self._finish)
         await self.over.wait()
-        self._endpoint.close()
+        self._socket.close()
 
     # --- what the two kinds of process do ----------------------------------------------------------------------------
 
@@ -63,31 +119,31 @@ class Vertex(ABC):
         """Set the first timers."""
 
     @abstractmethod
-    def _arrived(self, envelope: Envelope, frame: bytes) -> None:
+    def _on_message(self, envelope: Envelope, frame: bytes) -> None:
         """Handle a message that has arrived. A message that a relay refused arrives at its source."""
 
     @abstractmethod
-    def _applied(self, mutation: Mutation) -> None:
+    def _on_mutation(self, mutation: Mutation) -> None:
         """React to a mutation. The links have applied it already."""
 
     @abstractmethod
-    def _conclude(self) -> None:
+    def _send_last_reports(self) -> None:
         """Send the last reports of the run."""
 
     # --- time ------------------------------------------------------------------------------------------------------
 
     def now(self) -> int:
         """Return the time since the common start. It never decreases."""
-        return self.moment(0)
+        return self.time_at_least(0)
 
-    def moment(self, due_ns: int) -> int:
+    def time_at_least(self, due_ns: int) -> int:
         """Return the current time, but at least `due_ns`, because a timer can fire slightly early."""
-        self._now_ns = max(self._now_ns, due_ns, time.monotonic_ns() - self._go.start_ns)
+        self._now_ns = max(self._now_ns, due_ns, time.monotonic_ns() - self._start_command.start_ns)
         return self._now_ns
 
     def at(self, at_ns: int, call: Callable[..., object], *operands: Any) -> None:
         """Call a function at a time since the start, or soon if that time has passed."""
-        self._loop.call_at((self._go.start_ns + at_ns) / NS_PER_S, call, *operands)
+        self._loop.call_at((self._start_command.start_ns + at_ns) / NS_PER_S, call, *operands)
 
     def ended(self, now_ns: int) -> bool:
         """Return whether this instance has ended by `now_ns`, by the end of the run or by a kill."""
@@ -96,9 +152,9 @@ class Vertex(ABC):
     def advance(self, now_ns: int) -> None:
         """Apply every mutation that is due."""
         timeline = self._timeline
-        while self._reached < len(timeline) and timeline[self._reached].at_ns <= now_ns:
-            mutation = timeline[self._reached]
-            self._reached += 1
+        while self._next_mutation < len(timeline) and timeline[self._next_mutation].at_ns <= now_ns:
+            mutation = timeline[self._next_mutation]
+            self._next_mutation += 1
             if isinstance(mutation, PeerKill):
                 if mutation.peer in self._dead:
                     continue
@@ -110,18 +166,18 @@ class Vertex(ABC):
                 if lost.reason == "host_killed":  # all other losses are recorded by the process that drops the message
                     self.lost(mutation.at_ns, lost.source, lost.target, lost.reason, lost.sent_at_ns)
             self.notices(effect.notices)
-            self._applied(mutation)
+            self._on_mutation(mutation)
 
     # --- records ---------------------------------------------------------------------------------------------------
 
-    def tell(self, value: msgspec.Struct) -> None:
+    def report(self, value: msgspec.Struct) -> None:
         """Send a report to the coordinator."""
-        write(self._out_fd, packed(value))
+        write_all(self._out_fd, encode_message(value))
 
     def record(self, at_ns: int, host_id: str | None, kind_tag: str, event: dict[str, Any]) -> None:
         """Record an event, unless it happens after the end of the run."""
         if not self.ended(at_ns):
-            self.tell(Event(at_ns, host_id, kind_tag, event))
+            self.report(EventReport(at_ns, host_id, kind_tag, event))
 
     def notices(self, notices: Iterable[Notice]) -> None:
         """Record events of the links. Events in the future are recorded at their time."""
@@ -147,31 +203,34 @@ class Vertex(ABC):
         Raises:
             EngineAbort: If the frame is too large for a datagram.
         """
-        datagram = sealed(envelope.before(frame), self._key)
+        datagram = sign(envelope.pack(frame), self._key)
         if len(datagram) > MAX_DATAGRAM:
             raise EngineAbort(rule="live-message-too-large", detail=f"{len(frame)} bytes", host_id=self.id)
-        self._endpoint.send(datagram, self._addresses[hop])
+        self._socket.send(datagram, self._addresses[hop])
         if hop in self._dead:
-            self.at(envelope.due_ns, self._unheard, envelope, hop)
+            self.at(envelope.due_ns, self._lose_at_dead_peer, envelope, hop)
 
-    def _unheard(self, envelope: Envelope, target: str) -> None:
+    def _lose_at_dead_peer(self, envelope: Envelope, target: str) -> None:
         """Record a message that arrives at a dead peer."""
-        self.advance(self.moment(envelope.due_ns))
+        self.advance(self.time_at_least(envelope.due_ns))
         if target in self._dead:
             self.lost(envelope.due_ns, self._peer_ids[envelope.source], target, "host_killed", envelope.sent_ns)
 
     def _on_datagram(self, datagram: bytes) -> None:
         """Hold a message until it is due. Drop datagrams that do not belong to this run, and messages for an earlier instance."""
-        message = unsealed(datagram, self._key)
+        message = verify(datagram, self._key)
         if message is None:
             self._foreign_datagrams += 1
             return
-        envelope, frame = opened(message)
-        if envelope.sent_ns >= self._go.deaf_until_ns and envelope.due_ns >= self._go.born_ns:
+        envelope, frame = unpack_envelope(message)
+        if (
+            envelope.sent_ns >= self._start_command.drop_sent_before_ns
+            and envelope.due_ns >= self._start_command.instance_start_ns
+        ):
             if envelope.due_ns <= self.now():
-                self._arrived(envelope, frame)
+                self._on_message(envelope, frame)
             else:
-                self.at(envelope.due_ns, self._arrived, envelope, frame)
+                self.at(envelope.due_ns, self._on_message, envelope, frame)
 
     # --- the end ---------------------------------------------------------------------------------------------------
 
@@ -179,36 +238,42 @@ class Vertex(ABC):
         if self._end_ns == self._scenario.duration_ns:
             self.advance(self._end_ns)
         if not self._is_killed_at_end():
-            self._conclude()
-            self.tell(Done(self.late_ns, self._foreign_datagrams))
+            self._send_last_reports()
+            self.report(FinalReport(self.late_ns, self._foreign_datagrams))
             self.over.set()
 
     def _is_killed_at_end(self) -> bool:
-        return _killed_ns(self._timeline, self.id, self._go.born_ns) <= self._end_ns
+        return _killed_ns(self._timeline, self.id, self._start_command.instance_start_ns) <= self._end_ns
 
     def _on_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Report an unexpected error in the event loop, and end the process."""
-        self.tell(failure(context.get("exception"), context["message"], self._now_ns))
+        self.report(failure_report(context.get("exception"), context["message"], self._now_ns))
         self.over.set()
 
 
-def failure(error: BaseException | None, message: str, at_ns: int) -> Failed:
+def failure_report(error: BaseException | None, message: str, at_ns: int) -> FailureReport:
     """Return the report of an error. For an abort, it contains the rule; for others, the name and the line that raised it."""
     if isinstance(error, EngineAbort):
-        return Failed(error.rule, error.detail, at_ns)
+        return FailureReport(error.rule, error.detail, at_ns)
     if error is None:
-        return Failed("host-raised", message[:_LONGEST_DETAIL], at_ns)
-    trace = error.__traceback__
-    while trace is not None and trace.tb_next is not None:
-        trace = trace.tb_next
-    where = "" if trace is None else f" ({trace.tb_frame.f_code.co_name}, line {trace.tb_lineno})"
-    return Failed("host-raised", f"{type(error).__name__}: {error}{where}"[:_LONGEST_DETAIL], at_ns)
+        return FailureReport("host-raised", message[:_MAX_DETAIL_CHARS], at_ns)
+    traceback = error.__traceback__
+    while traceback is not None and traceback.tb_next is not None:
+        traceback = traceback.tb_next
+    location = "" if traceback is None else f" ({traceback.tb_frame.f_code.co_name}, line {traceback.tb_lineno})"
+    return FailureReport("host-raised", f"{type(error).__name__}: {error}{location}"[:_MAX_DETAIL_CHARS], at_ns)
 
 
-def _killed_ns(timeline: Iterable[Mutation], subject: str, born_ns: int) -> int:
-    """Return when the timeline kills the instance that started at `born_ns`. An instance that starts at 0 may be killed at 0."""
-    for item in timeline:
-        aimed = item.peer if isinstance(item, PeerKill) else item.relay if isinstance(item, RelayKill) else None
-        if aimed == subject and (item.at_ns > born_ns or not born_ns):
-            return item.at_ns
+def _killed_ns(timeline: Iterable[Mutation], subject: str, instance_start_ns: int) -> int:
+    """Return when the timeline kills the instance that started at `instance_start_ns`. The first one may be killed at 0."""
+    for mutation in timeline:
+        victim = (
+            mutation.peer
+            if isinstance(mutation, PeerKill)
+            else mutation.relay
+            if isinstance(mutation, RelayKill)
+            else None
+        )
+        if victim == subject and (mutation.at_ns > instance_start_ns or not instance_start_ns):
+            return mutation.at_ns
     return 1 << 64

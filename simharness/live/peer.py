@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from simharness.disk.real import RealDisk
-from simharness.live.channel import Go, Halted, Seen, Setup, Snapshot
+from simharness.live.channel import ActivityReport, HaltReport, SetupCommand, SnapshotReport, StartCommand
 from simharness.live.datagrams import Envelope, frame, unframe
-from simharness.live.node_process import Vertex
+from simharness.live.node_process import NodeProcess
 from simharness.model.errors import EngineAbort
 from simharness.model.host import (
     Action,
@@ -32,10 +32,10 @@ from simharness.model.records import delivered_event, records_sizes, sent_event
 from simharness.model.rng import Root
 from simharness.model.scenario import PeerDecl
 
-_FULL_PACE: Final = 100
+_NORMAL_SPEED_X100: Final = 100
 
 
-def declared(setup: Setup) -> PeerDecl:
+def peer_declaration(setup: SetupCommand) -> PeerDecl:
     """Return the declaration of the peer that this process runs."""
     (decl,) = [peer for peer in setup.scenario.peers if peer.id == setup.subject]
     return decl
@@ -47,12 +47,12 @@ def lateness_ns(due_ns: int, now_ns: int, pauses: Sequence[tuple[int, int]]) -> 
     return max(0, now_ns - max([due_ns, *ends]))
 
 
-class PeerProcess(Vertex):
+class PeerProcess(NodeProcess):
     """Ticks its host in real time, passes it received messages, and executes its actions in the returned order (§4.6)."""
 
-    def __init__(self, setup: Setup, go: Go, out_fd: int, kind: Kind) -> None:
-        super().__init__(setup, go, out_fd)
-        decl = declared(setup)
+    def __init__(self, setup: SetupCommand, start_command: StartCommand, out_fd: int, kind: Kind) -> None:
+        super().__init__(setup, start_command, out_fd)
+        decl = peer_declaration(setup)
         root = Root(setup.scenario.seed)
         ticked = kind.ticks
         self._period_ns = setup.scenario.tick_period_ns(decl) if ticked else 0
@@ -67,32 +67,34 @@ class PeerProcess(Vertex):
                 tick_period_ns=self._period_ns,
                 rng=root.host_rng(self.id),
                 peers=setup.scenario.peers,
-                disk=RealDisk(Path(setup.disks, str(self._place[self.id]))),
+                disk=RealDisk(Path(setup.disks, str(self._peer_index[self.id]))),
                 instance=setup.instance,
-                clock=Clock(lambda: self.moment(0)),
+                clock=Clock(lambda: self.time_at_least(0)),
             )
         )
-        wrong = why_no_host(self._host, ticked=ticked)
-        if wrong is not None:
-            raise EngineAbort(rule="kind-contract", detail=f"kind {self._tag}: {wrong}", host_id=self.id)
-        self._halted = self._deaf = False
+        mistake = why_no_host(self._host, ticked=ticked)
+        if mistake is not None:
+            raise EngineAbort(rule="kind-contract", detail=f"kind {self._tag}: {mistake}", host_id=self.id)
+        self._halted = self._recv_halted = False
         pauses = [item for item in self._timeline if isinstance(item, PeerPause) and item.peer == self.id]
         self._pauses = [(item.at_ns, item.at_ns + item.duration_ns) for item in pauses]
-        self._slowings = [item for item in self._timeline if isinstance(item, PeerSlow) and item.peer == self.id]
-        self._told_x100 = _FULL_PACE
+        self._slowdowns = [item for item in self._timeline if isinstance(item, PeerSlow) and item.peer == self.id]
+        self._notified_x100 = _NORMAL_SPEED_X100
         self._tap = setup.tap
-        self._snapshots = sorted(item.at_ns for item in setup.scenario.snapshots if item.at_ns >= go.born_ns)
+        self._snapshots = sorted(
+            item.at_ns for item in setup.scenario.snapshots if item.at_ns >= start_command.instance_start_ns
+        )
 
     def _start(self) -> None:
-        born_ns = self._go.born_ns
+        instance_start_ns = self._start_command.instance_start_ns
         if hasattr(self._host, "start"):
-            self.at(born_ns, self._start_host, born_ns)
+            self.at(instance_start_ns, self._start_host, instance_start_ns)
         if self._period_ns:
-            first_ns = born_ns + self._period_ns if born_ns else self._first_tick_ns
+            first_ns = instance_start_ns + self._period_ns if instance_start_ns else self._first_tick_ns
             self.at(first_ns, self._tick, first_ns)
-        for slowing in self._slowings:
-            for at_ns in (slowing.at_ns, slowing.at_ns + slowing.duration_ns):
-                self.at(at_ns, self._notify_slowdown, max(at_ns, born_ns))
+        for slowdown in self._slowdowns:
+            for at_ns in (slowdown.at_ns, slowdown.at_ns + slowdown.duration_ns):
+                self.at(at_ns, self._notify_slowdown, max(at_ns, instance_start_ns))
         for at_ns in self._snapshots:
             self.at(at_ns, self._take_snapshots, at_ns)
 
@@ -100,37 +102,37 @@ class PeerProcess(Vertex):
 
     def _start_host(self, due_ns: int) -> None:
         """Make the first call of the host."""
-        now_ns = self.moment(due_ns)
+        now_ns = self.time_at_least(due_ns)
         self.perform(self._host.start(now_ns), now_ns, in_recv=False)  # type: ignore[attr-defined]  # it is there
 
     def _tick(self, due_ns: int) -> None:
         """Tick the host, then wait for the next tick time. Missed ticks are skipped."""
-        now_ns = self.moment(due_ns)
+        now_ns = self.time_at_least(due_ns)
         if self.ended(now_ns) or self._halted:
             return
         self.late_ns = max(self.late_ns, lateness_ns(due_ns, now_ns, self._pauses))
-        self._see(now_ns, "tick")
+        self._report_activity(now_ns, "tick")
         self.perform(self._host.tick(now_ns), now_ns, in_recv=False)
         next_ns = due_ns + ((now_ns - due_ns) // self._period_ns + 1) * self._period_ns
         self.at(next_ns, self._tick, next_ns)
 
-    def hear(self, message: HostMessage, now_ns: int) -> None:
+    def deliver(self, message: HostMessage, now_ns: int) -> None:
         """Pass a message or an envelope to the host, unless the host does not receive at this time."""
-        if not (self.ended(now_ns) or self._deaf):
+        if not (self.ended(now_ns) or self._recv_halted):
             self.perform(self._host.recv(message, now_ns), now_ns, in_recv=True)
 
     def _notify_slowdown(self, due_ns: int) -> None:
-        """Notify the host when its slowdown factor changes. If several factors apply, the last one counts (K2, M4)."""
-        now_ns = self.moment(due_ns)
-        factors = [item.factor_x100 for item in self._slowings if item.at_ns <= now_ns < item.at_ns + item.duration_ns]
-        factor_x100 = factors[-1] if factors else _FULL_PACE
-        if factor_x100 != self._told_x100:
-            self._told_x100 = factor_x100
-            self._see(now_ns, "slow", data=b"%d" % factor_x100)
-            self.hear(SlowedDown(factor_x100), now_ns)
+        """Notify the host when its slowdown factor changes. If several factors apply, the last one counts."""
+        now_ns = self.time_at_least(due_ns)
+        factors = [item.factor_x100 for item in self._slowdowns if item.at_ns <= now_ns < item.at_ns + item.duration_ns]
+        factor_x100 = factors[-1] if factors else _NORMAL_SPEED_X100
+        if factor_x100 != self._notified_x100:
+            self._notified_x100 = factor_x100
+            self._report_activity(now_ns, "slow", data=b"%d" % factor_x100)
+            self.deliver(SlowedDown(factor_x100), now_ns)
 
-    def _arrived(self, envelope: Envelope, data: bytes) -> None:
-        now_ns = self.moment(envelope.due_ns if envelope.refusal is None else 0)
+    def _on_message(self, envelope: Envelope, data: bytes) -> None:
+        now_ns = self.time_at_least(envelope.due_ns if envelope.refusal is None else 0)
         self.advance(now_ns)
         if envelope.refusal is not None:
             self._drop(self._peer_ids[envelope.target], envelope.refusal, now_ns)
@@ -139,10 +141,10 @@ class PeerProcess(Vertex):
         cut_ns = self._cut_ns(source, sent_ns, envelope.due_ns)
         if cut_ns is not None:
             self.lost(cut_ns, source, self.id, "partition", sent_ns)
-        elif self._deaf:
+        elif self._recv_halted:
             self.lost(now_ns, source, self.id, "host_halted", sent_ns)
         elif not self.ended(now_ns):
-            self._see(now_ns, "received", source, data, sent_ns)
+            self._report_activity(now_ns, "received", source, data, sent_ns)
             try:
                 wire = Wire(*unframe(data))
                 message = self._codec.decode(wire)
@@ -152,7 +154,7 @@ class PeerProcess(Vertex):
             if wire.tag in self._evidence:
                 byte_len = len(wire.payload) + self._codec.frame_overhead(wire.tag)
                 self.record(now_ns, self.id, "engine", delivered_event(source, self.id, wire, byte_len, sent_ns))
-            self.hear(Received(message, source), now_ns)
+            self.deliver(Received(message, source), now_ns)
 
     def _cut_ns(self, source: str, sent_ns: int, due_ns: int) -> int | None:
         """Return when a partition cut off a message on its way (§5.5), or None."""
@@ -173,15 +175,15 @@ class PeerProcess(Vertex):
                 case Send():
                     self._send(action, now_ns)
                 case RecordEvent(event):
-                    self.own_event(event, now_ns)
+                    self.record_host_event(event, now_ns)
                 case ScheduleTimer():
                     self.schedule(action)
                 case Halt():
                     self._halted = True
-                    self._deaf = self._deaf or in_recv
-                    self.tell(Halted())
+                    self._recv_halted = self._recv_halted or in_recv
+                    self.report(HaltReport())
 
-    def own_event(self, event: dict[str, Any], now_ns: int) -> None:
+    def record_host_event(self, event: dict[str, Any], now_ns: int) -> None:
         """Record an event of the host."""
         self.record(now_ns, self.id, self._tag, event)
 
@@ -190,21 +192,21 @@ class PeerProcess(Vertex):
         self.at(timer.at_ns, self._fire, timer)
 
     def _fire(self, timer: ScheduleTimer) -> None:
-        now_ns = self.moment(timer.at_ns)
-        self._see(now_ns, "timer", data=b"%d" % timer.token)
-        self.hear(TimerFired(timer.token), now_ns)
+        now_ns = self.time_at_least(timer.at_ns)
+        self._report_activity(now_ns, "timer", data=b"%d" % timer.token)
+        self.deliver(TimerFired(timer.token), now_ns)
 
     def _send(self, send: Send, now_ns: int) -> None:
         wire = send.wire or self._codec.encode(send.message)
         if self._records_sizes:
             self.record(now_ns, self.id, "engine", sent_event(send.to, wire))
         data = frame(*wire)
-        self._see(now_ns, "sent", send.to, data)
+        self._report_activity(now_ns, "sent", send.to, data)
         self.advance(now_ns)
         outcome = self._links.send(self.id, send.to, len(data), now_ns)
         self.notices(outcome.notices)
         if isinstance(outcome, Arrive):
-            envelope = Envelope(self._place[self.id], self._place[send.to], now_ns, outcome.at_ns)
+            envelope = Envelope(self._peer_index[self.id], self._peer_index[send.to], now_ns, outcome.at_ns)
             self.transmit(envelope, data, self._links.next_hop(self.id, send.to))
         else:
             self._drop(send.to, outcome.reason, now_ns)
@@ -216,32 +218,32 @@ class PeerProcess(Vertex):
 
     def _report_failure(self, to: str, reason: str) -> None:
         now_ns = self.now()
-        if self._deaf:
+        if self._recv_halted:
             return
         self.record(now_ns, self.id, "engine", {"kind": "SendFailed", "from": self.id, "to": to, "reason": reason})
         if not self.ended(now_ns):
-            self._see(now_ns, "failed", to, reason.encode())
-        self.hear(SendFailed(to, reason), now_ns)
+            self._report_activity(now_ns, "failed", to, reason.encode())
+        self.deliver(SendFailed(to, reason), now_ns)
 
-    def _see(self, now_ns: int, what: str, other: str = "", data: bytes = b"", sent_at_ns: int = 0) -> None:
+    def _report_activity(self, now_ns: int, what: str, other: str = "", data: bytes = b"", sent_at_ns: int = 0) -> None:
         if self._tap or what in ("sent", "received"):
-            self.tell(Seen(now_ns, self.id, what, other, data, sent_at_ns))
+            self.report(ActivityReport(now_ns, self.id, what, other, data, sent_at_ns))
 
     # --- snapshots -------------------------------------------------------------------------------------------------
 
     def _take_snapshots(self, due_ns: int) -> None:
         """Take every snapshot that is due. One that is due at the end of the run is included (ruling E12)."""
-        now_ns = self.moment(due_ns)
+        now_ns = self.time_at_least(due_ns)
         while self._snapshots and self._snapshots[0] <= min(now_ns, self._scenario.duration_ns):
             self._snapshots.pop(0)
             if now_ns < self._end_ns or not self._is_killed_at_end():
                 at_ns = min(now_ns, self._scenario.duration_ns)
-                self.tell(Snapshot(at_ns, self._tag, self._host.snapshot()))
+                self.report(SnapshotReport(at_ns, self._tag, self._host.snapshot()))
 
-    def _applied(self, mutation: Mutation) -> None:
+    def _on_mutation(self, mutation: Mutation) -> None:
         """Do nothing: a host notices mutations only through their effect on its links."""
 
-    def _conclude(self) -> None:
+    def _send_last_reports(self) -> None:
         self._take_snapshots(self._end_ns)
         if hasattr(self._host, "close"):
             self._host.close()

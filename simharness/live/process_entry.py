@@ -9,9 +9,9 @@ import socket
 import sys
 from ipaddress import ip_address
 
-from simharness.live.channel import Go, Ready, Setup, packed, read, write
-from simharness.live.node_process import Vertex, failure
-from simharness.live.peer import PeerProcess, declared
+from simharness.live.channel import ReadyReport, SetupCommand, StartCommand, encode_message, read_command, write_all
+from simharness.live.node_process import NodeProcess, failure_report
+from simharness.live.peer import PeerProcess, peer_declaration
 from simharness.live.relay import RelayProcess
 from simharness.model.code_reference import load_reference
 from simharness.registry import Kinds
@@ -26,17 +26,17 @@ def main() -> None:
     os.dup2(2, 1)  # printed text must not mix with the reports
     disks = None
     try:
-        setup = read(sys.stdin.buffer, Setup)
+        setup = read_command(sys.stdin.buffer, SetupCommand)
         disks = setup.disks
         assert ip_address(setup.address).is_loopback, setup.address
-        write(out_fd, packed(Ready()))
-        go = read(sys.stdin.buffer, Go)
+        write_all(out_fd, encode_message(ReadyReport()))
+        start_command = read_command(sys.stdin.buffer, StartCommand)
         try:
-            _play(setup, go, out_fd)
+            _run_node(setup, start_command, out_fd)
         except BrokenPipeError:
             raise
-        except Exception as error:  # noqa: BLE001  # whatever it is, the coordinator has to know
-            write(out_fd, packed(failure(error, "", 0)))
+        except Exception as error:  # noqa: BLE001  # the coordinator reports every error
+            write_all(out_fd, encode_message(failure_report(error, "", 0)))
     except (EOFError, BrokenPipeError):  # the coordinator has ended, maybe by SIGKILL
         if disks is not None:
             shutil.rmtree(disks, ignore_errors=True)
@@ -44,30 +44,26 @@ def main() -> None:
     os._exit(0)  # exit now, even if workers, timers or sockets are still open
 
 
-def _play(setup: Setup, go: Go, out_fd: int) -> None:
+def _run_node(setup: SetupCommand, start_command: StartCommand, out_fd: int) -> None:
     # The default selector waits in whole milliseconds. This one waits in microseconds, and it is fast enough for a few open files.
     loop = asyncio.SelectorEventLoop(selectors.SelectSelector())
     bound = socket.socket(fileno=setup.socket_fd)
     bound.settimeout(0)
-    loop.add_reader(_IN_FD, _on_order, setup.disks)
-    loop.run_until_complete(_build(setup, go, out_fd).play(bound))
+    loop.add_reader(_IN_FD, _on_end_of_input, setup.disks)
+    loop.run_until_complete(_build(setup, start_command, out_fd).run(bound))
 
 
-def _build(setup: Setup, go: Go, out_fd: int) -> Vertex:
+def _build(setup: SetupCommand, start_command: StartCommand, out_fd: int) -> NodeProcess:
     if any(relay.id == setup.subject for relay in setup.scenario.relays):
-        return RelayProcess(setup, go, out_fd)
-    kind = Kinds().get(declared(setup).kind)
+        return RelayProcess(setup, start_command, out_fd)
+    kind = Kinds().get(peer_declaration(setup).kind)
     assert kind is not None, "the coordinator has checked the kinds"
     assert kind.live_process is not None, "the coordinator has checked that it runs live"
     peer: type[PeerProcess] = load_reference(kind.live_process)
-    return peer(setup, go, out_fd, kind)
+    return peer(setup, start_command, out_fd, kind)
 
 
-def _on_order(disks: str) -> None:
-    """End immediately. The coordinator sends nothing after `Go`, so a readable pipe means that it has ended, maybe by SIGKILL."""
+def _on_end_of_input(disks: str) -> None:
+    """End immediately. The coordinator sends nothing after `StartCommand`, so a readable pipe means that it has ended."""
     shutil.rmtree(disks, ignore_errors=True)
     os._exit(0)
-
-
-if __name__ == "__main__":
-    main()

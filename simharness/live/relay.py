@@ -1,36 +1,36 @@
 """The process of one relay. It receives messages, queues them within its limits, and forwards them (§5A)."""
 
-from simharness.live.channel import Go, Setup
+from simharness.live.channel import SetupCommand, StartCommand
 from simharness.live.datagrams import Envelope
-from simharness.live.node_process import Vertex
+from simharness.live.node_process import NodeProcess
 from simharness.model.mutations import Mutation, RelayBoot, RelayCapacityChange
 from simharness.model.network import DropReason
 from simharness.model.units import transmission_ns
 from simharness.network.network_events import relay_dequeue, relay_drop, relay_enqueue
 
 
-class RelayProcess(Vertex):
+class RelayProcess(NodeProcess):
     """One shared input link, one output link per destination, and one bounded queue. All messages keep the order of arrival.
 
     A message occupies the queue from its arrival until its last byte was sent. If a message is refused, its sender gets a report.
     """
 
-    def __init__(self, setup: Setup, go: Go, out_fd: int) -> None:
-        super().__init__(setup, go, out_fd)
+    def __init__(self, setup: SetupCommand, start_command: StartCommand, out_fd: int) -> None:
+        super().__init__(setup, start_command, out_fd)
         (decl,) = [relay for relay in setup.scenario.relays if relay.id == setup.subject]
         self._ingress_bps = decl.ingress_capacity_bps
         self._egress_bps = decl.egress_capacity_bps_per_link
         self._depth_bytes = decl.queue_depth_bytes
         self._cold_start_ns = decl.cold_start_penalty_ns
-        self._cold = False  # relays are already warm when a run starts (ruling R3)
+        self._cold = False  # a run starts with relays that have been up for long; only a boot makes one cold
         self._held_bytes = 0
         self._ingress_free_ns = 0
         self._egress_free_ns: dict[str, int] = {}
 
     def _start(self) -> None:
-        self.advance(self._go.born_ns)
+        self.advance(self._start_command.instance_start_ns)
 
-    def _applied(self, mutation: Mutation) -> None:
+    def _on_mutation(self, mutation: Mutation) -> None:
         match mutation:
             case RelayBoot(relay=relay) if relay == self.id:
                 self._cold = True
@@ -42,12 +42,12 @@ class RelayProcess(Vertex):
                 if mutation.queue_depth_bytes is not None:
                     self._depth_bytes = mutation.queue_depth_bytes
 
-    def _conclude(self) -> None:
+    def _send_last_reports(self) -> None:
         """Do nothing: a relay has no last report."""
 
-    def _arrived(self, envelope: Envelope, frame: bytes) -> None:
+    def _on_message(self, envelope: Envelope, frame: bytes) -> None:
         """Accept or refuse a message, and compute when it is forwarded."""
-        now_ns = self.moment(envelope.due_ns)
+        now_ns = self.time_at_least(envelope.due_ns)
         if self.ended(now_ns):
             return
         self.advance(now_ns)
@@ -69,7 +69,7 @@ class RelayProcess(Vertex):
 
     def _forward(self, envelope: Envelope, frame: bytes, due_ns: int) -> None:
         """Forward a message whose last byte was sent."""
-        now_ns = self.moment(due_ns)
+        now_ns = self.time_at_least(due_ns)
         if self.ended(now_ns):
             return
         self.advance(now_ns)

@@ -1,7 +1,8 @@
-"""The entry point of live runs. It runs a loaded scenario and writes a bundle with verdicts."""
+"""The entry point of live runs. It checks and runs a loaded scenario, and writes a bundle with verdicts."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Container, Iterator
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
@@ -11,18 +12,26 @@ from simharness.bundle.digest import bundle_digest
 from simharness.bundle.manifest import RunFacts, check_bundle_output
 from simharness.bundle.writer import BundleWriter, message_lines
 from simharness.checks.post_run import write_verdicts
-from simharness.live.channel import Seen
-from simharness.live.check import check, check_address
+from simharness.live.channel import ActivityReport
 from simharness.live.coordinator import Coordinator
 from simharness.model.assertions import Verdict
-from simharness.model.errors import EngineAbort, InputError
+from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError, UsageError
 from simharness.model.execution import Termination
+from simharness.model.host import KindRegistry
+from simharness.model.mutations import Mutation, PeerResurrect, kind_of
+from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.run import facts_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import Loaded
 
 LOOPBACK: Final = "127.0.0.1"
+_LIVE_MUTATIONS: Final = (
+    *("partition", "heal", "latency_spike", "loss_burst", "relay_buffer"),
+    *("peer_kill", "peer_resurrect", "worker_exit", "peer_pause", "peer_slow"),
+    *("relay_kill", "relay_boot", "relay_capacity_change", "relay_peer_conn_down"),
+)
+"""The mutations that work with real processes on one machine."""
 
 
 class LiveResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,7 +64,7 @@ def run_live(
     *,
     address: str = LOOPBACK,
     keep_partial: bool = False,
-    tap: Callable[[Seen], object] | None = None,
+    tap: Callable[[ActivityReport], object] | None = None,
     watch: Callable[[int], object] = lambda _: None,
 ) -> LiveResult:
     """Run a loaded scenario in real time, with one process per peer and relay. Write its bundle to `out`, and judge it.
@@ -76,20 +85,20 @@ def run_live(
         EngineAbort: If a process fails.
         KeyboardInterrupt: If the run is interrupted.
     """
-    refuse(loaded, out, address)
+    check_run(loaded, out, address)
     scenario = loaded.scenario
     coordinator = Coordinator(scenario, address, tap, watch)
     try:
-        termination = asyncio.run(coordinator.play())
+        termination = asyncio.run(coordinator.run())
     except (EngineAbort, KeyboardInterrupt) as error:
         if keep_partial:
             detail = f"{type(error).__name__}: {error}".removesuffix(": ")
             end = Termination(reason="aborted", at_ns=coordinator.reached_ns, detail=detail)
-            _write(loaded, coordinator, out, end)
+            _write_bundle(loaded, coordinator, out, end)
         raise
     except OSError as error:
         raise InputError(file="(system)", field="(io)", rule=error.strerror or str(error)) from None
-    verdicts = _write(loaded, coordinator, out, termination)
+    verdicts = _write_bundle(loaded, coordinator, out, termination)
     return LiveResult(
         bundle=out,
         verdicts=verdicts,
@@ -101,20 +110,20 @@ def run_live(
     )
 
 
-def refuse(loaded: Loaded, out: Path, address: str = LOOPBACK, *, file: str | None = None) -> None:
+def check_run(loaded: Loaded, out: Path, address: str = LOOPBACK, *, file: str | None = None) -> None:
     """Check everything that can be checked before a process starts. `file` is the scenario's name for error messages.
 
     Raises:
         ScenarioError: If the scenario uses a feature that a live run does not support.
         InputError: If `address` is not loopback, or `out` exists and is not a bundle.
     """
-    check(loaded.scenario, Kinds(), loaded.scenario_path if file is None else file)
-    check_address(address)
+    check_scenario(loaded.scenario, Kinds(), loaded.scenario_path if file is None else file)
+    _check_address(address)
     check_bundle_output(out)
 
 
-def _write(loaded: Loaded, coordinator: Coordinator, out: Path, termination: Termination) -> tuple[Verdict, ...]:
-    """Write the bundle of a run, and judge it. A partial bundle has no verdicts (ruling B9)."""
+def _write_bundle(loaded: Loaded, coordinator: Coordinator, out: Path, termination: Termination) -> tuple[Verdict, ...]:
+    """Write the bundle of a run, and judge it. A partial bundle has no verdicts, because its run has not ended."""
     verdicts: list[Verdict] = []
     with BundleWriter(out, scenario_toml=emit(loaded.scenario), facts=_facts(loaded)) as writer:
         for record in coordinator.records(termination.at_ns):
@@ -124,7 +133,7 @@ def _write(loaded: Loaded, coordinator: Coordinator, out: Path, termination: Ter
         writer.messages = lambda: None if messages is None else message_lines(messages, ids)
         writer.finish(
             termination,
-            finalize_received=termination.reason == "duration" and coordinator.everybody_lives,
+            finalize_received=termination.reason == "duration" and coordinator.all_peers_alive,
             judge=None if termination.reason == "aborted" else lambda bundle: verdicts.extend(write_verdicts(bundle)),
         )
     return tuple(verdicts)
@@ -133,3 +142,58 @@ def _write(loaded: Loaded, coordinator: Coordinator, out: Path, termination: Ter
 def _facts(loaded: Loaded) -> RunFacts:
     substitutions = ("wall_ms is the time since the common start divided by 10**6",)
     return msgspec.structs.replace(facts_of(loaded), substitutions=substitutions, termination_source="live")
+
+
+def check_scenario(scenario: Scenario, kinds: KindRegistry, file: str) -> None:
+    """Refuse a scenario that cannot be run live.
+
+    Raises:
+        ScenarioError: With all reasons.
+    """
+    problems = [Problem(file, field, rule) for field, rule in _unsupported_features(scenario, kinds)]
+    if problems:
+        raise ScenarioError(problems)
+
+
+def _check_address(address: str) -> None:
+    """Refuse an address that other machines could reach.
+
+    Raises:
+        UsageError: If it is not the numeric address of a loopback interface.
+    """
+    try:
+        loopback = ip_address(address).is_loopback
+    except ValueError:
+        loopback = False
+    if not loopback:
+        rule = f"{address!r} is no address of the loopback range (127.0.0.0/8 or ::1)"
+        raise UsageError("--address", rule)
+
+
+def _unsupported_features(scenario: Scenario, kinds: KindRegistry) -> Iterator[tuple[str, str]]:
+    rebuilt = set()
+    for index, peer in enumerate(scenario.peers):
+        kind = kinds.get(peer.kind)
+        assert kind is not None, "the scenario was loaded with these kinds"
+        if kind.live_process is None:
+            yield f"peers[{index}].kind", f"{peer.kind!r} runs in the simulator only"
+        if kind.always_rebuilt:
+            rebuilt.add(peer.id)
+    if scenario.triggered:
+        yield "mutations", "a live run has no faults `after` an event"
+    if scenario.dials_can_fail:
+        rule = "dials that fail exist in the simulator only; remove the fields `dial_*` of every link"
+        yield "default_link.dial_timeout_ns", rule
+    for index, mutation in enumerate(scenario.mutations):
+        yield from ((f"mutations[{index}].{field}", rule) for field, rule in _unsupported_fields(mutation, rebuilt))
+
+
+def _unsupported_fields(mutation: Mutation, rebuilt: Container[str]) -> Iterator[tuple[str, str]]:
+    kind = kind_of(mutation)
+    if kind not in _LIVE_MUTATIONS:
+        yield "kind", f"{kind} exists in the simulator only; a live run knows {', '.join(_LIVE_MUTATIONS)}"
+    elif isinstance(mutation, PeerResurrect) and mutation.preserve_state and mutation.peer not in rebuilt:
+        yield (
+            "preserve_state",
+            "a live kill is SIGKILL, which leaves no state to preserve; peer_pause freezes a process",
+        )

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Any
 
 from simharness.bundle.reader import Bundle
-from simharness.live.channel import Seen
+from simharness.live.channel import ActivityReport
 from simharness.live.run import LiveResult, run_live
 from simharness.model.execution import MAX_MESSAGES
 from simharness.model.scenario import Scenario
@@ -97,10 +97,10 @@ class Run:
         simulated = run_to_bundle(self.loaded, directory.joinpath("simulated"), Kinds(), max_messages=MAX_MESSAGES)
         self.simulated = Bundle(simulated.bundle)
 
-    def _believable(self, directory: Path) -> tuple[list[Seen], LiveResult]:
+    def _believable(self, directory: Path) -> tuple[list[ActivityReport], LiveResult]:
         """Run until this machine kept time, so often and no oftener: what others do on it is not what is tested."""
         for attempt in range(_ATTEMPTS):
-            seen = list[Seen]()
+            seen = list[ActivityReport]()
             result = run_live(self.loaded, directory.joinpath(f"live-{attempt}"), tap=seen.append)
             if result.believable:
                 break

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from simharness.live import coordinator
-from simharness.live.datagrams import Envelope, sealed, unsealed
+from simharness.live.datagrams import Envelope, sign, verify
 from simharness.live.run import run_live
 from tests.live.support import MESH, head, loaded, swim
 
-OTHER_RUN = sealed(Envelope(0, 1, 0, 0).before(b"\x00\x00\x00\x04ping{}"), b"other")
+OTHER_RUN = sign(Envelope(0, 1, 0, 0).pack(b"\x00\x00\x00\x04ping{}"), b"other")
 FOREIGN = (b"", b"\xff" * 30, bytes(60_000), OTHER_RUN, OTHER_RUN[:-1], OTHER_RUN + b"\0", OTHER_RUN[:16])
 
 
@@ -40,9 +40,9 @@ def test_foreign_datagrams_are_dropped_and_counted(tmp_path: Path, monkeypatch: 
 
 def test_a_seal_holds_for_one_key_and_every_byte() -> None:
     """A datagram that was changed, cut or sealed with another key is none of the run."""
-    whole = sealed(b"frame", b"key")
-    assert unsealed(whole, b"key") == b"frame"
-    assert unsealed(whole, b"other") is None
+    whole = sign(b"frame", b"key")
+    assert verify(whole, b"key") == b"frame"
+    assert verify(whole, b"other") is None
     for place in range(len(whole)):
-        assert unsealed(whole[:place], b"key") is None
-        assert unsealed(whole[:place] + bytes([whole[place] ^ 1]) + whole[place + 1 :], b"key") is None
+        assert verify(whole[:place], b"key") is None
+        assert verify(whole[:place] + bytes([whole[place] ^ 1]) + whole[place + 1 :], b"key") is None

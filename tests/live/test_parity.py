@@ -3,7 +3,7 @@
 import pytest
 
 from simharness.disk.crash import CrashDisk
-from simharness.live.channel import Seen
+from simharness.live.channel import ActivityReport
 from simharness.live.datagrams import frame, unframe
 from simharness.model.host import HostContext, HostMessage, Received, Send, SendFailed, SlowedDown, TimerFired, Wire
 from simharness.model.rng import Root
@@ -90,7 +90,7 @@ def test_the_same_inputs_give_the_same_bytes(run: Run) -> None:
     assert compared > 100
 
 
-def envelope(seen: Seen) -> HostMessage:
+def envelope(seen: ActivityReport) -> HostMessage:
     """Return what a host of the simulator would have received."""
     if seen.what == "failed":
         return SendFailed(seen.other, seen.frame.decode())

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.live.channel import Go, Setup
+from simharness.live.channel import SetupCommand, StartCommand
 from simharness.live.datagrams import HEADER_BYTES, MAX_DATAGRAM, Envelope
 from simharness.live.peer import PeerProcess
 from simharness.live.run import run_live
@@ -78,7 +78,7 @@ def test_a_message_that_no_datagram_holds(tmp_path: Path) -> None:
     """It ends the run as an abort that names the host: UDP has no larger one, and cutting it in two would be another protocol."""
     scenario = loaded(tmp_path, head(1_000), swim("a"), swim("b"), MESH).scenario
     ports = {"a": 1, "b": 2}
-    setup = Setup(
+    setup = SetupCommand(
         scenario_toml=emit(scenario),
         subject="a",
         instance=0,
@@ -89,7 +89,7 @@ def test_a_message_that_no_datagram_holds(tmp_path: Path) -> None:
         key=b"k",
         tap=False,
     )
-    process = PeerProcess(setup, Go(start_ns=0), 0, KIND)
+    process = PeerProcess(setup, StartCommand(start_ns=0), 0, KIND)
     with pytest.raises(EngineAbort) as abort:
         process.transmit(Envelope(0, 1, 5, 6), bytes(MAX_DATAGRAM - HEADER_BYTES + 1), "b")
     assert (abort.value.rule, abort.value.host_id) == ("live-message-too-large", "a")

@@ -9,20 +9,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from simharness.live.channel import (
-    Done,
-    Event,
-    Go,
-    Halted,
-    Ready,
+    ActivityReport,
+    EventReport,
+    FinalReport,
+    HaltReport,
+    ReadyReport,
     Report,
-    Reports,
-    Seen,
-    Setup,
-    Snapshot,
-    packed,
-    read,
+    ReportReader,
+    SetupCommand,
+    SnapshotReport,
+    StartCommand,
+    encode_message,
+    read_command,
 )
-from simharness.live.datagrams import REFUSALS, Envelope, frame, opened, unframe
+from simharness.live.datagrams import REFUSALS, Envelope, frame, unframe, unpack_envelope
 from simharness.scenario.emit import emit
 from tests.live.support import MESH, head, loaded, mutation, swim
 
@@ -30,13 +30,13 @@ U64 = st.integers(0, 2**64 - 1)
 PLACE = st.integers(0, 2**16 - 1)
 TEXT = st.text(max_size=8)
 REPORTS: list[Report] = [
-    Ready(),
-    Halted(),
-    Done(2**63, 2),
-    Event(2**63, None, "engine", {"kind": "K", "n": 2**64 - 1, "peer": None, "name": "\u2713"}),
-    Event(0, "a", "swim", {}),
-    Snapshot(1, "swim", b"{}"),
-    Seen(2, "a", "received", "b", bytes(range(256))),
+    ReadyReport(),
+    HaltReport(),
+    FinalReport(2**63, 2),
+    EventReport(2**63, None, "engine", {"kind": "K", "n": 2**64 - 1, "peer": None, "name": "\u2713"}),
+    EventReport(0, "a", "swim", {}),
+    SnapshotReport(1, "swim", b"{}"),
+    ActivityReport(2, "a", "received", "b", bytes(range(256))),
 ]
 
 
@@ -47,9 +47,9 @@ REPORTS: list[Report] = [
 )
 def test_reports_survive_every_cut(reports: list[Report], cuts: list[int], torn: int) -> None:
     """However the pipe cuts the stream, the same reports come out; what a killed process left unfinished does not."""
-    stream = b"".join(map(packed, reports)) + packed(Ready())[:torn]
+    stream = b"".join(map(encode_message, reports)) + encode_message(ReadyReport())[:torn]
     places = sorted({0, *(min(cut, len(stream)) for cut in cuts), len(stream)})
-    reader = Reports()
+    reader = ReportReader()
     found = [report for low, high in pairwise(places) for report in reader.feed(stream[low:high])]
     assert found == reports
 
@@ -65,8 +65,8 @@ def test_reports_survive_every_cut(reports: list[Report], cuts: list[int], torn:
 def test_an_envelope_comes_back(source: int, target: int, sent: int, due: int, refusal: None, data: bytes) -> None:
     """The header is read as it was written, and the frame behind it is untouched."""
     envelope = Envelope(source, target, sent, due, refusal)
-    assert opened(envelope.before(data)) == (envelope, data)
-    assert envelope.before(data).endswith(data)
+    assert unpack_envelope(envelope.pack(data)) == (envelope, data)
+    assert envelope.pack(data).endswith(data)
 
 
 @given(tag=TEXT, payload=st.binary(max_size=64), cut=st.integers(0, 20))
@@ -82,7 +82,7 @@ def test_a_frame_comes_back(tag: str, payload: bytes, cut: int) -> None:
 def test_a_setup_carries_the_whole_scenario(tmp_path: Path) -> None:
     """A process sees the scenario that the coordinator loaded, to the last field."""
     scenario = loaded(tmp_path, head(1_000), swim("a"), swim("b"), MESH, mutation("heal", 5)).scenario
-    setup = Setup(
+    setup = SetupCommand(
         scenario_toml=emit(scenario),
         subject="a",
         instance=1,
@@ -93,12 +93,12 @@ def test_a_setup_carries_the_whole_scenario(tmp_path: Path) -> None:
         key=b"k",
         tap=True,
     )
-    go = Go(start_ns=2**62, born_ns=5, deaf_until_ns=3)
+    go = StartCommand(start_ns=2**62, instance_start_ns=5, drop_sent_before_ns=3)
     reading, writing = os.pipe()
-    os.write(writing, packed(setup) + packed(go))
+    os.write(writing, encode_message(setup) + encode_message(go))
     os.close(writing)
     with os.fdopen(reading, "rb") as file:
-        assert read(file, Setup) == setup
-        assert read(file, Go) == go
+        assert read_command(file, SetupCommand) == setup
+        assert read_command(file, StartCommand) == go
         with pytest.raises(EOFError):
-            read(file, Go)
+            read_command(file, StartCommand)

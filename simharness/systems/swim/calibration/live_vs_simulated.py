@@ -9,8 +9,7 @@ import msgspec
 from simharness.bundle.files import structured_io
 from simharness.bundle.manifest import check_bundle_output
 from simharness.bundle.reader import Bundle
-from simharness.live.check import check
-from simharness.live.run import run_live
+from simharness.live.run import check_scenario, run_live
 from simharness.model.errors import UsageError
 from simharness.model.host import KindRegistry
 from simharness.model.links import LinkOverrides
@@ -79,7 +78,7 @@ def plan(file: "Path", out: "Path", kinds: KindRegistry, *, repeats: int, seed: 
         rule = f"{repeats} repeats show no spread; at least {MIN_REPEATS}"
         raise UsageError("--repeats", rule)
     loaded = load(file, kinds, seed=seed)
-    check(loaded.scenario, kinds, loaded.scenario_path)
+    check_scenario(loaded.scenario, kinds, loaded.scenario_path)
     first = loaded.scenario.seed
     places = {
         seed: (out.joinpath(f"{file.stem}-{seed}-live"), out.joinpath(f"{file.stem}-{seed}-simulated"))
