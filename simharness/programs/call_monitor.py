@@ -64,10 +64,10 @@ class _Caller(NamedTuple):
     def path(self, argument: PathArgument) -> tuple[str, str]:
         """Return a path as it was given, and as an absolute path."""
         address = 0 if argument.path is None else self.arguments[argument.path]
-        given = os.fsdecode(self.read(address, _MAX_PATH).partition(b"\0")[0]) if address else ""
+        raw_path = os.fsdecode(self.read(address, _MAX_PATH).partition(b"\0")[0]) if address else ""
         descriptor = _AT_FDCWD if argument.directory is None else self.integer(argument.directory)
         start = "cwd" if descriptor == _AT_FDCWD else f"fd/{descriptor}"
-        return given, given if given.startswith("/") else f"/proc/{self.pid}/{start}/{given}"
+        return raw_path, raw_path if raw_path.startswith("/") else f"/proc/{self.pid}/{start}/{raw_path}"
 
 
 class CallMonitor:
@@ -178,10 +178,10 @@ class CallMonitor:
     def _check_files(self, call: SystemCall, caller: _Caller) -> None:
         access = self._access.get(caller.pid) or WriteAccess(caller.pid, self._template_paths)
         for argument in call.paths:
-            given, path = caller.path(argument)
+            raw_path, path = caller.path(argument)
             is_link = argument.flags is not None and caller.arguments[argument.flags] & _AT_SYMLINK_NOFOLLOW
-            if objection := access.objection(path, Change.LINK if is_link and given else argument.change):
-                raise EscapeError(f"the system call {call.name}" + (f"({given!r})" if given else ""), objection)
+            if objection := access.objection(path, Change.LINK if is_link and raw_path else argument.change):
+                raise EscapeError(f"the system call {call.name}" + (f"({raw_path!r})" if raw_path else ""), objection)
 
 
 def _check_network(call: SystemCall, caller: _Caller) -> int:
@@ -197,17 +197,19 @@ def _check_network(call: SystemCall, caller: _Caller) -> int:
     (family,) = struct.unpack_from("=H", address)
     if family == _AF_NETLINK:  # the C library asks the kernel for the network interfaces
         return 0
-    shown = f"address family {family}"
+    address_text = f"address family {family}"
     if family == socket.AF_UNIX:
-        shown = os.fsdecode(address[2:].rstrip(b"\0").partition(b"\0")[0]) or "an abstract address"
-        if shown.startswith(_USER_DATABASES):
+        address_text = os.fsdecode(address[2:].rstrip(b"\0").partition(b"\0")[0]) or "an abstract address"
+        if address_text.startswith(_USER_DATABASES):
             return errno.ENOENT
     elif family in {socket.AF_INET, socket.AF_INET6}:
         port = int.from_bytes(address[2:4], "big")
         if call.name == "bind" and not port:  # a probe for IPv6
             return 0
-        shown = f"{socket.inet_ntop(family, address[4:8] if family == socket.AF_INET else address[8:24])}, port {port}"
-    raise EscapeError(f"the system call {call.name}({shown})", NETWORK_REMEDY)
+        address_text = (
+            f"{socket.inet_ntop(family, address[4:8] if family == socket.AF_INET else address[8:24])}, port {port}"
+        )
+    raise EscapeError(f"the system call {call.name}({address_text})", NETWORK_REMEDY)
 
 
 def _process_of(thread: int) -> int:

@@ -3,12 +3,22 @@
 It passes packets, time and signals to the program's process, and returns the program's actions to the engine.
 """
 
+import linecache
+import re
+import select
+import shutil
+import sys
+import tempfile
+import weakref
 from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from simharness.model import canonical_json
+from simharness.model.disk import Disk
 from simharness.model.errors import EngineAbort, InputError
 from simharness.model.host import (
     Action,
@@ -28,19 +38,53 @@ from simharness.model.host import (
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.records import ENGINE_EVENTS
 from simharness.programs.call_monitor import EscapeError
-from simharness.programs.coverage_settings import collect_coverage, coverage_settings, is_measuring
 from simharness.programs.packets import TAG_LENGTH, Addresses, Packet
-from simharness.programs.peer_files import PeerFiles
-from simharness.programs.process_protocol import DisconnectedError, Start, Turn, Waiting
-from simharness.programs.stuck import describe_stuck, read_location
-from simharness.programs.template_process import ProgramProcess, Template
+from simharness.programs.power_loss import lose_power
+from simharness.programs.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
+from simharness.programs.template_process import ProgramProcess, TemplateProcess
 from simharness.programs.write_access import TERMINAL, describe_escape
 
 _SIGKILL: Final = 9
 _SIGTERM: Final = 15
-_FULL_PACE: Final = 100
+_NORMAL_SPEED_X100: Final = 100
 _ESCAPED: Final = "program-leaves-simulation"
-_decode = msgspec.msgpack.Decoder(Waiting).decode
+_decode = msgspec.msgpack.Decoder(TurnEnd).decode
+_STACK_FRAME: Final = re.compile(r'  File "(?P<file>[^"]+)", line (?P<line>\d+) in (?P<function>.+)')
+_DUMP_START_MS: Final = 5_000
+_DUMP_SILENCE_MS: Final = 300
+"""How long to wait for a dump of stack traces, and for each further part of it. A dump has no end marker."""
+_SIMULATOR_PATH: Final = "simharness/programs/"
+
+
+class PeerFiles:
+    """A real directory for the program, one for copies of its synced files, and one for its coverage data.
+
+    They are kept when its process ends, and deleted at the end of the run.
+
+    Args:
+        template: It removes all directories of its programs when this process ends.
+        disk: The machine's disk. It records power losses, and the directories are removed with it.
+    """
+
+    def __init__(self, template: TemplateProcess, disk: Disk) -> None:
+        self._template = template  # keeps the template alive as long as this object
+        root = Path(tempfile.mkdtemp(prefix="peer-", dir=template.directory))
+        weakref.finalize(disk, shutil.rmtree, root, ignore_errors=True)
+        self.directory, self.copies, self.coverage = root / "files", root / "synced", root / "coverage"
+        self.paths = str(self.directory), str(self.copies), str(self.coverage)
+        for directory in map(Path, self.paths):
+            directory.mkdir()
+            directory.chmod(0o755)  # whatever the umask of the shell is
+        self._epoch = disk.epoch
+
+    def boot(self, epoch: int, *, loses_power: bool) -> None:
+        """Restore the synced content of the files if the machine lost power since the last boot.
+
+        A kill is a power loss only if `loses_power` is true.
+        """
+        was_killed, self._epoch = epoch != self._epoch, epoch
+        if was_killed and loses_power:
+            lose_power(self.directory, self.copies)
 
 
 class Breakpoint(msgspec.Struct):
@@ -58,17 +102,17 @@ class ProgramHost:
     def __init__(
         self,
         context: HostContext,
-        template: Template,
+        template: TemplateProcess,
         files: PeerFiles,
         addresses: Addresses,
-        breakpoint: Breakpoint | None = None,  # noqa: A002  # the word for it
+        breakpoint: Breakpoint | None = None,  # noqa: A002  # the standard term
     ) -> None:
         self.id = context.host_id
         self._context, self._template, self._files, self._addresses = context, template, files, addresses
         files.boot(context.disk.epoch, loses_power=context.config["power_loss"])
         self._breakpoint = breakpoint
         self._process: ProgramProcess | None = None
-        self._factor_x100 = _FULL_PACE
+        self._factor_x100 = _NORMAL_SPEED_X100
         self._wake_ns: int | None = None
         self._armed_ns: int | None = None
         self._timer = 0
@@ -82,7 +126,7 @@ class ProgramHost:
         self._process = self._template.fork(config["turn_seconds"])
         writable = (*self._files.paths, *self._template.paths, *(() if self._breakpoint is None else (TERMINAL,)))
         self._template.monitor.allow(self._process.pid, writable)
-        start = Start(
+        start = ProgramStart(
             peer=self.id,
             peers=tuple(peer.id for peer in context.peers),
             entry=config["entry"],
@@ -96,7 +140,7 @@ class ProgramHost:
             instance=context.instance,
             writable=writable,
             debug_at_ns=None if self._breakpoint is None else self._breakpoint.at_ns,
-            coverage=coverage_settings(self._files.coverage, f"{self.id}.{self._process.pid}"),
+            coverage=_coverage_settings(self._files.coverage, f"{self.id}.{self._process.pid}"),
         )
         self._process.channel.send(start)
         return self._run(now_ns)
@@ -140,9 +184,9 @@ class ProgramHost:
         try:
             if not self._is_aborted:
                 self._template.monitor.settle(process.pid)
-            if is_measuring():
+            if _measures_coverage():
                 self._template.let_finish(process)
-                collect_coverage(self._files.coverage)
+                _collect_coverage(self._files.coverage)
         except EscapeError as escape:
             detail = describe_escape(escape.call, " in a thread of a C library", escape.objection)
             raise self._abort(_ESCAPED, detail, self._now_ns) from None
@@ -174,16 +218,16 @@ class ProgramHost:
         self._now_ns = now_ns
         wall_ns = self._context.clock.wall_ns
         try:
-            self._process.channel.send(Turn(now_ns, wall_ns, packets, signal, self._factor_x100, last))
+            self._process.channel.send(TurnStart(now_ns, wall_ns, packets, signal, self._factor_x100, last))
             waiting = self._receive(now_ns)
         except BlockingIOError:
-            detail = describe_stuck(self._template, self._process, self._context.config["turn_seconds"])
+            detail = _describe_stuck(self._template, self._process, self._context.config["turn_seconds"])
             raise self._abort("program-does-not-wait", detail, now_ns) from None
         except EscapeError as escape:
-            detail = describe_escape(escape.call, read_location(self._process), escape.objection)
+            detail = describe_escape(escape.call, _read_location(self._process), escape.objection)
             raise self._abort(_ESCAPED, detail, now_ns) from None
         except DisconnectedError:
-            detail = "its process has crashed; a C extension may have failed. Its last words are on standard error"
+            detail = "its process has crashed; a C extension may have failed. Its last output is on standard error"
             raise self._abort("program-crashed", detail, now_ns) from None
         if waiting.escaped:
             raise self._abort(_ESCAPED, waiting.escaped, now_ns)
@@ -208,7 +252,7 @@ class ProgramHost:
             raise InputError(file=self._context.config["entry"], field="(code)", rule=rule)
         return RecordEvent(event)
 
-    def _receive(self, now_ns: int) -> Waiting:
+    def _receive(self, now_ns: int) -> TurnEnd:
         """Return what ends the turn. While a debugger may be open, there is no limit of real time."""
         assert self._process is not None
         while True:
@@ -226,3 +270,75 @@ class ProgramHost:
     def _abort(self, rule: str, detail: str, now_ns: int) -> EngineAbort:
         self._is_aborted = True
         return EngineAbort(rule=rule, detail=detail, host_id=self.id, at_ns=now_ns)
+
+
+def _describe_stuck(template: TemplateProcess, process: ProgramProcess, seconds: int) -> str:
+    """Return a description of where a process is that has computed for `seconds` of real time without waiting."""
+    template.dump_stacks(process)
+    return (
+        f"the program has not waited for {seconds} s of real time{_read_location(process)}. It computes without end, "
+        "or a C library waits there for the real world. Let the loop sleep or wait for something, use a package written in "
+        "Python for the call, or raise `turn_seconds` if the work is that long"
+    )
+
+
+def _read_location(process: ProgramProcess) -> str:
+    """Read the stack traces that a process writes after `DUMP_SIGNAL`. Return ` at FILE:LINE ...`, or an empty text."""
+    text = ""
+    poll = select.poll()
+    poll.register(process.channel.descriptor, select.POLLIN)
+    with suppress(DisconnectedError):
+        while poll.poll(_DUMP_SILENCE_MS if text else _DUMP_START_MS):
+            text += process.channel.receive_text()
+    frame = _running_frame(text)
+    if frame is None:
+        return ""
+    source = linecache.getline(frame["file"], int(frame["line"])).strip()
+    return f" at {frame['file']}:{frame['line']} in {frame['function']}: `{source}`"
+
+
+def _running_frame(text: str) -> dict[str, str] | None:
+    """Return the innermost frame of the program's code, in the thread that is running."""
+    for thread in text.split("\n\n"):
+        frames = [match.groupdict() for match in _STACK_FRAME.finditer(thread)]
+        if frames and frames[0]["function"] != "_hand_over":
+            return next((frame for frame in frames if _SIMULATOR_PATH not in frame["file"]), None)
+    return None
+
+
+def _coverage_config() -> Any:
+    """Return the settings of `coverage run` or pytest-cov in this process, or None. Programs inherit them."""
+    module = sys.modules.get("coverage")
+    measured = module.Coverage.current() if module else None
+    return None if measured is None else measured.config
+
+
+def _measures_coverage() -> bool:
+    """Return whether the coverage of this process is measured."""
+    return _coverage_config() is not None
+
+
+def _collect_coverage(directory: Path) -> None:
+    """Move the data files of a program to that of this process. A program may not write there itself."""
+    for path in sorted(directory.iterdir()):
+        target = Path(_coverage_config().data_file).with_name(path.name)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.move(path, target)
+
+
+def _coverage_settings(directory: Path, suffix: str) -> dict[str, Any] | None:
+    """Return the arguments for `coverage.Coverage` in the process of a program. None if nothing is measured here.
+
+    Each process writes its own data file to `directory`, with a name that ends in `suffix`. `coverage combine` adds them up;
+    pytest-cov does so itself.
+    """
+    config = _coverage_config()
+    if config is None:
+        return None
+    return {
+        "data_file": str(directory / Path(config.data_file).name),
+        "data_suffix": suffix,
+        "config_file": str(Path(config.config_file).absolute()) if config.config_file else False,
+        "branch": config.branch,
+        "source": [str(Path(name).absolute()) if Path(name).is_dir() else name for name in config.source or ()] or None,
+    }

@@ -14,10 +14,9 @@ from simharness.model.disk import Disk  # noqa: TC001  # the types of a run are 
 from simharness.model.errors import InputError
 from simharness.model.host import ConfigError, Host, HostContext, Kind, PeerFacts, Validated
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, PROGRAM_KIND, PROGRAM_WAITING
-from simharness.programs.host import Breakpoint, ProgramHost
+from simharness.programs.host import Breakpoint, PeerFiles, ProgramHost
 from simharness.programs.module_search import missing_module, packages_imported_by, search_path
 from simharness.programs.packets import Addresses, PacketCodec
-from simharness.programs.peer_files import PeerFiles
 from simharness.programs.template_process import TemplateKey, warm_template
 
 _NAME: Final = r"[^\W\d]\w*(\.[^\W\d]\w*)*"

@@ -36,24 +36,24 @@ def packages_imported_by(module: str) -> tuple[str, ...]:
     The result ends where the program changes its environment, because the modules after that point must see the change.
     """
     installed = tuple({f"{prefix}{os.sep}": None for prefix in (sys.prefix, sys.base_prefix)})
-    found: dict[str, None] = {}
-    seen: dict[str, None] = {}
+    packages: dict[str, None] = {}
+    visited: dict[str, None] = {}
     pending = [module]
     while pending and (name := pending.pop()) != _ENVIRONMENT_CHANGED:
-        if name in seen:
+        if name in visited:
             continue
-        seen[name] = None
+        visited[name] = None
         spec = None if _is_built_in(name) else _find(name)
         if spec is None:
-            if name.rpartition(".")[0] in found:
-                found[name] = None
+            if name.rpartition(".")[0] in packages:
+                packages[name] = None
             continue
         if spec.origin is None or not spec.origin.endswith(".py") or spec.origin.startswith(installed):
-            found[name] = None
+            packages[name] = None
         else:
             package = name if spec.submodule_search_locations else name.rpartition(".")[0]
             pending += reversed([*_parents(name), *_imports(Path(spec.origin), package)])
-    return tuple(found)
+    return tuple(packages)
 
 
 def _parents(name: str) -> list[str]:

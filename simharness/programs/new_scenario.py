@@ -34,7 +34,7 @@ kind = "program"
 
 def scenario_text(entry: str, args: Sequence[str], *, peers: int, seconds: int) -> str:
     """Return a scenario in which `peers` machines run the same program for `seconds`, with a link between each pair."""
-    given = f"args = {json.dumps(args, ensure_ascii=False)}\n" if args else ""
-    head = _TEXT.format(name=json.dumps(entry), entry=json.dumps(entry), args=given, seconds=seconds)
+    args_line = f"args = {json.dumps(args, ensure_ascii=False)}\n" if args else ""
+    head = _TEXT.format(name=json.dumps(entry), entry=json.dumps(entry), args=args_line, seconds=seconds)
     head = head.replace("\x7f", "\\u007f")  # JSON allows this character in a string, and TOML does not
     return head + "".join(_PEER.format(number=number) for number in range(1, peers + 1))

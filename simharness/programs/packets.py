@@ -8,7 +8,7 @@ import msgspec
 from simharness.model.call_trace import Message
 from simharness.model.code_reference import load_reference
 from simharness.model.host import Wire
-from simharness.programs.net.names import ADDRESS_LENGTH, Names
+from simharness.programs.net.names import ADDRESS_LENGTH, HostNames
 
 TAG_LENGTH: Final = 3
 """Length of the tag at the start of a packet: `udp` or `tcp`."""
@@ -27,7 +27,7 @@ class Addresses:
     """Maps between peer ids and addresses of four bytes."""
 
     def __init__(self, peers: Iterable[str]) -> None:
-        address_of = Names(peers).address_of
+        address_of = HostNames(peers).address_of
         self.of = {peer: bytes(int(part) for part in address.split(".")) for peer, address in address_of.items()}
         self.peer_at = {address: peer for peer, address in self.of.items()}
 
@@ -51,8 +51,7 @@ class PacketCodec:
 
     def read_messages(self, messages: Sequence[Message], configs: Mapping[str, Mapping[str, Any]]) -> None:
         """Describe the packets of a run. A peer's `decoder` is tried before the built-in ones."""
-        from simharness.programs.packet_descriptions import read_packets  # noqa: PLC0415  # slow to import, and rarely needed
-        from simharness.programs.payloads import DECODERS  # noqa: PLC0415
+        from simharness.programs.payloads import DECODERS, read_packets  # noqa: PLC0415  # slow to import, and rarely needed
 
         own = {peer: load_reference(config["decoder"]) for peer, config in configs.items() if config.get("decoder")}
         read_packets(messages, {peer: (own[peer], *DECODERS) if peer in own else DECODERS for peer in configs})

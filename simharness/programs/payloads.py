@@ -1,17 +1,27 @@
-"""Describes the payloads of programs for the picture of a run. Nothing in a payload is executed."""
+"""Describes the payloads of programs for the picture of a run. Nothing in a payload is executed.
+
+The data of each TCP connection is put together first, because a message may need several segments.
+"""
 
 import json
 import pickletools
 import re
 import struct
 import zlib
+from bisect import bisect_right
 from codecs import getincrementaldecoder
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from simharness.model.call_trace import Message, Reading
 from simharness.model.safe_repr import shown
+from simharness.programs.net.names import ADDRESS_LENGTH
+from simharness.programs.net.segments import FIN, RST, SYN, Segment
+from simharness.programs.net.segments import decode as decode_packet
 
 Decoder = Callable[[bytes], str | None]
 """Returns the text of a payload, or None if it has another format."""
@@ -21,14 +31,16 @@ _WORDS: Final = re.compile(rb"[ -~]{4,}")
 _COMPRESSED: Final = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda", b"\x1f\x8b")
 """The first bytes of zlib and gzip (RFC 1950, RFC 1952)."""
 _MAX_UNPACKED: Final = 1 << 24
-_LONGEST: Final = 40
-_DEEPEST: Final = 4
+_MAX_TEXT_CHARS: Final = 40
+_MAX_DEPTH: Final = 4
 _MAX_ITEMS: Final = 3
 _MAX_FIELDS: Final = 12
 _LENGTHS: Final = (struct.Struct(">I"), struct.Struct("<I"), struct.Struct(">H"), struct.Struct("<H"))
+_CYCLE: Final = 1 << 32
+_FLAGS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
 
 
-class Frame(NamedTuple):
+class PayloadFrame(NamedTuple):
     """A message in a stream, with its length before it."""
 
     start: int
@@ -57,7 +69,7 @@ def decode(data: bytes, decoders: Sequence[Decoder]) -> str | None:
     return None
 
 
-def cut_frames(stream: bytes, decoders: Sequence[Decoder]) -> list[Frame]:
+def cut_frames(stream: bytes, decoders: Sequence[Decoder]) -> list[PayloadFrame]:
     """Return the frames of a stream if each has its length before it, and the first one can be decoded."""
     for length in _LENGTHS:
         if len(stream) > length.size:
@@ -67,15 +79,15 @@ def cut_frames(stream: bytes, decoders: Sequence[Decoder]) -> list[Frame]:
     return []
 
 
-def _frames(stream: bytes, length: struct.Struct, decoders: Sequence[Decoder]) -> Iterator[Frame]:
+def _frames(stream: bytes, length: struct.Struct, decoders: Sequence[Decoder]) -> Iterator[PayloadFrame]:
     start = 0
     while start + length.size < len(stream):
         body = start + length.size
         end = body + length.unpack_from(stream, start)[0]
         if end > len(stream):
-            yield Frame(start, end, f"{end - body} bytes, whose end is missing")
+            yield PayloadFrame(start, end, f"{end - body} bytes, whose end is missing")
         else:
-            yield Frame(start, end, describe_payload(stream[body:end], decoders))
+            yield PayloadFrame(start, end, describe_payload(stream[body:end], decoders))
         start = end
 
 
@@ -125,8 +137,8 @@ class _Object(list[Any]):
 _MARK: Final = pickletools.markobject
 _NEW: Final = {"EMPTY_DICT": _Pairs, "EMPTY_LIST": list, "EMPTY_SET": list, "EMPTY_TUPLE": tuple}
 _CONSTANTS: Final = {"NONE": None, "NEWTRUE": True, "NEWFALSE": False}
-_GROWING: Final = ("APPEND", "APPENDS", "SETITEM", "SETITEMS", "ADDITEMS")
-_BUILT: Final = {"DICT": _Pairs, "LIST": list, "FROZENSET": tuple} | dict.fromkeys(
+_APPEND_OPCODES: Final = ("APPEND", "APPENDS", "SETITEM", "SETITEMS", "ADDITEMS")
+_CONTAINER_OPCODES: Final = {"DICT": _Pairs, "LIST": list, "FROZENSET": tuple} | dict.fromkeys(
     ("TUPLE", "TUPLE1", "TUPLE2", "TUPLE3"), tuple
 )
 
@@ -174,11 +186,11 @@ def _result(name: str, argument: Any, taken: list[Any]) -> Any:
         return _CONSTANTS[name]
     if name in _NEW:
         return _NEW[name]()
-    if name in _GROWING:
+    if name in _APPEND_OPCODES:
         taken[0].extend(taken[1:])
         return taken[0]
-    if name in _BUILT:
-        return _BUILT[name](taken)
+    if name in _CONTAINER_OPCODES:
+        return _CONTAINER_OPCODES[name](taken)
     if name == "REDUCE" and taken[0] == ["encode"]:
         return taken[1][0].encode("latin-1")  # the bytes of protocol 2
     if name.endswith("GLOBAL"):
@@ -192,8 +204,10 @@ def _fields(value: Any) -> str:
     """Return the fields of a dictionary as `name=value` words, like those of events. Other values keep their brackets."""
     pairs = _pairs_of(value)
     if pairs is None:
-        return _words(value, 0)
-    return " ".join(f"{key if isinstance(key, str) else _words(key, 1)}={_words(item, 1)}" for key, item in pairs)
+        return _format_value(value, 0)
+    return " ".join(
+        f"{key if isinstance(key, str) else _format_value(key, 1)}={_format_value(item, 1)}" for key, item in pairs
+    )
 
 
 def _pairs_of(value: Any) -> Sequence[tuple[Any, Any]] | None:
@@ -202,23 +216,27 @@ def _pairs_of(value: Any) -> Sequence[tuple[Any, Any]] | None:
     return list(value.items())[:_MAX_FIELDS] if isinstance(value, dict) else None
 
 
-def _words(value: Any, deep: int) -> str:
+def _format_value(value: Any, depth: int) -> str:
     """Return a value as text. A long list is shown by its first and last item."""
-    if isinstance(value, bytes | bytearray | str) and len(value) > _LONGEST:
+    if isinstance(value, bytes | bytearray | str) and len(value) > _MAX_TEXT_CHARS:
         return f"<{len(value)} {'characters' if isinstance(value, str) else 'bytes'}>"
     pairs = _pairs_of(value)
     if pairs is None and not isinstance(value, list | tuple):
         return value if isinstance(value, str) and value.isidentifier() else shown(value)
-    if deep > _DEEPEST:
+    if depth > _MAX_DEPTH:
         return "..."
     if pairs is not None:
-        return "{" + ", ".join(f"{_words(key, deep + 1)}: {_words(item, deep + 1)}" for key, item in pairs) + "}"
+        return (
+            "{"
+            + ", ".join(f"{_format_value(key, depth + 1)}: {_format_value(item, depth + 1)}" for key, item in pairs)
+            + "}"
+        )
     if isinstance(value, _Object):
-        arguments = ", ".join(_words(item, deep + 1) for item in value[1 : _MAX_ITEMS + 1])
-        return f"{_words(value[0], deep + 1)}({arguments})"
+        arguments = ", ".join(_format_value(item, depth + 1) for item in value[1 : _MAX_ITEMS + 1])
+        return f"{_format_value(value[0], depth + 1)}({arguments})"
     few = len(value) <= _MAX_ITEMS
     shortened = value if few else (value[0], value[-1])
-    items = [_words(item, deep + 1) for item in shortened]
+    items = [_format_value(item, depth + 1) for item in shortened]
     if not few:
         items.insert(1, f"... {len(value) - 2} more ...")
     opening, closing = "[]" if isinstance(value, list) else "()"
@@ -227,3 +245,67 @@ def _words(value: Any, deep: int) -> str:
 
 DECODERS: Final[tuple[Decoder, ...]] = (_http, _text, _compressed, _pickle, _msgpack)
 """The formats that are recognised, in the order in which they are tried."""
+
+
+class _Stream:
+    """The data that one side of a TCP connection has sent, in the order of its bytes."""
+
+    def __init__(self, start: int, decoders: Sequence[Decoder]) -> None:
+        self.start = start
+        """The sequence number of the first byte."""
+        self._decoders = decoders
+        self._data = bytearray()
+        self._first_size = 0
+
+    def add(self, segment: Segment) -> tuple[int, bool]:
+        """Add the data of a segment. Return the index of its first byte, and whether all of it was sent before."""
+        start = (segment.sequence - self.start) % _CYCLE
+        end = start + len(segment.data)
+        is_repeated = end <= len(self._data)
+        self._data[start:end] = segment.data
+        self._first_size = self._first_size or end
+        return start, is_repeated
+
+    @cached_property
+    def _frames(self) -> Sequence[PayloadFrame]:
+        """The messages of the stream, if each has its length before it. Text needs none."""
+        is_readable = decode(bytes(self._data[: self._first_size]), self._decoders) is not None
+        return () if is_readable else cut_frames(bytes(self._data), self._decoders)
+
+    def describe(self, start: int, data: bytes) -> tuple[str, bool]:
+        """Describe the messages that a segment completes, or else the one that it has a part of.
+
+        Return also whether a later segment completes that one.
+        """
+        end = start + len(data)
+        first = bisect_right(self._frames, start, key=lambda frame: frame.end)
+        inside = list(takewhile(lambda frame: frame.start < end, self._frames[first:]))
+        if not inside:
+            return describe_payload(data, self._decoders), False
+        complete = [frame.text for frame in inside if frame.end <= end]
+        return "; ".join(complete) or f"part of {inside[0].text}", end < inside[0].end <= len(self._data)
+
+
+def read_packets(messages: Iterable[Message], decoders_of: Mapping[str, Sequence[Decoder]]) -> None:
+    """Set the `reading` of each message. `decoders_of` has the decoders for the data that each peer sends."""
+    streams: dict[tuple[str, str], _Stream] = {}
+    with_data: list[tuple[Message, Segment, _Stream, int, bool]] = []
+    for message in messages:
+        packet = decode_packet(message.wire.tag.encode() + message.wire.payload[ADDRESS_LENGTH:])
+        ends = f"{message.source}:{packet.source_port}", f"{message.target}:{packet.target_port}"
+        decoders = decoders_of[message.source]
+        if not isinstance(packet, Segment):
+            message.reading = Reading(*ends, describe_payload(packet.data, decoders))
+            continue
+        if packet.flags & SYN:
+            streams[ends] = _Stream(packet.sequence + 1, decoders)
+        text = next((text for flag, text in _FLAGS.items() if packet.flags & flag), "acknowledges")
+        message.reading = Reading(*ends, text, is_minor=not packet.flags & RST)
+        if packet.data and ends in streams:
+            with_data.append((message, packet, streams[ends], *streams[ends].add(packet)))
+    for message, packet, stream, start, is_repeated in with_data:
+        ends = f"{message.source}:{packet.source_port}", f"{message.target}:{packet.target_port}"
+        text, is_part = stream.describe(start, packet.data)
+        message.reading = Reading(
+            *ends, f"again: {text}" if is_repeated else text, is_minor=is_part and not is_repeated and not message.lost
+        )

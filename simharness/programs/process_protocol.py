@@ -44,7 +44,7 @@ class TemplateSetup(msgspec.Struct, array_like=True, gc=False):
     """The engine's. Programs join it, because a debugger can read the terminal only in the foreground group."""
 
 
-class Import(msgspec.Struct, array_like=True, gc=False):
+class ImportRequest(msgspec.Struct, array_like=True, gc=False):
     """Lets a template import a module. After an empty name, it waits for commands."""
 
     name: str
@@ -52,8 +52,8 @@ class Import(msgspec.Struct, array_like=True, gc=False):
     """Whether the import may fail. The name may then also be that of an attribute of a module."""
 
 
-class Imported(msgspec.Struct, array_like=True, gc=False):
-    """The answer of a template to `Import`."""
+class ImportResult(msgspec.Struct, array_like=True, gc=False):
+    """The answer of a template to `ImportRequest`."""
 
     error: str = ""
     not_shared: str = ""
@@ -64,7 +64,7 @@ class Imported(msgspec.Struct, array_like=True, gc=False):
     """The modules that this request had loaded by then."""
 
 
-class Start(msgspec.Struct, array_like=True, gc=False):
+class ProgramStart(msgspec.Struct, array_like=True, gc=False):
     """The first frame to the process of a program: what to run, and on which simulated machine."""
 
     peer: str
@@ -88,7 +88,7 @@ class Start(msgspec.Struct, array_like=True, gc=False):
     """Arguments for `coverage.Coverage`. None if the coverage of the program is not measured."""
 
 
-class Turn(msgspec.Struct, array_like=True, gc=False):
+class TurnStart(msgspec.Struct, array_like=True, gc=False):
     """Runs the program at `now_ns` until it waits again."""
 
     now_ns: int
@@ -103,7 +103,7 @@ class Turn(msgspec.Struct, array_like=True, gc=False):
     """`kill` or `end` if a fault or the end of the run kills the process next. At `end`, it may run on alone (ruling PG7)."""
 
 
-class Waiting(msgspec.Struct, array_like=True, gc=False):
+class TurnEnd(msgspec.Struct, array_like=True, gc=False):
     """Ends a turn: the program waits."""
 
     packets: list[tuple[str, bytes]]
@@ -156,15 +156,15 @@ class Channel:
         """
         data, self._rest = self._rest, b""
         while len(data) < _HEADER or len(data) < (end := _HEADER + int.from_bytes(data[:_HEADER], "big")):
-            data += self._some()
+            data += self._read_chunk()
         self._rest = data[end:]
         return data[_HEADER:end]
 
     def receive_text(self) -> str:
         """Return text that the other end has written outside of any frame."""
-        return self._some().decode("utf-8", "replace")
+        return self._read_chunk().decode("utf-8", "replace")
 
-    def _some(self) -> bytes:
+    def _read_chunk(self) -> bytes:
         try:
             data = read(self.descriptor, _CHUNK)
         except ConnectionResetError as error:

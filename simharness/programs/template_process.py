@@ -30,8 +30,8 @@ from simharness.programs.process_protocol import (
     COMMAND,
     Channel,
     DisconnectedError,
-    Import,
-    Imported,
+    ImportRequest,
+    ImportResult,
     TemplateSetup,
 )
 from simharness.programs.write_access import TERMINAL
@@ -108,7 +108,7 @@ class ForkServer:
         return _read_answer(self._control), connection
 
 
-class Template:
+class TemplateProcess:
     """A process with imported modules. Forked copies of it start in milliseconds."""
 
     def __init__(self, server: ForkServer, key: TemplateKey) -> None:
@@ -123,11 +123,13 @@ class Template:
         """What each program may change, besides its own directories."""
         self.not_shared: dict[str, str] = {}
         """The modules that were left out, each with what it has used."""
-        imports = [Import(name, is_optional=True) for name in key.optional] + [Import(name) for name in key.preload]
+        imports = [ImportRequest(name, is_optional=True) for name in key.optional] + [
+            ImportRequest(name) for name in key.preload
+        ]
         while (retry := self._start(key, imports)) is not None:
             imports = retry
 
-    def _start(self, key: TemplateKey, imports: list[Import]) -> list[Import] | None:
+    def _start(self, key: TemplateKey, imports: list[ImportRequest]) -> list[ImportRequest] | None:
         """Start a process that imports modules. If one cannot be shared, return the imports for the next attempt."""
         self._pid, self._control = self._server.fork()
         close = weakref.finalize(self, self._control.close)
@@ -136,7 +138,7 @@ class Template:
         channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths, os.getpgrp()))
         _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)
         self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, own_paths)
-        for index, request in enumerate([*imports, Import("")]):
+        for index, request in enumerate([*imports, ImportRequest("")]):
             answer = self._import(channel, request)
             if answer.error:
                 close()
@@ -147,24 +149,24 @@ class Template:
                     raise RuntimeError(f"the template process of the programs has failed: {answer.not_shared}")
                 self.not_shared |= dict.fromkeys((request.name, *answer.running), answer.not_shared)
                 # The packages that it has imported up to that point can still be shared.
-                finished = [Import(name, is_optional=True) for name in answer.finished]
+                finished = [ImportRequest(name, is_optional=True) for name in answer.finished]
                 dropped = tuple(f"{name}." for name in self.not_shared)
                 retry = [*imports[:index], *finished, *imports[index:]]
                 return [request for request in retry if not f"{request.name}.".startswith(dropped)]
         self.monitor.template_may_fork = True
         return None
 
-    def _import(self, channel: Channel, request: Import) -> Imported:
+    def _import(self, channel: Channel, request: ImportRequest) -> ImportResult:
         try:
             channel.send(request)
             self.monitor.wait(self._pid, channel.descriptor)
-            return msgspec.msgpack.decode(channel.receive(), type=Imported)
+            return msgspec.msgpack.decode(channel.receive(), type=ImportResult)
         except EscapeError as escape:
             with suppress(ProcessLookupError):
                 os.kill(self._pid, signal.SIGKILL)
-            return Imported(not_shared=escape.call)
+            return ImportResult(not_shared=escape.call)
         except DisconnectedError:
-            return Imported(not_shared="the end of the process")
+            return ImportResult(not_shared="the end of the process")
 
     def fork(self, turn_seconds: int) -> ProgramProcess:
         """Start the process of a program.
@@ -230,11 +232,11 @@ def _fork_server(owner: int, path: tuple[str, ...]) -> ForkServer:
 
 
 @lru_cache(maxsize=8)
-def _template(server: ForkServer, key: TemplateKey) -> Template:
-    return Template(server, key)
+def _template(server: ForkServer, key: TemplateKey) -> TemplateProcess:
+    return TemplateProcess(server, key)
 
 
-def warm_template(key: TemplateKey) -> Template:
+def warm_template(key: TemplateKey) -> TemplateProcess:
     """Return this process's template for these settings and the present search path. It starts on first use.
 
     It ends with this process, or when it is no longer used.

@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 from simharness.programs.net.names import ANY
 from simharness.programs.net.stream import Connection, Endpoint
 
-_FIRST: Final = 32_768
-_COUNT: Final = 28_232
+_FIRST_EPHEMERAL_PORT: Final = 32_768
+_EPHEMERAL_PORTS: Final = 28_232
 """Number of ports for sockets that are not bound explicitly, as on Linux."""
 _DATAGRAM_BUFFER: Final = 212_992
 """Bytes of datagrams that a port can buffer, as on Linux. Further datagrams are lost."""
@@ -49,7 +49,7 @@ class PortTable:
 
     def __init__(self, now_ns: int) -> None:
         self._bindings: dict[int, list[Binding]] = {}
-        self._next = now_ns // 1_000_000 % _COUNT  # a restarted machine starts with another port than before
+        self._next = now_ns // 1_000_000 % _EPHEMERAL_PORTS  # a restarted machine starts with another port than before
 
     def bind(self, local: Endpoint, *, shared: bool) -> Binding:
         """Bind to a port. Port 0 means any free one.
@@ -75,9 +75,9 @@ class PortTable:
             del self._bindings[binding.local.port]
 
     def _free_port(self) -> int:
-        for _ in range(_COUNT):
-            port = _FIRST + self._next
-            self._next = (self._next + 1) % _COUNT
+        for _ in range(_EPHEMERAL_PORTS):
+            port = _FIRST_EPHEMERAL_PORT + self._next
+            self._next = (self._next + 1) % _EPHEMERAL_PORTS
             if port not in self._bindings:
                 return port
         raise OSError(errno.EADDRINUSE, "Address already in use")

@@ -6,14 +6,14 @@ from typing import Final
 
 LOOPBACK: Final = "127.0.0.1"
 ADDRESS_LENGTH: Final = 4
-ANY: Final = "0.0.0.0"  # noqa: S104 - the wildcard address, compared with and never bound on a real machine
+ANY: Final = "0.0.0.0"  # noqa: S104  # the wildcard address, compared with and never bound on a real machine
 BROADCAST: Final = "255.255.255.255"
 _MULTICAST: Final = range(224, 240)
-_FIRST: Final = 10 << 24
-_COUNT: Final = 1 << 24
+_FIRST_ADDRESS: Final = 10 << 24
+_ADDRESSES: Final = 1 << 24
 
 
-class Names:
+class HostNames:
     """Maps between peer ids and addresses."""
 
     def __init__(self, peers: Iterable[str]) -> None:
@@ -22,7 +22,7 @@ class Names:
         for peer in sorted(peers):
             number = int.from_bytes(hashlib.sha256(peer.encode()).digest()[:3], "big")
             while number % 256 in {0, 255} or _dotted(number) in self.peer_at:
-                number = (number + 1) % _COUNT
+                number = (number + 1) % _ADDRESSES
             self.address_of[peer] = _dotted(number)
             self.peer_at[_dotted(number)] = peer
 
@@ -38,7 +38,9 @@ class Names:
 def is_address(host: str) -> bool:
     """Return whether `host` is an IPv4 address in four decimal parts."""
     parts = host.split(".")
-    return len(parts) == 4 and all(part.isascii() and part.isdigit() and int(part) < 256 for part in parts)  # noqa: PLR2004
+    return len(parts) == ADDRESS_LENGTH and all(
+        part.isascii() and part.isdigit() and int(part) in range(256) for part in parts
+    )
 
 
 def is_loopback(address: str) -> bool:
@@ -52,4 +54,4 @@ def is_to_all(address: str) -> bool:
 
 
 def _dotted(number: int) -> str:
-    return ".".join(str(part) for part in (_FIRST + number).to_bytes(4, "big"))
+    return ".".join(str(part) for part in (_FIRST_ADDRESS + number).to_bytes(4, "big"))

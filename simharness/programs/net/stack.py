@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from simharness.programs.net.bound_ports import DatagramPort, Listener, PortTable
-from simharness.programs.net.names import ANY, Names, is_loopback, is_to_all
+from simharness.programs.net.names import ANY, HostNames, is_loopback, is_to_all
 from simharness.programs.net.segments import ACK, FIN, RST, SYN, Datagram, Segment, decode, encode
-from simharness.programs.net.stream import Connection, Endpoint, Phase
+from simharness.programs.net.stream import Connection, Endpoint, TcpState
 
 _SEQUENCE_TICK_NS: Final = 4_000
 """Time per step of the clock that generates initial sequence numbers (RFC 9293 section 3.4.1)."""
@@ -27,7 +27,7 @@ class Stack:
     def __init__(self, peer: str, peers: Iterable[str], now_ns: int = 0) -> None:
         """Create the network of the machine `peer`. `peers` are the ids of all machines, including this one."""
         self.peer = peer
-        self.names = Names(peers)
+        self.names = HostNames(peers)
         self.address = self.names.address_of[peer]
         self.tcp_ports, self.udp_ports = PortTable(now_ns), PortTable(now_ns)
         self._now_ns = now_ns
@@ -63,7 +63,10 @@ class Stack:
 
     def next_timer_ns(self) -> int | None:
         """Return when `advance` must be called next. The value is valid after `take_outgoing`."""
-        return min((each.timer_ns for each in self._connections.values() if each.timer_ns is not None), default=None)
+        return min(
+            (connection.timer_ns for connection in self._connections.values() if connection.timer_ns is not None),
+            default=None,
+        )
 
     def take_outgoing(self) -> list[tuple[str, bytes]]:
         """Return the packets to send now, each with its target peer."""
@@ -75,7 +78,9 @@ class Stack:
 
     def reset_remote_connections(self) -> bool:
         """Reset the connections to other machines. Return whether there was one."""
-        remote = [each for each in self._connections.values() if not self._is_local(each.remote.address)]
+        remote = [
+            connection for connection in self._connections.values() if not self._is_local(connection.remote.address)
+        ]
         for connection in remote:
             connection.lose()
             self.update(connection)
@@ -98,7 +103,7 @@ class Stack:
     # --- the sockets' side -------------------------------------------------------------------------------------------
 
     def connect(self, local: Endpoint, remote: Endpoint) -> Connection:
-        """Start a connection. Its `phase` shows the progress.
+        """Start a connection. Its `state` shows the progress.
 
         Raises:
             OSError: ENETUNREACH, if no machine has the address; EADDRNOTAVAIL, if the connection exists.
@@ -187,7 +192,7 @@ class Stack:
     def _flush(self, connection: Connection) -> None:
         for segment in connection.take_segments(self._now_ns):
             self._emit(connection.local.address, connection.remote.address, segment)
-        if connection.phase is Phase.CLOSED:
+        if connection.state is TcpState.CLOSED:
             key = connection.local, connection.remote
             if self._connections.get(key) is connection:
                 del self._connections[key]
@@ -224,12 +229,16 @@ class Stack:
     def _receive_segment(self, local: Endpoint, remote: Endpoint, segment: Segment) -> None:
         is_request = segment.flags & (SYN | ACK) == SYN
         connection = self._connections.get((local, remote))
-        if connection is None or connection.phase is Phase.CLOSED or (is_request and connection.expires_ns is not None):
+        if (
+            connection is None
+            or connection.state is TcpState.CLOSED
+            or (is_request and connection.expires_ns is not None)
+        ):
             self._receive_first(local, remote, segment, is_request=is_request)
             return
-        was_accepting = connection.phase is Phase.ACCEPTING
+        was_accepting = connection.state is TcpState.ACCEPTING
         connection.receive(segment, self._now_ns)
-        if was_accepting and connection.phase is Phase.OPEN:
+        if was_accepting and connection.state is TcpState.OPEN:
             listener = self._listener(local)
             if listener is None:
                 connection.close(discard=True)

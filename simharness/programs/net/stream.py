@@ -37,8 +37,8 @@ class Endpoint(NamedTuple):
     port: int
 
 
-class Phase(Enum):
-    """The phase of a connection. Closing is not a phase: it follows from `ended` and from the unsent data."""
+class TcpState(Enum):
+    """The state of a connection. Closing is not a state: it follows from `ended` and from the unsent data."""
 
     CONNECTING = "SYN sent"
     ACCEPTING = "SYN received"
@@ -46,7 +46,7 @@ class Phase(Enum):
     CLOSED = "closed"
 
 
-_OPEN: Final = Phase.OPEN  # a lookup in an enum is slow
+_OPEN: Final = TcpState.OPEN  # a lookup in an enum is slow
 
 
 class Connection:
@@ -57,7 +57,7 @@ class Connection:
     ) -> None:
         """Start to connect, or answer `request`, the SYN of the other side."""
         self.local, self.remote = local, remote
-        self.phase = Phase.CONNECTING if request is None else Phase.ACCEPTING
+        self.state = TcpState.CONNECTING if request is None else TcpState.ACCEPTING
         self.error = 0
         """The errno for the next call of the program. `take_error` returns it."""
         self.ended = False
@@ -108,16 +108,16 @@ class Connection:
     @property
     def room(self) -> int:
         """Number of bytes that can be written without waiting."""
-        return BUFFER - len(self._outgoing) if self.phase is Phase.OPEN else 0
+        return BUFFER - len(self._outgoing) if self.state is TcpState.OPEN else 0
 
     @property
     def can_write(self) -> bool:
         """Whether the connection is open for writing."""
-        return self.phase is Phase.OPEN and not self._finishing
+        return self.state is TcpState.OPEN and not self._finishing
 
     def is_quiet(self) -> bool:
         """Tell whether the connection is open, and has neither data nor its end to read."""
-        return self.phase is _OPEN and not self._incoming and not self.ended
+        return self.state is _OPEN and not self._incoming and not self.ended
 
     def read(self, size: int) -> bytes:
         """Return and remove up to `size` received bytes."""
@@ -146,16 +146,16 @@ class Connection:
     def close(self, *, discard: bool = False) -> None:
         """Close the connection for the program. With unread data, or with `discard`, it is reset (RFC 2525 section 2.17)."""
         self._abandoned = True
-        if self.phase is Phase.CONNECTING:
+        if self.state is TcpState.CONNECTING:
             self._end(0)
-        elif discard or self._incoming or self.phase is Phase.ACCEPTING:
+        elif discard or self._incoming or self.state is TcpState.ACCEPTING:
             self.reset()
-        elif self.phase is Phase.OPEN:
+        elif self.state is TcpState.OPEN:
             self._finishing = True
 
     def reset(self) -> None:
         """Abort the connection, and send a reset to the other side."""
-        if self.phase in {Phase.ACCEPTING, Phase.OPEN}:
+        if self.state in {TcpState.ACCEPTING, TcpState.OPEN}:
             self._replies.append(self._segment(self._next, RST | ACK))
             self._end(0)
 
@@ -168,17 +168,17 @@ class Connection:
 
     def receive(self, segment: Segment, now_ns: int) -> None:
         """Process a received segment of this connection."""
-        if self.phase is Phase.CONNECTING:
+        if self.state is TcpState.CONNECTING:
             self._receive_answer(segment, now_ns)
             return
-        if self.phase is Phase.CLOSED:
+        if self.state is TcpState.CLOSED:
             return
         sequence = unwrap(segment.sequence, self._expected)
         if segment.flags & RST:
             if self._expected <= sequence <= self._expected + BUFFER:
                 self._end(errno.ECONNRESET)
         elif segment.flags & SYN:
-            if self.phase is Phase.ACCEPTING:
+            if self.state is TcpState.ACCEPTING:
                 self._next = self._unacknowledged  # our answer was lost
             else:
                 self._must_acknowledge = (
@@ -186,7 +186,7 @@ class Connection:
                 )
         else:
             self._receive_acknowledgement(segment, now_ns)
-            if self.phase is Phase.OPEN:
+            if self.state is TcpState.OPEN:
                 self._receive_data(sequence, segment)
                 self._note_end(now_ns)
 
@@ -199,14 +199,14 @@ class Connection:
         if self.timer_ns is None or now_ns < self.timer_ns:
             return
         self.timer_ns = None
-        if self._retries == (RETRIES if self.phase is Phase.OPEN else HANDSHAKE_RETRIES):
+        if self._retries == (RETRIES if self.state is TcpState.OPEN else HANDSHAKE_RETRIES):
             self._end(errno.ETIMEDOUT)
             return
         self._retries += 1
         self._backoff += 1
         self._timed = None  # Karn's rule: the acknowledgement could belong to either copy
         self._recovery_end = None
-        if self._peer_window == 0 and self.phase is Phase.OPEN:
+        if self._peer_window == 0 and self.state is TcpState.OPEN:
             self._probe = True
         else:
             self._threshold = max((self._highest - self._unacknowledged) // 2, 2 * MAX_DATA)
@@ -219,12 +219,12 @@ class Connection:
         All writes since the last call are combined, and the segments also carry the acknowledgement.
         """
         segments, self._replies = self._replies, []
-        if self.phase is Phase.CLOSED:
+        if self.state is TcpState.CLOSED:
             return segments
-        if self.phase is Phase.OPEN:
+        if self.state is TcpState.OPEN:
             segments += self._data_segments(now_ns)
         elif self._next == self._unacknowledged:
-            segments.append(self._segment(self._next, SYN if self.phase is Phase.CONNECTING else SYN | ACK))
+            segments.append(self._segment(self._next, SYN if self.state is TcpState.CONNECTING else SYN | ACK))
             self._time(self._next + 1, now_ns)
             self._next += 1
         if self._must_acknowledge and not segments:
@@ -245,7 +245,7 @@ class Connection:
         segments = []
         if self._resend:
             self._resend = False
-            segments.append(self._piece(self._unacknowledged, min(MAX_DATA, len(self._outgoing))))
+            segments.append(self._data_segment(self._unacknowledged, min(MAX_DATA, len(self._outgoing))))
         end = self._end_of_data()
         edge = self._unacknowledged + max(min(self._congestion_window, self._peer_window), int(self._probe))
         self._probe = False
@@ -255,7 +255,7 @@ class Connection:
             if size <= 0 or (is_fragment and self._next > self._unacknowledged):
                 break  # wait for an acknowledgement instead of sending small segments (RFC 9293 section 3.8.6.2.1)
             self._time(self._next + size, now_ns)
-            segments.append(self._piece(self._next, size))
+            segments.append(self._data_segment(self._next, size))
             self._next += size
             if segments[-1].flags & FIN:
                 self._next += 1
@@ -264,7 +264,7 @@ class Connection:
             self._next = end + 1
         return segments
 
-    def _piece(self, start: int, size: int) -> Segment:
+    def _data_segment(self, start: int, size: int) -> Segment:
         offset = start - self._unacknowledged
         data = bytes(self._outgoing[offset : offset + size])
         last = offset + size == len(self._outgoing)
@@ -282,7 +282,7 @@ class Connection:
             self._timed = (end, now_ns)
 
     def _end(self, error: int) -> None:
-        self.phase, self.error, self.timer_ns = Phase.CLOSED, error, None
+        self.state, self.error, self.timer_ns = TcpState.CLOSED, error, None
         self._outgoing.clear()
 
     # --- receiving ---------------------------------------------------------------------------------------------------
@@ -303,7 +303,7 @@ class Connection:
 
     def _open(self, segment: Segment, now_ns: int) -> None:
         """Open the connection, because the other side has acknowledged the SYN."""
-        self.phase = Phase.OPEN
+        self.state = TcpState.OPEN
         self._peer_window = segment.window
         self._advance(1, now_ns)
 
@@ -313,7 +313,7 @@ class Connection:
         if acknowledged > self._highest:
             self._must_acknowledge = True
             return
-        if self.phase is Phase.ACCEPTING:
+        if self.state is TcpState.ACCEPTING:
             if acknowledged > self._unacknowledged:
                 self._open(segment, now_ns)
             return

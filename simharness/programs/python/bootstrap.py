@@ -46,8 +46,8 @@ def main() -> None:
     virtual_clock = clock.VirtualClock(scheduler)
     clock.install(virtual_clock)
     clock.install_datetime(virtual_clock)
-    pretended = machine.Machine()
-    machine.install(pretended)
+    virtual_machine = machine.Machine()
+    machine.install(virtual_machine)
     system_signals = signals.Signals(scheduler)
     signals.install(system_signals)
     source = randomness.SystemRandomness()
@@ -60,19 +60,19 @@ def main() -> None:
     refusals.install()
     harmless_calls.install()
 
-    from simharness.programs.python.program import Program  # noqa: PLC0415  # only now
-    from simharness.programs.python.sharing import ImportWatch  # noqa: PLC0415  # only now
-    from simharness.programs.python.template_process import serve  # noqa: PLC0415
+    from simharness.programs.python.fork_server import serve  # noqa: PLC0415  # as above
+    from simharness.programs.python.program import Program  # noqa: PLC0415  # it must import the replacements
+    from simharness.programs.python.sharing import ImportWatch  # noqa: PLC0415  # as above
 
     threads.count_event_polls()
     vars(platform)["_uname_cache"] = None  # it has the names of the real machine
     peer_state = (
         (virtual_clock, ("_scheduler",)),
-        (pretended, ("name", "pid")),
+        (virtual_machine, ("name", "pid")),
         # `platform.system()` is the same in all peers. Each use of the whole tuple reads `processor`.
         (platform.uname(), ("node", "processor")),
         (source, ("_source",)),
         (KERNEL, ("stack",)),
         (scheduler, ("start_thread",)),
     )
-    serve(control, Program(scheduler, pretended, system_signals, source), ImportWatch(peer_state, source))
+    serve(control, Program(scheduler, virtual_machine, system_signals, source), ImportWatch(peer_state, source))

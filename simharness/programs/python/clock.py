@@ -23,7 +23,7 @@ class VirtualClock:
     def time_ns(self) -> int:
         """Return wall time in nanoseconds."""
         self._scheduler.count_round()
-        return self._scheduler.surroundings.wall_ns
+        return self._scheduler.time_source.wall_ns
 
     def time(self) -> float:
         """Return wall time in seconds."""
@@ -88,7 +88,7 @@ def _never() -> bool:
 
 
 _STEADY: Final = ("monotonic", "perf_counter", "process_time", "thread_time")
-_OTHERS: Final = ("time", "time_ns", "clock_gettime", "clock_gettime_ns", "sleep")
+_WALL_AND_SLEEP: Final = ("time", "time_ns", "clock_gettime", "clock_gettime_ns", "sleep")
 _CALENDAR: Final = ("localtime", "gmtime", "ctime", "asctime", "strftime")
 
 
@@ -100,7 +100,7 @@ def install(clock: VirtualClock) -> None:
     for name in _STEADY:
         setattr(time, name, clock.monotonic)
         setattr(time, f"{name}_ns", clock.monotonic_ns)
-    for name in (*_OTHERS, *_CALENDAR):
+    for name in (*_WALL_AND_SLEEP, *_CALENDAR):
         setattr(time, name, getattr(clock, name))
     os.times = clock.times
     resource.getrusage = clock.getrusage

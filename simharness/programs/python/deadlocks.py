@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.programs.python import threads
 from simharness.programs.python.failures import Failures
-from simharness.programs.python.frames import Origin, SourceLine
+from simharness.programs.python.frames import CodeOrigin, SourceLine
 from simharness.programs.python.ownership import Ownership
 from simharness.programs.python.waiters import Waiter, idle_loop_of, shortened
 
@@ -43,10 +43,10 @@ def install() -> None:
     for name, by_with in (("acquire", False), ("__enter__", True)):
         setattr(threading.Semaphore, name, _acquiring(getattr(threading.Semaphore, name), by_with=by_with))
     for kind in (threading.Semaphore, threading.BoundedSemaphore):
-        kind.release = _releasing(kind.release, threading.get_ident)  # type: ignore[method-assign]
+        kind.release = _releasing(kind.release, threading.get_ident)
     for async_kind in (asyncio.Lock, asyncio.Semaphore):
-        async_kind.acquire = _acquiring_in_task(async_kind.acquire)  # type: ignore[method-assign]
-        async_kind.release = _releasing(async_kind.release, _current_task)  # type: ignore[method-assign]
+        async_kind.acquire = _acquiring_in_task(async_kind.acquire)
+        async_kind.release = _releasing(async_kind.release, _current_task)
 
 
 def _ownership(lock: Any) -> Ownership:
@@ -104,7 +104,7 @@ def add_deadlock(failures: Failures, waiters: Sequence[Waiter], *, is_idle: bool
     waits = {waiter.key: wait for waiter in waiters if (wait := _wait_of(waiter, waiters)).keys}
     timed = _timed_tasks(waiters, waits) if waits else []
     blocked = {key: wait for key, wait in waits.items() if by_key[key].is_blocked and key not in timed}
-    stuck = [by_key[key] for key in _stuck(blocked, by_key)]
+    stuck = [by_key[key] for key in _stuck_waiters(blocked, by_key)]
     summary = "deadlock: these wait for each other, or for a lock that is never released"
     if not stuck and is_idle and all(_waits_inside(waiter) for waiter in waiters):
         summary = "deadlock: nothing can wake any thread or task"
@@ -199,12 +199,12 @@ def _tasks_in(value: object, depth: int) -> Iterator[object]:
             yield from _tasks_in(part, depth - 1)
 
 
-def _stuck(waits: dict[Any, _Wait], by_key: dict[Any, Waiter]) -> list[object]:
+def _stuck_waiters(waits: dict[Any, _Wait], by_key: dict[Any, Waiter]) -> list[object]:
     """Return the waiters that can never continue, without those that only wait for such a group."""
 
     def is_stuck(wait: _Wait) -> bool:
-        hopeless = [key in waits or (key not in by_key and _has_ended(key, wait)) for key in wait.keys]
-        return any(hopeless) if wait.needs_all else all(hopeless)
+        never_ready = [key in waits or (key not in by_key and _has_ended(key, wait)) for key in wait.keys]
+        return any(never_ready) if wait.needs_all else all(never_ready)
 
     while len(rest := {key: wait for key, wait in waits.items() if is_stuck(wait)}) < len(waits):
         waits = rest
@@ -252,7 +252,7 @@ def _describe(wait: _Wait, by_key: dict[Any, Waiter], stuck: Sequence[Waiter]) -
     holder, code, number = _ownership(wait.lock).holders[0]
     line = SourceLine(code.co_filename, number, code.co_qualname)
     who = by_key[holder].name if holder in by_key else "a thread or task that has ended"
-    where = f" at {line}" if line.origin < Origin.STANDARD_LIBRARY else ""
+    where = f" at {line}" if line.origin < CodeOrigin.STANDARD_LIBRARY else ""
     noun = "semaphore" if isinstance(wait.lock, threading.Semaphore | asyncio.Semaphore) else "lock"
     name = _name_of(wait.lock, stuck)
     return f"{f'the {noun} `{name}`' if name else f'a {noun}'}, which {who} acquired{where}"
@@ -261,7 +261,7 @@ def _describe(wait: _Wait, by_key: dict[Any, Waiter], stuck: Sequence[Waiter]) -
 def _name_of(lock: object, waiters: Sequence[Waiter]) -> str:
     """Return a variable or an attribute that holds a lock. Outer frames come first, since inner ones have only parameters."""
     for frame in (frame for waiter in waiters for frame in waiter.stack):
-        if SourceLine.of(frame).origin < Origin.STANDARD_LIBRARY:
+        if SourceLine.of(frame).origin < CodeOrigin.STANDARD_LIBRARY:
             variables = [*frame.f_globals.items(), *frame.f_locals.items()]
             attributes = [
                 (f"{name}.{attribute}", part)

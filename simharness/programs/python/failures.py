@@ -7,7 +7,7 @@ from typing import Final
 
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.programs.python import frames
-from simharness.programs.python.frames import Origin, SourceLine
+from simharness.programs.python.frames import CodeOrigin, SourceLine
 from simharness.programs.python.output import EventLog
 
 _UNREAD: Final = " (unread)"
@@ -48,7 +48,7 @@ class Failures:
         if _RECORDED in vars(error):
             return
         vars(error)[_RECORDED] = True
-        causes = _leaves(error)
+        causes = _leaf_exceptions(error)
         fatal = [cause for cause in causes if not self._tolerates(cause, at)]
         cause = (fatal or causes)[0]
         is_held = _comes_from_held(error, set())
@@ -65,7 +65,7 @@ class Failures:
         """Record an error outside the main thread's own stack. There, a cancellation or `sys.exit()` is a normal end."""
         is_exit = isinstance(error, SystemExit) and not error.code
         if isinstance(error, BaseException) and not is_exit and not isinstance(error, asyncio.CancelledError):
-            self.add_error(error, context, **options)  # type: ignore[arg-type]
+            self.add_error(error, context, **options)  # type: ignore[arg-type]  # the options are those of `add_error`
 
     def add(self, name: str, summary: str, *, at: SourceLine | None = None, details: str = "") -> None:
         """Record a failure that is no exception. `name` is what the setting `tolerate` calls it."""
@@ -83,20 +83,20 @@ class Failures:
         return any(name.removesuffix(_UNREAD) in names for name in self.tolerate)
 
 
-def _comes_from_held(error: BaseException | None, seen: set[int]) -> bool:
+def _comes_from_held(error: BaseException | None, visited: set[int]) -> bool:
     """Return whether an error is marked by `mark_held`, contains such an error, or was raised from one."""
-    if error is None or id(error) in seen:
+    if error is None or id(error) in visited:
         return False
-    seen.add(id(error))
+    visited.add(id(error))
     # Not `__context__`: a handler may try again, and fail only because the program runs alone.
-    sources = (error.__cause__, *_leaves(error))
-    return _HELD in vars(error) or any(_comes_from_held(source, seen) for source in sources)
+    sources = (error.__cause__, *_leaf_exceptions(error))
+    return _HELD in vars(error) or any(_comes_from_held(source, visited) for source in sources)
 
 
-def _leaves(error: BaseException) -> list[BaseException]:
+def _leaf_exceptions(error: BaseException) -> list[BaseException]:
     """Return the errors of a group, or the error itself."""
     if isinstance(error, BaseExceptionGroup):
-        return [leaf for member in error.exceptions for leaf in _leaves(member)]
+        return [leaf for member in error.exceptions for leaf in _leaf_exceptions(member)]
     return [error]
 
 
@@ -110,6 +110,6 @@ def _traceback(error: BaseException, at: Sequence[SourceLine]) -> str:
     described = traceback.TracebackException.from_exception(error)
     if not described.stack:
         described.stack = traceback.StackSummary.from_list([(*line, None) for line in at])
-    while described.stack and SourceLine(described.stack[0].filename, 0, "").origin is Origin.SIMULATOR:
+    while described.stack and SourceLine(described.stack[0].filename, 0, "").origin is CodeOrigin.SIMULATOR:
         del described.stack[0]
     return "".join(described.format())

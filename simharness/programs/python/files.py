@@ -39,7 +39,7 @@ class SortedEntries:
         self.close()
 
 
-class Files:
+class FileFunctions:
     """Replacements for the functions of `os` that list directories and sync files."""
 
     def __init__(self) -> None:
@@ -75,7 +75,7 @@ class Files:
             keep_synced(descriptor, self.copies)
 
 
-FILES: Final = Files()
+FILES: Final = FileFunctions()
 
 
 class DurableMap(mmap.mmap):
@@ -110,5 +110,5 @@ def install() -> None:
         vars(module).update(listdir=FILES.listdir, scandir=FILES.scandir, access=FILES.access)
     os.fsync = os.fdatasync = FILES.fsync
     if sys.version_info[:2] == (3, 13):  # its `Path.glob` has kept the original
-        glob._StringGlobber.scandir = FILES.scandir  # type: ignore[attr-defined]
-    mmap.mmap = DurableMap  # type: ignore[misc]
+        glob._StringGlobber.scandir = FILES.scandir  # type: ignore[attr-defined]  # private, so it has no stub
+    mmap.mmap = DurableMap  # type: ignore[misc]  # a stand-in

@@ -16,7 +16,7 @@ _SIMULATOR: Final = f"{Path(__file__).parents[1]}/"
 _entry_package = [""]
 
 
-class Origin(IntEnum):
+class CodeOrigin(IntEnum):
     """Where code comes from. A lower value is nearer to the program."""
 
     PROJECT = 0
@@ -45,30 +45,30 @@ class SourceLine(NamedTuple):
         return cls(frame.f_code.co_filename, frame.f_lineno or 0, frame.f_code.co_qualname)
 
     @property
-    def origin(self) -> Origin:
+    def origin(self) -> CodeOrigin:
         """Where the code comes from."""
         if self.file.startswith(_SIMULATOR):
-            return Origin.SIMULATOR
+            return CodeOrigin.SIMULATOR
         for directory in ("/site-packages/", "/dist-packages/"):
             if directory in self.file:
                 package = self.file.rpartition(directory)[2].partition("/")[0].removesuffix(".py")
-                return Origin.ENTRY_PACKAGE if package == _entry_package[0] else Origin.PACKAGE
-        return Origin.STANDARD_LIBRARY if self.file.startswith(_STANDARD) else Origin.PROJECT
+                return CodeOrigin.ENTRY_PACKAGE if package == _entry_package[0] else CodeOrigin.PACKAGE
+        return CodeOrigin.STANDARD_LIBRARY if self.file.startswith(_STANDARD) else CodeOrigin.PROJECT
 
     @property
     def is_own(self) -> bool:
         """Whether the line belongs to the program, and not to a library."""
-        return self.origin <= Origin.ENTRY_PACKAGE
+        return self.origin <= CodeOrigin.ENTRY_PACKAGE
 
     def __str__(self) -> str:
         """Return `file:line`. The text is the same for every search path, so pytest and `run` give one signature."""
         path = Path(self.file)
-        is_short = self.origin in {Origin.PROJECT, Origin.STANDARD_LIBRARY} and not path.name.startswith("__")
+        is_short = self.origin in {CodeOrigin.PROJECT, CodeOrigin.STANDARD_LIBRARY} and not path.name.startswith("__")
         return f"{path.name if is_short else '/'.join(path.parts[-2:])}:{self.number}"
 
     def quoted(self) -> str:
         """Return the line with its function and its text. Of the standard library only the function, as its lines vary."""
-        if self.origin >= Origin.STANDARD_LIBRARY:
+        if self.origin >= CodeOrigin.STANDARD_LIBRARY:
             return f"in {self.function}"
         source = linecache.getline(self.file, self.number).strip()
         return f"at {self} in {self.function.rpartition('<locals>.')[2]}: {source}"

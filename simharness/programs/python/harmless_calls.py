@@ -33,7 +33,7 @@ def redirect_bytecode(directory: str) -> None:
     def write(loader: SourceFileLoader, path: str, data: Any, **named: Any) -> None:
         set_data(loader, f"{directory}/{path}", data, **named)
 
-    SourceFileLoader.get_data, SourceFileLoader.set_data = read, write  # type: ignore[method-assign,assignment]
+    SourceFileLoader.get_data, SourceFileLoader.set_data = read, write  # type: ignore[assignment]  # a stand-in
 
 
 class SemLock:
@@ -101,7 +101,7 @@ class SharedValueFinder:
         if name == "multiprocessing.sharedctypes":
             from multiprocessing import heap  # noqa: PLC0415  # few programs use it
 
-            heap.Arena._dir_candidates = []  # type: ignore[attr-defined]
+            heap.Arena._dir_candidates = []  # type: ignore[attr-defined]  # private, so it has no stub
 
 
 def _find_in_linker_cache(name: str) -> str | None:
@@ -126,8 +126,8 @@ def _without_thread_names(find: Callable[[Any, Any], Any]) -> Any:
 
 def install() -> None:
     """Replace the locks and the search for libraries."""
-    import _multiprocessing  # type: ignore[import-not-found]  # noqa: PLC0415
-    import _thread  # noqa: PLC0415
+    import _multiprocessing  # type: ignore[import-not-found]  # noqa: PLC0415  # it has no stub
+    import _thread  # noqa: PLC0415  # after its parts are replaced
     import ctypes.util  # noqa: PLC0415  # it imports `threading`, whose parts must be replaced before
 
     SemLock.current_thread = _thread.get_ident
@@ -135,4 +135,4 @@ def install() -> None:
     sys.meta_path.insert(0, SharedValueFinder())
     if sys.platform == "linux":
         ctypes.util.find_library = _find_in_linker_cache
-        ctypes.CDLL.__getitem__ = _without_thread_names(ctypes.CDLL.__getitem__)  # type: ignore[method-assign]
+        ctypes.CDLL.__getitem__ = _without_thread_names(ctypes.CDLL.__getitem__)

@@ -22,7 +22,7 @@ HUNG_UP: Final = 0x010
 INVALID: Final = 0x020
 ENDED: Final = 0x2000
 """Readiness flags of descriptors, with the values of EPOLLIN, EPOLLPRI, EPOLLOUT, EPOLLERR, EPOLLHUP, POLLNVAL, EPOLLRDHUP."""
-_ALWAYS_TOLD: Final = FAILED | HUNG_UP
+_ALWAYS_REPORTED: Final = FAILED | HUNG_UP
 _PIPE_CAPACITY: Final = 65_536
 
 
@@ -68,7 +68,7 @@ class OpenFile:
         """
 
         def is_ready() -> bool:
-            return bool(self.readiness() & (events | _ALWAYS_TOLD))
+            return bool(self.readiness() & (events | _ALWAYS_REPORTED))
 
         if is_ready():
             return

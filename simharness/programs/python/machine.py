@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from simharness.programs.process_protocol import Start
+from simharness.programs.process_protocol import ProgramStart
 
 PROCESSORS: Final = 2
 MEMORY_BYTES: Final = 8 << 30
@@ -160,10 +160,10 @@ def _unbound(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
     """Return a function with this name. Like a built-in function, it does not become a method when a class stores it."""
     wrapper: Any = staticmethod(function)
     wrapper.__name__ = name
-    return wrapper  # type: ignore[no-any-return]
+    return wrapper  # type: ignore[no-any-return]  # it has the type of the original
 
 
-def set_up(machine: Machine, start: Start) -> None:
+def set_up(machine: Machine, start: ProgramStart) -> None:
     """Set up the peer's machine for the program: host name, directory, environment and arguments."""
     machine.name, machine.pid = start.peer, _FIRST_PID + start.instance
     platform: Any = sys.modules.get("platform")

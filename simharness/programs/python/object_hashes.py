@@ -38,7 +38,7 @@ _OWN_REFERENCES: Final = 2
 _qualified_name: Final[Callable[[type], str]] = vars(type)["__qualname__"].__get__
 
 
-class _WeakNumber(ref):  # type: ignore[type-arg]
+class _WeakNumber(ref):  # type: ignore[type-arg]  # `typing` is not loaded yet
     """The hash of an object. It is forgotten when the object is gone."""
 
     __slots__ = ("address", "number")
@@ -69,7 +69,7 @@ def hash_by_number(self: object, /) -> int:
 def _assign(target: object) -> int:
     # A class gets the hash of its name: compiling a module hashes classes, and loading its compiled file does not.
     is_class = issubclass(type(target), type)
-    number = hash(_qualified_name(target)) if is_class else next(_next_number[0])  # type: ignore[arg-type]
+    number = hash(_qualified_name(target)) if is_class else next(_next_number[0])  # type: ignore[arg-type]  # it is a class
     address = id(target)
     try:
         weak = _numbers[address] = _WeakNumber(target, _forget)
@@ -126,7 +126,7 @@ def install() -> None:
         replace_in_type(kind, {"__hash__": function})
     for constant in (None, ..., NotImplemented):
         hash(constant)
-    _hash_anew()
+    _rehash()
 
 
 def _hash_slot(kind: type) -> ctypes.c_void_p:
@@ -134,19 +134,21 @@ def _hash_slot(kind: type) -> ctypes.c_void_p:
     return ctypes.c_void_p.from_address(id(kind) + _HASH_SLOT)
 
 
-def _hash_anew() -> None:
+def _rehash() -> None:
     """Discard the hashes that weak references, caches, dictionaries and sets have stored, because they may have changed."""
     tracked = gc.get_objects()
     # The garbage collector does not list a dictionary that holds only built-in classes and constants.
-    objects = [*tracked, *(each for each in gc.get_referents(*tracked) if not gc.is_tracked(each))]
-    for each in objects:
-        if isinstance(each, ref) and each() is not None:
-            ctypes.c_ssize_t.from_address(id(each) + _WEAK_HASH).value = _NO_HASH
-        elif type(each).__name__ == "_lru_cache_wrapper":
-            each.cache_clear()
-    for each in objects:
-        if (isinstance(each, dict | set) or type(each) is frozenset) and any(type(key) is not str for key in each):
-            _rebuild(each)
+    objects = [*tracked, *(container for container in gc.get_referents(*tracked) if not gc.is_tracked(container))]
+    for container in objects:
+        if isinstance(container, ref) and container() is not None:
+            ctypes.c_ssize_t.from_address(id(container) + _WEAK_HASH).value = _NO_HASH
+        elif type(container).__name__ == "_lru_cache_wrapper":
+            container.cache_clear()
+    for container in objects:
+        if (isinstance(container, dict | set) or type(container) is frozenset) and any(
+            type(key) is not str for key in container
+        ):
+            _rebuild(container)
 
 
 def _rebuild(container: Any) -> None:

@@ -25,7 +25,7 @@ class EventLog:
     def __init__(self) -> None:
         self._events: list[dict[str, Any]] = []
         self._parts: dict[str, str] = {}  # incomplete lines, by stream
-        self._places = re.compile("(?!)")
+        self._path_prefixes = re.compile("(?!)")
         self.directory = "/"
         """The program's directory. Texts show it as a dot."""
         self.is_closed = False
@@ -58,14 +58,14 @@ class EventLog:
 
     def remember_search_path(self) -> None:
         """Shorten the paths of modules to the part below their search directory."""
-        places = sorted([*sys.path, sys.prefix, sys.base_prefix], key=len, reverse=True)
-        self._places = re.compile("|".join(re.escape(f"{place}/") for place in places if place))
+        prefixes = sorted([*sys.path, sys.prefix, sys.base_prefix], key=len, reverse=True)
+        self._path_prefixes = re.compile("|".join(re.escape(f"{prefix}/") for prefix in prefixes if prefix))
 
     def text(self, value: object) -> str:
         """Return a text without addresses and real paths."""
         text = str(value)
         if "/" in text:
-            text = self._places.sub("", text.replace(self.directory, "."))
+            text = self._path_prefixes.sub("", text.replace(self.directory, "."))
         if "0x" in text:
             text = _ADDRESS.sub("0x...", text)
         return text.encode("utf-8", "backslashreplace").decode()
@@ -169,8 +169,8 @@ def watch_dropped_events(observe: Callable[[Any], object]) -> None:
             observe(record.msg)
         return result
 
-    logging.Logger.isEnabledFor = watched_is_enabled_for  # type: ignore[method-assign,assignment]
-    logging.Logger.filter = watched_filter  # type: ignore[method-assign,assignment]
+    logging.Logger.isEnabledFor = watched_is_enabled_for  # type: ignore[assignment]  # a stand-in
+    logging.Logger.filter = watched_filter  # type: ignore[assignment]  # a stand-in
 
 
 def install(log: EventLog, directory: str) -> None:
@@ -182,8 +182,8 @@ def install(log: EventLog, directory: str) -> None:
     """
     log.directory = directory
     streams = LineWriter(log, "stdout", 1), LineWriter(log, "stderr", 2)
-    sys.stdout = sys.__stdout__ = streams[0]  # type: ignore[assignment,misc]
-    sys.stderr = sys.__stderr__ = streams[1]  # type: ignore[assignment,misc]
+    sys.stdout = sys.__stdout__ = streams[0]  # type: ignore[assignment,misc]  # a stand-in
+    sys.stderr = sys.__stderr__ = streams[1]  # type: ignore[assignment,misc]  # a stand-in
     original = logging.Logger.callHandlers
 
     def add_event(message: Any) -> None:
@@ -206,5 +206,5 @@ def install(log: EventLog, directory: str) -> None:
             for stream, muted in zip(streams, before, strict=True):
                 stream.muted = muted
 
-    logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign]
+    logging.Logger.callHandlers = call_handlers
     watch_dropped_events(add_event)

@@ -7,11 +7,13 @@ import gc
 import importlib
 import inspect
 import os
+import pdb  # noqa: T100  # for `run --debug`
 import runpy
 import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NoReturn
 
@@ -19,16 +21,14 @@ import msgspec
 
 from simharness.model.program_events import PROGRAM_WAITING
 from simharness.programs.net.stack import Stack
-from simharness.programs.process_protocol import Channel, DisconnectedError, Start, Waiting
+from simharness.programs.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 from simharness.programs.python import (
     deadlocks,
-    debugger,
     file_locks,
     file_times,
     files,
     frames,
     machine,
-    measuring,
     networking,
     object_hashes,
     output,
@@ -40,7 +40,7 @@ from simharness.programs.python import (
 )
 from simharness.programs.python.failures import Failures
 from simharness.programs.python.scheduler import STEADY_START_NS, ThreadScheduler
-from simharness.programs.python.turns import Surroundings
+from simharness.programs.python.turns import Turns
 
 _SIGNAL_STATUS: Final = 128
 """By convention, a program that ends because of signal N exits with this status plus N."""
@@ -52,34 +52,34 @@ class Program:
     def __init__(
         self,
         scheduler: ThreadScheduler,
-        pretended: machine.Machine,
+        virtual_machine: machine.Machine,
         system_signals: signals.Signals,
         source: randomness.SystemRandomness,
     ) -> None:
         self.randomness = source
-        self._scheduler, self._machine, self._signals = scheduler, pretended, system_signals
+        self._scheduler, self._machine, self._signals = scheduler, virtual_machine, system_signals
         self._signals.end = self._end_by_signal
         self.log = output.EventLog()
         self._end_is_explained = False
         """Whether the program has raised an error, or exits in its handler of a signal of the scenario."""
         self._scenario_signals: set[int] = set()
         self._failures = Failures(self.log)
-        self._surroundings: Surroundings
+        self._turns: Turns
         os._exit = self._exit
 
     def run(self, channel: Channel) -> NoReturn:
         """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""
-        start = msgspec.msgpack.decode(channel.receive(), type=Start)
+        start = msgspec.msgpack.decode(channel.receive(), type=ProgramStart)
         object_hashes.start_program()
         stack = Stack(start.peer, start.peers, self._scheduler.now_ns())
         networking.install(stack)
-        self._surroundings = Surroundings(channel, stack, self.log, self._deliver_from_scenario)
-        self._scheduler.surroundings = self._surroundings
+        self._turns = Turns(channel, stack, self.log, self._deliver_from_scenario)
+        self._scheduler.time_source = self._turns
         machine.set_up(self._machine, start)
         self._signals.pid = self._machine.pid
         files.FILES.copies = start.copies
         file_locks.allow(start.directory)
-        file_times.FILE_TIMES.start(start.directory, lambda: self._surroundings.wall_ns)
+        file_times.FILE_TIMES.start(start.directory, lambda: self._turns.wall_ns)
         self.randomness.reseed(start.seed)
         if start.debug_at_ns is not None:
             self._scheduler.breakpoint = start.debug_at_ns + STEADY_START_NS, self._debug
@@ -91,30 +91,30 @@ class Program:
         self._failures.tolerate = start.tolerate
         unhandled.install(self._failures)
         deadlocks.install()
-        self._surroundings.at_last_turn = self._inspect
-        self._surroundings.after_running_alone = lambda: unhandled.add_unread_errors(
+        self._turns.at_last_turn = self._inspect
+        self._turns.after_running_alone = lambda: unhandled.add_unread_errors(
             self._failures, unhandled.all_futures(), is_killed=False
         )
         refusals.confine_peer(start.writable, channel, self.log.text, self._failures.add_error)
-        self._surroundings.begin_turn()
+        self._turns.begin_turn()
         if start.coverage is not None:
-            self._surroundings.at_disconnect = measuring.measure(start.coverage)
+            self._turns.at_disconnect = _measure_coverage(start.coverage)
         try:
             main = _load(start.entry)
         except BaseException as error:  # the module can raise any exception, also `SystemExit`
-            channel.send(Waiting([], [], None, refused=_why_not_loaded(error)))
+            channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error)))
             raise DisconnectedError from error
         self._scheduler.stop_if_due()
         self._end(self._run_to_end(main))
 
     def _debug(self) -> None:
-        self._surroundings.debugged = True
-        debugger.stop_in_program()
+        self._turns.debugged = True
+        _stop_in_program()
 
     def _run_to_end(self, main: Callable[[], Any]) -> int:
         """Run the program, then the exit steps of Python. Return the exit status."""
         status = self._guarded(main)
-        status = self._guarded(threading._shutdown) or status  # type: ignore[attr-defined]
+        status = self._guarded(threading._shutdown) or status  # type: ignore[attr-defined]  # private, so it has no stub
         return self._guarded(atexit._run_exitfuncs) or status
 
     def _guarded(self, function: Callable[[], Any]) -> int:
@@ -154,11 +154,11 @@ class Program:
         """End the program immediately."""
         self._excuse_exit_in_handler(frames.frames_of(sys._getframe()))
         self._record_end("status", status, by_signal=status - _SIGNAL_STATUS)
-        self._surroundings.run_without_program()
+        self._turns.run_without_program()
 
     def _end_by_signal(self, signum: int) -> NoReturn:
         self._record_end("signal", signum, by_signal=signum)
-        self._surroundings.run_without_program()
+        self._turns.run_without_program()
 
     def _record_end(self, kind: str, number: int, *, by_signal: int) -> None:
         is_killed = by_signal in self._scenario_signals
@@ -176,12 +176,12 @@ class Program:
         if reason != "end":
             unhandled.add_unread_errors(self._failures, futures, is_killed=reason == "kill")
         threads = waiters.threads_of(self._scheduler)
-        everyone = threads + waiters.tasks_of(futures)
+        all_waiters = threads + waiters.tasks_of(futures)
         is_idle = sum(thread.is_blocked for thread in threads) == max(len(threads), len(self._scheduler.waiting))
-        deadlocks.add_deadlock(self._failures, everyone, is_idle=is_idle)
+        deadlocks.add_deadlock(self._failures, all_waiters, is_idle=is_idle)
         if reason != "end":
             return False
-        self.log.add(PROGRAM_WAITING, places=waiters.describe(everyone))
+        self.log.add(PROGRAM_WAITING, places=waiters.describe(all_waiters))
         self._scheduler.breakpoint = None
         self.log.is_closed = bool(unhandled.hold_unread_errors(self._failures, futures))
         return self.log.is_closed
@@ -203,3 +203,31 @@ def _why_not_loaded(error: BaseException) -> str:
     stack = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith("<frozen")]
     where = f" ({stack[-1].filename}, line {stack[-1].lineno})" if stack[-1].filename != __file__ else ""
     return f"cannot be loaded: {type(error).__name__}: {error}{where}"
+
+
+def _measure_coverage(settings: dict[str, Any]) -> Callable[[], None]:
+    """Start to measure coverage. Return a function that stores the data."""
+    import coverage  # noqa: PLC0415  # optional, and slow to import
+
+    measured = coverage.Coverage(**settings)
+    measured.start()
+
+    def store() -> None:
+        measured.stop()
+        measured.save()
+
+    return store
+
+
+class _LineDebugger(pdb.Pdb):
+    """Stops at lines only. From Python 3.13 on, `set_trace` stops at the next instruction, also in a skipped module."""
+
+    set_stepinstr = pdb.Pdb.set_step
+
+
+def _stop_in_program() -> None:
+    """Open a debugger on the run's terminal. Stop at the next line outside the standard library and the simulator."""
+    terminal = Path(os.ctermid())
+    skipped = [pattern for name in sorted(sys.stdlib_module_names) for pattern in (name, f"{name}.*")]
+    debugger = _LineDebugger(stdin=terminal.open(), stdout=terminal.open("w"), skip=["simharness.*", *skipped])
+    debugger.set_trace(sys._getframe(1))

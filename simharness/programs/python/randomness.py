@@ -39,10 +39,11 @@ class SystemRandomness:
         waiting, self._waiting = self._waiting, None
         for generator in waiting or ():
             generator.seed()
-        uuid._node = int.from_bytes(self.urandom(6), "big") | 1 << _MULTICAST_BIT  # type: ignore[attr-defined]
+        vars(uuid)["_node"] = int.from_bytes(self.urandom(6), "big") | 1 << _MULTICAST_BIT
         process: Any = sys.modules.get("multiprocessing.process")
         if process is not None:
-            process.current_process().authkey = random.Random(f"authkey {seed}").randbytes(32)  # noqa: S311
+            key = random.Random(f"authkey {seed}").randbytes(32)  # noqa: S311  # it must be reproducible
+            process.current_process().authkey = key
 
     def urandom(self, size: int) -> bytes:
         """Return `size` random bytes."""
@@ -63,11 +64,11 @@ def install(source: SystemRandomness) -> None:
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         original(self, source.seed_for(self) if a is None else a, version)
 
-    random.Random.seed = seed  # type: ignore[method-assign]
+    random.Random.seed = seed
     random.seed = random._inst.seed  # it still referred to the original `Random.seed`
-    random._urandom = source.urandom  # type: ignore[attr-defined]
+    random._urandom = source.urandom  # type: ignore[attr-defined]  # private, so it has no stub
     os.urandom = source.urandom
     if hasattr(os, "getrandom"):
         os.getrandom = source.getrandom
     uuid._generate_time_safe = None  # type: ignore[attr-defined]  # it asks a C library
-    uuid._UuidCreate = None  # type: ignore[attr-defined]
+    uuid._UuidCreate = None  # type: ignore[attr-defined]  # private, so it has no stub

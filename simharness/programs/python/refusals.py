@@ -15,7 +15,7 @@ from types import ModuleType
 from typing import Any, Final, NoReturn
 
 from simharness.programs.power_loss import path_of
-from simharness.programs.process_protocol import Channel, DisconnectedError, Waiting
+from simharness.programs.process_protocol import Channel, DisconnectedError, TurnEnd
 from simharness.programs.python import frames, real, sandbox
 from simharness.programs.system_calls import WRITE_FLAGS
 from simharness.programs.write_access import (
@@ -101,16 +101,16 @@ class CallGuard:
         if self.access is None:
             return
         if event in _PROCESS_EVENTS:
-            shown = repr(arguments[0])[:200] if arguments else ""
-            error = NotSimulatedError(f"{event}({shown}) is not simulated: {PROCESS_REMEDY}")
+            argument_text = repr(arguments[0])[:200] if arguments else ""
+            error = NotSimulatedError(f"{event}({argument_text}) is not simulated: {PROCESS_REMEDY}")
             if not any(
                 frame.f_globals.get("__name__") in _PROBING_MODULES for frame in frames.frames_of(sys._getframe())
             ):
                 self.record(error)
             raise error
         if event in _STOPPED_EVENTS:
-            shown = ", ".join(repr(value)[:200] for value in arguments if isinstance(value, int | str | tuple))
-            self.stop(f"{event}({shown})", _STOPPED_EVENTS[event])
+            argument_text = ", ".join(repr(value)[:200] for value in arguments if isinstance(value, int | str | tuple))
+            self.stop(f"{event}({argument_text})", _STOPPED_EVENTS[event])
         if event == "open" and (isinstance(arguments[0], int) or not arguments[2] & WRITE_FLAGS):
             return
         if event == "sqlite3.connect":
@@ -160,7 +160,7 @@ def confine_peer(
     def stop(call: str, objection: str) -> NoReturn:
         report = describe_escape(call, shorten(f" at {frames.nearest(stack())}"), objection)
         with suppress(DisconnectedError):
-            channel.send(Waiting([], [], None, escaped=report))
+            channel.send(TurnEnd([], [], None, escaped=report))
         real.exit_process(0)
 
     sandbox.restrict_writes(paths)
@@ -233,7 +233,7 @@ def install() -> None:
     """Install the hook, and refuse imports. `importlib.util.find_spec` finds no refused package."""
     import importlib.util  # noqa: PLC0415  # imports `threading`, whose parts must be replaced before
     import signal  # noqa: PLC0415  # it copies the replaced functions of `_signal`
-    import time  # noqa: PLC0415
+    import time  # noqa: PLC0415  # after its parts are replaced
 
     sys.meta_path.insert(0, GUARD)
     original = importlib.util.find_spec

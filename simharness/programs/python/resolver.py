@@ -13,14 +13,14 @@ _PROTOCOLS: Final = {"icmp": 1, "tcp": 6, "udp": 17}
 _MAX_PORT: Final = 65_535
 
 
-_SAME: Final = {"::": ANY, "::1": LOOPBACK}
+_IPV4_EQUIVALENTS: Final = {"::": ANY, "::1": LOOPBACK}
 """IPv6 addresses and their IPv4 counterparts. Machines have IPv4 only; IPv6 sockets use mapped addresses (RFC 4291)."""
 _MAPPED: Final = "::ffff:"
 
 
 def as_ipv6(address: str) -> str:
     """Return the IPv6 address that stands for an IPv4 address."""
-    return next((own for own, same in _SAME.items() if same == address), _MAPPED + address)
+    return next((ipv6 for ipv6, ipv4 in _IPV4_EQUIVALENTS.items() if ipv4 == address), _MAPPED + address)
 
 
 def address_of(host: str | bytes) -> str:
@@ -32,7 +32,7 @@ def address_of(host: str | bytes) -> str:
     name = host.decode() if isinstance(host, bytes | bytearray) else host
     if name == "<broadcast>":
         return BROADCAST
-    address = _SAME.get(name) or KERNEL.stack.names.resolve(name.removeprefix(_MAPPED))
+    address = _IPV4_EQUIVALENTS.get(name) or KERNEL.stack.names.resolve(name.removeprefix(_MAPPED))
     if address is None:
         raise real.gaierror(real.EAI_NONAME, f"Name or service not known: {name!r} is neither a peer id nor an address")
     return address
@@ -64,7 +64,7 @@ def _port_of(service: Any) -> int:
     raise real.gaierror(real.EAI_SERVICE, "Servname not supported for ai_socktype")
 
 
-def getaddrinfo(host: Any, port: Any, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0) -> list[Any]:  # noqa: A002
+def getaddrinfo(host: Any, port: Any, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0) -> list[Any]:
     """Resolve a host and a service. The result is for IPv6 only if the family or the host asks for it."""
     if family not in {real.AF_UNSPEC, real.AF_INET, real.AF_INET6}:
         raise real.gaierror(real.EAI_FAMILY, "ai_family not supported")

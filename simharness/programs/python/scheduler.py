@@ -26,14 +26,14 @@ MAX_ROUNDS_COST_NS: Final = 16_000_000
 """The cost doubles up to this limit while the program runs without waiting. So a loop that runs for 100 ms soon ends."""
 
 
-class Surroundings(Protocol):
+class TimeSource(Protocol):
     """The time source of a program's process."""
 
     now_ns: int
     wall_ns: int
     turns: int
     """How often the program has waited."""
-    owed_ns: int
+    pending_work_ns: int
     """Computing time that the program must still spend before it continues, because its machine is slow."""
 
     def wait(self, until_ns: int | None) -> None:
@@ -45,7 +45,7 @@ class NoEngine:
 
     def __init__(self) -> None:
         self.now_ns, self.wall_ns = STEADY_START_NS, WALL_START_NS
-        self.turns = self.owed_ns = 0
+        self.turns = self.pending_work_ns = 0
 
     def wait(self, until_ns: int | None) -> None:
         """Set the time to `until_ns`."""
@@ -62,7 +62,7 @@ def _always() -> bool:
 class SimThread:
     """One thread of the program. The real thread is created when it first runs."""
 
-    __slots__ = ("baton", "deadline_ns", "end", "ident", "outcome", "ready", "run")
+    __slots__ = ("deadline_ns", "end", "ident", "outcome", "ready", "run", "turn_lock")
 
     def __init__(self, ident: int, run: Callable[[], None] | None, end: Callable[[], object] = _always) -> None:
         self.ident = ident
@@ -70,8 +70,8 @@ class SimThread:
         """Called when the thread has ended and its objects are finalized."""
         self.run = run
         """The function that the thread runs."""
-        self.baton = _allocate_lock()
-        self.baton.acquire()
+        self.turn_lock = _allocate_lock()
+        self.turn_lock.acquire()
         self.ready: Callable[[], bool] = _always
         self.deadline_ns: int | None = None
         self.outcome = False
@@ -106,8 +106,8 @@ def _run_and_join(function: Callable[[], None]) -> None:
 class ThreadScheduler:
     """Chooses the next thread whenever the running one waits. This is the thread that has waited longest, unless `draw` chooses."""
 
-    def __init__(self, surroundings: Surroundings) -> None:
-        self.surroundings = surroundings
+    def __init__(self, time_source: TimeSource) -> None:
+        self.time_source = time_source
         self.draw: Callable[[int], int] | None = None
         """Chooses the next thread: it gets the number of threads that can run, and returns an index. None for the default order."""
         self.breakpoint: tuple[int, Callable[[], None]] | None = None
@@ -135,7 +135,7 @@ class ThreadScheduler:
 
     def now_ns(self) -> int:
         """Return the steady virtual time of this peer."""
-        return self.surroundings.now_ns
+        return self.time_source.now_ns
 
     def wake(self) -> None:
         """Allow a thread switch here if the order of threads is random."""
@@ -149,7 +149,7 @@ class ThreadScheduler:
 
     def count_round(self) -> bool:
         """Count a clock reading, a poll or a wait. Advance the time if there were too many without progress, and return whether."""
-        now_ns = self.surroundings.now_ns
+        now_ns = self.time_source.now_ns
         if now_ns != self._rounds_at_ns:
             self._rounds_at_ns, self._rounds = now_ns, 0
         self._rounds += 1
@@ -158,19 +158,19 @@ class ThreadScheduler:
             goes_on = now_ns == self._busy_until_ns
             self._rounds_cost_ns = min(2 * self._rounds_cost_ns, MAX_ROUNDS_COST_NS) if goes_on else ROUNDS_COST_NS
             self.work(self._rounds_cost_ns)
-            self._busy_until_ns = self.surroundings.now_ns
+            self._busy_until_ns = self.time_source.now_ns
         return is_busy
 
     def work(self, duration_ns: int) -> None:
         """Use the processor for `duration_ns` in the running thread. No other thread runs meanwhile."""
-        end_ns = self.surroundings.now_ns + duration_ns
-        while self.surroundings.now_ns < end_ns:
-            self.surroundings.wait(end_ns)
+        end_ns = self.time_source.now_ns + duration_ns
+        while self.time_source.now_ns < end_ns:
+            self.time_source.wait(end_ns)
 
     def block(self, ready: Callable[[], bool], deadline_ns: int | None) -> bool:
         """Suspend the running thread; see `blocking.block`."""
         self.count_round()
-        if self.surroundings.turns >= self._collect_at_turn:
+        if self.time_source.turns >= self._collect_at_turn:
             self._collect_at_turn += COLLECT_EVERY
             gc.collect()
         thread = self.current
@@ -181,7 +181,7 @@ class ThreadScheduler:
             if not self.interrupts:
                 return outcome
             self.run_interrupts()
-            if ready() or (deadline_ns is not None and deadline_ns <= self.surroundings.now_ns):
+            if ready() or (deadline_ns is not None and deadline_ns <= self.time_source.now_ns):
                 return ready()
 
     def run_interrupts(self) -> None:
@@ -198,7 +198,7 @@ class ThreadScheduler:
 
     def stop_if_due(self) -> None:
         """Open a debugger if the time of the breakpoint has come."""
-        if self.breakpoint is not None and self.breakpoint[0] <= self.surroundings.now_ns:
+        if self.breakpoint is not None and self.breakpoint[0] <= self.time_source.now_ns:
             stop, self.breakpoint = self.breakpoint[1], None
             stop()
 
@@ -216,11 +216,11 @@ class ThreadScheduler:
         if chosen is thread:
             return
         if chosen.run is None:
-            chosen.baton.release()
+            chosen.turn_lock.release()
         else:
             _start_thread(self._run_thread, (chosen,))
         if thread is not None:
-            thread.baton.acquire()
+            thread.turn_lock.acquire()
 
     def _run_thread(self, thread: SimThread) -> None:
         """Run a thread in a further real thread, and hand over when that one is gone.
@@ -235,7 +235,7 @@ class ThreadScheduler:
     def _choose(self) -> SimThread:
         """Return the next thread that can run. If there is none, wait for the engine."""
         while True:
-            now_ns = self.surroundings.now_ns
+            now_ns = self.time_source.now_ns
             able = []
             for thread in self._waiting:
                 thread.outcome = thread.ready()
@@ -246,9 +246,9 @@ class ThreadScheduler:
             if able:
                 chosen = able[0 if self.draw is None or len(able) == 1 else self.draw(len(able))]
                 self._waiting.remove(chosen)
-                if self.surroundings.owed_ns:
-                    self.work(self.surroundings.owed_ns)
-                    self.surroundings.owed_ns = 0
+                if self.time_source.pending_work_ns:
+                    self.work(self.time_source.pending_work_ns)
+                    self.time_source.pending_work_ns = 0
                 return chosen
             deadlines = [thread.deadline_ns for thread in self._waiting if thread.deadline_ns is not None]
-            self.surroundings.wait(min(deadlines, default=None))
+            self.time_source.wait(min(deadlines, default=None))

@@ -22,7 +22,7 @@ from simharness.programs.python.kernel import (
 )
 
 _ONE_SHOT: Final = 1 << 30
-_ALWAYS_TOLD: Final = FAILED | HUNG_UP
+_ALWAYS_REPORTED: Final = FAILED | HUNG_UP
 _MILLISECOND: Final = 1_000_000
 _SECOND: Final = 1_000_000_000
 _CONSTANTS: Final = {
@@ -98,7 +98,7 @@ def select(
     wanted = [[(item, number_of(item)) for item in items] for items in (rlist, wlist, xlist)]
     if timeout is not None and timeout < 0:
         raise ValueError("timeout must be non-negative")
-    flags = READABLE | _ALWAYS_TOLD, WRITABLE | FAILED, URGENT
+    flags = READABLE | _ALWAYS_REPORTED, WRITABLE | FAILED, URGENT
 
     def find() -> list[list[Any]]:
         ready = [
@@ -116,21 +116,21 @@ class Poll:
     """`select.poll()`."""
 
     def __init__(self) -> None:
-        self._wanted: dict[int, int] = {}
+        self._registered: dict[int, int] = {}
 
     def register(self, fd: Any, eventmask: int = READABLE | URGENT | WRITABLE, /) -> None:
         """Watch a descriptor."""
-        self._wanted[number_of(fd)] = eventmask
+        self._registered[number_of(fd)] = eventmask
 
     def modify(self, fd: Any, eventmask: int, /) -> None:
         """Change the events that are watched."""
-        if number_of(fd) not in self._wanted:
+        if number_of(fd) not in self._registered:
             raise failure(errno.ENOENT)
-        self._wanted[number_of(fd)] = eventmask
+        self._registered[number_of(fd)] = eventmask
 
     def unregister(self, fd: Any, /) -> None:
         """Stop watching a descriptor."""
-        del self._wanted[number_of(fd)]
+        del self._registered[number_of(fd)]
 
     def poll(self, timeout: float | None = None, /) -> Ready:
         """Wait up to `timeout` milliseconds. Return the ready descriptors with their flags."""
@@ -138,9 +138,9 @@ class Poll:
 
     def _ready(self) -> Ready:
         ready = []
-        for number, events in self._wanted.items():
+        for number, events in self._registered.items():
             try:
-                flags = _readiness(number) & (events | _ALWAYS_TOLD)
+                flags = _readiness(number) & (events | _ALWAYS_REPORTED)
             except OSError:
                 flags = INVALID
             if flags:
@@ -155,7 +155,7 @@ class Epoll(OpenFile):
         """Open a set of watched descriptors."""
         del sizehint, flags
         super().__init__()
-        self._wanted: dict[int, tuple[OpenFile, int]] = {}
+        self._registered: dict[int, tuple[OpenFile, int]] = {}
         self._descriptor = KERNEL.open(self)
 
     def __enter__(self) -> Self:
@@ -178,7 +178,7 @@ class Epoll(OpenFile):
         """Close the set."""
         descriptor, self._descriptor = self._descriptor, -1
         if descriptor != -1:
-            self._wanted.clear()
+            self._registered.clear()
             KERNEL.close(descriptor)
 
     def readiness(self) -> int:
@@ -188,21 +188,21 @@ class Epoll(OpenFile):
     def register(self, fd: Any, eventmask: int = READABLE | URGENT | WRITABLE) -> None:
         """Watch a descriptor."""
         number, file = self._find(fd)
-        if number in self._wanted and self._wanted[number][0] is file:
+        if number in self._registered and self._registered[number][0] is file:
             raise failure(errno.EEXIST)
-        self._wanted[number] = file, eventmask
+        self._registered[number] = file, eventmask
 
     def modify(self, fd: Any, eventmask: int) -> None:
         """Change the events that are watched."""
         number, file = self._find(fd)
-        if number not in self._wanted:
+        if number not in self._registered:
             raise failure(errno.ENOENT)
-        self._wanted[number] = file, eventmask
+        self._registered[number] = file, eventmask
 
     def unregister(self, fd: Any) -> None:
         """Stop watching a descriptor."""
         number, _ = self._find(fd)
-        if self._wanted.pop(number, None) is None:
+        if self._registered.pop(number, None) is None:
             raise failure(errno.ENOENT)
 
     def poll(self, timeout: float | None = None, maxevents: int = -1) -> Ready:
@@ -214,16 +214,16 @@ class Epoll(OpenFile):
         if maxevents > 0:
             ready = ready[:maxevents]
         for number, _ in ready:
-            file, events = self._wanted[number]
+            file, events = self._registered[number]
             if events & _ONE_SHOT:
-                self._wanted[number] = file, 0
+                self._registered[number] = file, 0
         return ready
 
     def _ready(self) -> Ready:
         ready = []
-        for number, (file, events) in self._wanted.items():
+        for number, (file, events) in self._registered.items():
             if events and file.references and not (events == READABLE and file.is_quiet()):
-                flags = file.readiness() & (events | _ALWAYS_TOLD)
+                flags = file.readiness() & (events | _ALWAYS_REPORTED)
                 if flags:
                     ready.append((number, flags))
         return ready

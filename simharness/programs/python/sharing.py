@@ -79,14 +79,14 @@ class ImportWatch:
 
         before = observe()
         yield
-        for what, value in observe().items():
-            if value != before[what]:
-                self._use(what)
+        for resource, value in observe().items():
+            if value != before[resource]:
+                self._use(resource)
 
-    def _use(self, what: str) -> None:
+    def _use(self, resource: str) -> None:
         if self._give_up is not None and not _is_harmless():
             give_up, self._give_up = self._give_up, None
-            give_up(what)
+            give_up(resource)
 
     def _watch_attributes(self, undo: ExitStack, target: object, attributes: Collection[str]) -> None:
         """Change the class of the object for a while, so that programs do not pay for the check."""
@@ -146,7 +146,7 @@ class ImportWatch:
             original(logger, record)
 
         # It stays in place, because a module may wrap it once more.
-        logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign,assignment]
+        logging.Logger.callHandlers = call_handlers  # type: ignore[assignment]  # a stand-in
         output.watch_dropped_events(lambda _: self._use("logging"))
         for name in ("stdout", "stderr"):
             setattr(sys, name, _StandardStream(name, self._use))

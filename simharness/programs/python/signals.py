@@ -116,9 +116,13 @@ class Signals:
 
     def pthread_sigmask(self, how: int, mask: Iterable[int]) -> set[int]:
         """Change the blocked signals of this thread, and return the previous ones."""
-        thread, given = self._scheduler.current.ident, frozenset(mask)
+        thread, signals = self._scheduler.current.ident, frozenset(mask)
         before = self._masks.get(thread, self._main_mask)
-        masks = {_signal.SIG_BLOCK: before | given, _signal.SIG_UNBLOCK: before - given, _signal.SIG_SETMASK: given}
+        masks = {
+            _signal.SIG_BLOCK: before | signals,
+            _signal.SIG_UNBLOCK: before - signals,
+            _signal.SIG_SETMASK: signals,
+        }
         if how not in masks:
             raise OSError(22, "Invalid argument")
         self._masks[thread] = masks[how]
@@ -165,7 +169,7 @@ class Signals:
         if seconds:
             number = self._alarm_number
             self._alarm_ns = deadline_of(self._scheduler, seconds)
-            self._scheduler.start_thread(lambda: self._ring(number))
+            self._scheduler.start_thread(lambda: self._run_alarm(number))
         return before
 
     def getitimer(self, which: int) -> tuple[float, float]:
@@ -174,7 +178,7 @@ class Signals:
         left = 0 if self._alarm_ns is None else max(self._alarm_ns - self._scheduler.now_ns(), 0)
         return left / 1_000_000_000, self._interval
 
-    def _ring(self, number: int) -> None:
+    def _run_alarm(self, number: int) -> None:
         while self._alarm_ns is not None:
             if block(lambda: self._alarm_number != number, self._alarm_ns):
                 return
@@ -193,6 +197,6 @@ def install(signals: Signals) -> None:
     for name in _REPLACED:
         if hasattr(_signal, name):
             setattr(_signal, name, getattr(signals, name))
-    _signal.siginterrupt = lambda signum, flag: None  # noqa: ARG005
+    _signal.siginterrupt = lambda signum, flag: None  # noqa: ARG005  # the signature of the original
     os.kill = signals.kill
     os.killpg = signals.kill

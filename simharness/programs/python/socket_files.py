@@ -8,7 +8,7 @@ from typing import Final, Self
 
 from simharness.programs.net.bound_ports import Binding, DatagramPort, Listener, PortTable
 from simharness.programs.net.names import ANY, BROADCAST, is_to_all
-from simharness.programs.net.stream import BUFFER, Connection, Endpoint, Phase
+from simharness.programs.net.stream import BUFFER, Connection, Endpoint, TcpState
 from simharness.programs.python.blocking import wake
 from simharness.programs.python.kernel import (
     ENDED,
@@ -101,7 +101,7 @@ class StreamSocket(InternetSocket):
     @property
     def remote(self) -> Endpoint:
         """The address of the other side."""
-        if self.connection is None or self.connection.phase is not Phase.OPEN:
+        if self.connection is None or self.connection.state is not TcpState.OPEN:
             raise failure(errno.ENOTCONN)
         return self.connection.remote
 
@@ -116,9 +116,9 @@ class StreamSocket(InternetSocket):
         if self.connection is None:
             return WRITABLE | HUNG_UP
         connection = self.connection
-        if connection.phase is Phase.CONNECTING:
+        if connection.state is TcpState.CONNECTING:
             return 0
-        if connection.phase is Phase.CLOSED:
+        if connection.state is TcpState.CLOSED:
             return READABLE | WRITABLE | ENDED | HUNG_UP | (FAILED if connection.error else 0)
         flags = READABLE if connection.unread else 0
         if connection.ended or self._reads_no_more:
@@ -154,8 +154,8 @@ class StreamSocket(InternetSocket):
         """
         if self.listener is not None:
             raise failure(errno.EISCONN)
-        if self.connection is not None and self.connection.phase is not Phase.CLOSED:
-            raise failure(errno.EALREADY if self.connection.phase is Phase.CONNECTING else errno.EISCONN)
+        if self.connection is not None and self.connection.state is not TcpState.CLOSED:
+            raise failure(errno.EALREADY if self.connection.state is TcpState.CONNECTING else errno.EISCONN)
         address = "127.0.0.1" if remote.address == ANY else remote.address
         self.connection = self.stack.connect(self._bound(), Endpoint(address, remote.port))
         wake()
@@ -171,7 +171,7 @@ class StreamSocket(InternetSocket):
             error = connection.take_error()
             if error:
                 raise failure(error)
-            if connection.phase is Phase.OPEN and not connection.ended and not self._reads_no_more:
+            if connection.state is TcpState.OPEN and not connection.ended and not self._reads_no_more:
                 raise failure(errno.EAGAIN)
             return b""
         if keep:
@@ -218,7 +218,7 @@ class StreamSocket(InternetSocket):
         self.listener = None
 
     def _connected(self) -> Connection:
-        if self.connection is None or self.connection.phase is Phase.CONNECTING:
+        if self.connection is None or self.connection.state is TcpState.CONNECTING:
             raise failure(errno.ENOTCONN)
         return self.connection
 

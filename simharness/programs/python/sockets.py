@@ -40,7 +40,7 @@ class Socket:
 
     default_timeout_ns: int | None = None
 
-    def __init__(self, family: int = -1, type: int = -1, proto: int = -1, fileno: int | None = None) -> None:  # noqa: A002
+    def __init__(self, family: int = -1, type: int = -1, proto: int = -1, fileno: int | None = None) -> None:
         """Open a socket, or use the existing one with the descriptor `fileno`."""
         self._descriptor = -1
         self._timeout_ns = Socket.default_timeout_ns
@@ -131,15 +131,15 @@ class Socket:
         file = self._open_file()
         if isinstance(file, UnixSocket):
             return file.path
-        return self._shown(file.local) if isinstance(file, InternetSocket) else ""
+        return self._address_tuple(file.local) if isinstance(file, InternetSocket) else ""
 
     def getpeername(self) -> Any:
         """Return the address of the other side."""
         file = self._open_file()
-        remote = self._shown(file.remote) if isinstance(file, InternetSocket) else ""
+        remote = self._address_tuple(file.remote) if isinstance(file, InternetSocket) else ""
         return file.remote_path if isinstance(file, UnixSocket) else remote
 
-    def _shown(self, endpoint: Endpoint) -> tuple[Any, ...]:
+    def _address_tuple(self, endpoint: Endpoint) -> tuple[Any, ...]:
         """Return an endpoint as the program sees it."""
         if self._family == real.AF_INET6:
             return resolver.as_ipv6(endpoint.address), endpoint.port, 0, 0
@@ -153,7 +153,7 @@ class Socket:
         listening.wait(READABLE, self._timeout_ns)
         accepted = listening.accept()
         assert accepted.connection is not None
-        return KERNEL.open(accepted), "" if isinstance(accepted, UnixSocket) else self._shown(
+        return KERNEL.open(accepted), "" if isinstance(accepted, UnixSocket) else self._address_tuple(
             accepted.connection.remote
         )
 
@@ -250,14 +250,14 @@ class Socket:
         file.wait(READABLE, limit)
         if isinstance(file, DatagramSocket):
             data, sender = file.receive(keep=keep)
-            return data[:size], self._shown(sender)
+            return data[:size], self._address_tuple(sender)
         data = file.read(size, keep=keep) if isinstance(file, StreamSocket) else file.read(size)
         while flags & real.MSG_WAITALL and data and len(data) < size and not keep:
             file.wait(READABLE, limit)
-            more = file.read(size - len(data))
-            if not more:
+            chunk = file.read(size - len(data))
+            if not chunk:
                 break
-            data += more
+            data += chunk
         return data, None
 
     def send(self, data: Any, flags: int = 0, /) -> int:
@@ -385,7 +385,7 @@ def _socket_file(descriptor: int) -> OpenFile:
     return file
 
 
-def socketpair(family: int = real.AF_UNIX, type: int = real.SOCK_STREAM, proto: int = 0, /) -> tuple[Socket, Socket]:  # noqa: A002
+def socketpair(family: int = real.AF_UNIX, type: int = real.SOCK_STREAM, proto: int = 0, /) -> tuple[Socket, Socket]:
     """Return two connected sockets."""
     if family != real.AF_UNIX or int(type) & ~_TYPE_FLAGS != real.SOCK_STREAM:
         raise failure(errno.EOPNOTSUPP)

@@ -306,4 +306,4 @@ def count_event_polls() -> None:
             count_poll()
         return is_set(event)
 
-    Event.is_set = counted_is_set  # type: ignore[assignment,method-assign]
+    Event.is_set = counted_is_set  # type: ignore[assignment]  # a stand-in

@@ -29,7 +29,7 @@ class TlsConnection:
         self._accepted = 0
         """How many bytes were encrypted by a call of `write` that has to be repeated."""
         self._header = b""
-        self._left = 0
+        self._record_bytes_left = 0
         """How many bytes are left of the record whose header was received."""
         wrap: Any = context._wrap_bio  # type: ignore[attr-defined]  # as SSLObject does
         self._tls = wrap(
@@ -94,19 +94,19 @@ class TlsConnection:
     def _receive(self) -> None:
         """Receive a part of one record. Later records stay in the socket, so that `select` reports them."""
         try:
-            data = Socket.recv(self._socket, self._left or _HEADER - len(self._header))
+            data = Socket.recv(self._socket, self._record_bytes_left or _HEADER - len(self._header))
         except BlockingIOError:
             raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "The operation did not complete (read)") from None
         if not data:
             self._incoming.write_eof()
             return
         self._incoming.write(data)
-        if self._left:
-            self._left -= len(data)
+        if self._record_bytes_left:
+            self._record_bytes_left -= len(data)
             return
         self._header += data
         if len(self._header) == _HEADER:
-            self._left, self._header = int.from_bytes(self._header[-2:], "big"), b""
+            self._record_bytes_left, self._header = int.from_bytes(self._header[-2:], "big"), b""
 
 
 def install() -> None:
@@ -124,4 +124,4 @@ def install() -> None:
         return TlsConnection(context, sock, server_side, server_hostname, owner, session)
 
     ssl.RAND_bytes = os.urandom
-    ssl.SSLContext._wrap_socket = wrap_socket  # type: ignore[attr-defined]
+    ssl.SSLContext._wrap_socket = wrap_socket  # type: ignore[attr-defined]  # private, so it has no stub

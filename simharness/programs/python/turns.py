@@ -6,23 +6,23 @@ from typing import Final, NoReturn
 import msgspec
 
 from simharness.programs.net.stack import Stack
-from simharness.programs.process_protocol import Channel, DisconnectedError, Turn, Waiting
+from simharness.programs.process_protocol import Channel, DisconnectedError, TurnEnd, TurnStart
 from simharness.programs.python import real
 from simharness.programs.python.file_times import FILE_TIMES
 from simharness.programs.python.output import EventLog
 from simharness.programs.python.scheduler import STEADY_START_NS, WALL_START_NS
 
-_FULL_PACE: Final = 100
+_NORMAL_SPEED_X100: Final = 100
 _WORK_NS: Final = 10_000
 """Computing time per turn for each hundredth of slowness. A peer at half speed computes for one millisecond per turn."""
 ALONE_NS: Final = 30 * 1_000_000_000
 MAX_TURNS_ALONE: Final = 1_000
 """Bounds of each of the two phases in which a program runs on after the end of the run (ruling PG7)."""
 
-_decode_turn = msgspec.msgpack.Decoder(Turn).decode
+_decode_turn = msgspec.msgpack.Decoder(TurnStart).decode
 
 
-class Surroundings:
+class Turns:
     """The time source of a program. The network and the clock are controlled by the engine.
 
     Args:
@@ -36,14 +36,14 @@ class Surroundings:
         self._channel, self._stack, self._log, self._deliver_signal = channel, stack, log, deliver_signal
         self.now_ns, self.wall_ns = STEADY_START_NS, WALL_START_NS
         self.turns = 0
-        self.owed_ns = 0
+        self.pending_work_ns = 0
         self._has_ended = False
         self.debugged = False
         """Whether a debugger has opened."""
         self.at_disconnect: Callable[[], None] = lambda: None
         """Called when the engine has ended the connection, before the process ends."""
         self.at_last_turn: Callable[[str], bool] = lambda _: False
-        """Called with `Turn.last` if the program has not ended. Returns whether the program must run on alone."""
+        """Called with `TurnStart.last` if the program has not ended. Returns whether the program must run on alone."""
         self.after_running_alone: Callable[[], None] = lambda: None
         self._turns_alone: Iterator[tuple[int, bool]] | None = None
 
@@ -58,7 +58,7 @@ class Surroundings:
             self._wait_alone(self._turns_alone, until_ns)
             return
         wake_ns = None if until_ns is None else until_ns - STEADY_START_NS
-        self._channel.send(Waiting(packets, self._log.take(), wake_ns, ended=self._has_ended, debugged=self.debugged))
+        self._channel.send(TurnEnd(packets, self._log.take(), wake_ns, ended=self._has_ended, debugged=self.debugged))
         self.begin_turn()
 
     def begin_turn(self) -> None:
@@ -68,13 +68,13 @@ class Surroundings:
                 if self.at_last_turn(turn.last):
                     self._turns_alone = self._plan_turns_alone()
                     return
-                self._channel.send(Waiting([], self._log.take(), None))
+                self._channel.send(TurnEnd([], self._log.take(), None))
         except DisconnectedError:
             self.at_disconnect()
             real.exit_process(0)
         self.turns += 1
         self.now_ns, self.wall_ns = turn.now_ns + STEADY_START_NS, turn.wall_ns + WALL_START_NS
-        self.owed_ns = (turn.factor_x100 - _FULL_PACE) * _WORK_NS
+        self.pending_work_ns = (turn.factor_x100 - _NORMAL_SPEED_X100) * _WORK_NS
         for source, packet in turn.packets:
             self._stack.receive(source, packet, self.now_ns)
         self._stack.advance(self.now_ns)
@@ -94,7 +94,7 @@ class Surroundings:
         if (turn := next(turns, None)) is None:
             self.after_running_alone()
             self._turns_alone = None
-            self._channel.send(Waiting([], self._log.take(), None))
+            self._channel.send(TurnEnd([], self._log.take(), None))
             self.begin_turn()
             return
         end_ns, resets = turn

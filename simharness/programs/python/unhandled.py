@@ -41,7 +41,7 @@ _SETTLED: Final = "_simharness_settled"
 """Marks the future of a pool that the program has read."""
 _ABANDONED: Final = "_simharness_abandoned"
 """Marks the future of a pool that the program has cancelled. Its job may still run."""
-_MISTAKES: Final = (AssertionError, AttributeError, NameError, TypeError, ZeroDivisionError)
+_PROGRAMMING_ERRORS: Final = (AssertionError, AttributeError, NameError, TypeError, ZeroDivisionError)
 """Errors that show a mistake in the code. Callers do not expect them, as they may expect a `KeyError` or a `ValueError`."""
 _CANCELLED: Final = "<cancelled>"
 """The `__name__` of a coroutine that a cancelled task was still to start."""
@@ -217,7 +217,8 @@ def _watch_connections(failures: Failures) -> None:
         if is_timeout and handler.connection.gettimeout() is None:  # so the client is not the cause
             add_if_own(sys.exception(), "http.server caught this error and only closed the connection:")
 
-    _before(asyncio.selector_events._SelectorTransport, "_fatal_error", transport_failed)  # type: ignore[attr-defined]
+    transport = asyncio.selector_events._SelectorTransport  # type: ignore[attr-defined]  # private, so it has no stub
+    _before(transport, "_fatal_error", transport_failed)
     _before(asyncio.sslproto.SSLProtocol, "_fatal_error", transport_failed)
     _after_import("http.server", lambda module: _before(module.BaseHTTPRequestHandler, "log_error", request_failed))
 
@@ -256,12 +257,12 @@ def _watch_abandoned_work() -> None:
         is_map = frames.caller().file.endswith("/concurrent/futures/_base.py")
         setattr(future, _SETTLED if is_map else _ABANDONED, True)
 
-    def keeping_mistakes(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    def keeping_programming_errors(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
         def exception(future: Any) -> Any:
             # When their own future is done, `gather` and `shield` read an error only to silence it.
             frame = sys._getframe(1)
             is_callback = frame.f_code.co_qualname.startswith(("gather.<locals>.", "shield.<locals>."))
-            if is_callback and _is_mistake(error := _unread_error(future)):
+            if is_callback and _is_programming_error(error := _unread_error(future)):
                 outer = frame.f_locals.get("outer")
                 if isinstance(outer, asyncio.Future) and outer.done() and type(outer._exception) is not type(error):
                     return error
@@ -271,12 +272,12 @@ def _watch_abandoned_work() -> None:
 
     _before(concurrent.futures.Future, "cancel", cancelled)
     for kind in (asyncio.Task, asyncio.Future):
-        _replace(kind, "exception", keeping_mistakes(kind.exception))
+        _replace(kind, "exception", keeping_programming_errors(kind.exception))
 
 
-def _is_mistake(error: BaseException | None) -> bool:
-    """Return whether own code has raised one of `_MISTAKES`. A library may do so because the program has closed its connection."""
-    return isinstance(error, _MISTAKES) and any(line.is_own for line in frames.lines_of(error)[-1:])
+def _is_programming_error(error: BaseException | None) -> bool:
+    """Return whether own code has raised a programming error. A library may do so because the program has closed its connection."""
+    return isinstance(error, _PROGRAMMING_ERRORS) and any(line.is_own for line in frames.lines_of(error)[-1:])
 
 
 def _watch_pool_futures(failures: Failures, kind: type, *readers: str) -> None:
@@ -309,7 +310,7 @@ def _unread_error(future: Any) -> BaseException | None:
     if fields.get("_success") is False and fields.get("_error_callback") is None:  # of `multiprocessing.pool`
         return fields.get("_value")
     error = fields.get("_exception")
-    return None if _ABANDONED in fields and not _is_mistake(error) else error
+    return None if _ABANDONED in fields and not _is_programming_error(error) else error
 
 
 def _is_reported(future: Any) -> bool:
@@ -335,7 +336,7 @@ def _add_unread(failures: Failures, future: Any, error: BaseException | None, **
 def all_futures() -> list[Any]:
     """Return the tasks and futures of the process, also those of `multiprocessing.pool` and of Twisted."""
     kinds = (*_FUTURES, *[getattr(sys.modules.get(module), name, _FUTURES) for module, name in _OTHER_FUTURES])
-    futures = [each for each in gc.get_objects() if issubclass(type(each), kinds)]
+    futures = [candidate for candidate in gc.get_objects() if issubclass(type(candidate), kinds)]
     return [future for future in futures if getattr(future, "_loop", True) is not None]  # else `__init__` has not run
 
 

@@ -9,7 +9,7 @@ from types import FrameType
 from typing import Any, Final
 
 from simharness.programs.python import frames, real
-from simharness.programs.python.frames import Origin, SourceLine
+from simharness.programs.python.frames import CodeOrigin, SourceLine
 from simharness.programs.python.scheduler import ThreadScheduler
 
 MAX_LINES: Final = 12
@@ -41,7 +41,7 @@ class Waiter:
         """The line at which it waits, as near to the program as possible."""
         lines = [SourceLine.of(frame) for frame in self.stack]
         line = frames.nearest(lines)
-        if line.origin is Origin.STANDARD_LIBRARY:  # the thread's function says more than `Condition.wait`
+        if line.origin is CodeOrigin.STANDARD_LIBRARY:  # the thread's function says more than `Condition.wait`
             return next((outer for outer in lines if outer.origin is line.origin and not _starts_thread(outer)), line)
         return line
 
@@ -50,7 +50,7 @@ class Waiter:
         """The innermost frames that belong to the standard library or the simulator, by the names of their functions."""
         calls: dict[str, FrameType] = {}
         for frame in reversed(self.stack):
-            if SourceLine.of(frame).origin < Origin.STANDARD_LIBRARY:
+            if SourceLine.of(frame).origin < CodeOrigin.STANDARD_LIBRARY:
                 break
             calls.setdefault(frame.f_code.co_qualname, frame)
         return calls
@@ -72,7 +72,7 @@ def threads_of(scheduler: ThreadScheduler) -> list[Waiter]:
         stack = frames.frames_of(innermost)
         suspended = [frame for frame in stack if frame.f_code.co_qualname == "ThreadScheduler._suspend"]
         thread = suspended[-1].f_locals["thread"] if suspended else scheduler.current
-        if any(SourceLine.of(frame).origin is not Origin.SIMULATOR for frame in stack):
+        if any(SourceLine.of(frame).origin is not CodeOrigin.SIMULATOR for frame in stack):
             is_blocked = thread in scheduler.waiting and thread.deadline_ns is None and not thread.ready()
             name = name_of("thread", names.get(thread.ident, thread.ident))
             waiters.append(Waiter(thread.ident, name, stack, is_blocked=is_blocked))
@@ -84,7 +84,7 @@ def tasks_of(futures: Iterable[object]) -> list[Waiter]:
     waiters = []
     for task in futures:
         if isinstance(task, asyncio.Task) and not task.done() and not task.get_loop().is_closed():
-            awaited = task._fut_waiter  # type: ignore[attr-defined]
+            awaited = task._fut_waiter  # type: ignore[attr-defined]  # private, so it has no stub
             if stack := _await_chain(task.get_coro()):
                 is_blocked = awaited is not None and not awaited.done()
                 waiters.append(Waiter(task, name_of("task", task.get_name()), stack, is_blocked=is_blocked))
@@ -109,8 +109,8 @@ def describe(waiters: Sequence[Waiter]) -> list[str]:
             names.setdefault(waiter.line, []).append(waiter.name)
     lines = []
     for line, group in names.items():
-        more = f" and {len(group) - _MAX_NAMES} more" if len(group) > _MAX_NAMES else ""
-        lines.append(f"{', '.join(group[:_MAX_NAMES])}{more} {line.quoted()}")
+        omitted = f" and {len(group) - _MAX_NAMES} more" if len(group) > _MAX_NAMES else ""
+        lines.append(f"{', '.join(group[:_MAX_NAMES])}{omitted} {line.quoted()}")
     return shortened(lines)
 
 

@@ -6,7 +6,7 @@ from random import Random
 
 from simharness.programs.net.names import ANY
 from simharness.programs.net.stack import Stack
-from simharness.programs.net.stream import Connection, Endpoint, Phase
+from simharness.programs.net.stream import Connection, Endpoint, TcpState
 
 MILLISECOND = 1_000_000
 SECOND = 1000 * MILLISECOND
@@ -84,7 +84,7 @@ class Sender:
 
     def go_on(self) -> None:
         """Write what fits."""
-        if self.connection.phase is Phase.OPEN and not self.is_done:
+        if self.connection.state is TcpState.OPEN and not self.is_done:
             self.left = self.left[self.connection.write(self.left) :]
             if not self.left:
                 self.is_done = True

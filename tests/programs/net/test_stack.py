@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.programs.net.names import ANY, Names
+from simharness.programs.net.names import ANY, HostNames
 from simharness.programs.net.segments import TCP, Segment, decode, encode
 from simharness.programs.net.stack import Stack
-from simharness.programs.net.stream import BUFFER, Connection, Endpoint, Phase
+from simharness.programs.net.stream import BUFFER, Connection, Endpoint, TcpState
 from tests.programs.net.links import MILLISECOND, SECOND, Link, Sender, drain
 
 PERCENT = st.integers(0, 30)
@@ -118,7 +118,7 @@ def test_a_restarted_machine_resets_at_the_next_segment() -> None:
     link.run()
     link.restart("b")
     link.run()
-    assert client.phase is Phase.OPEN
+    assert client.state is TcpState.OPEN
     client.write(b"anybody there?")
     link.stacks["a"].update(client)
     link.run()
@@ -132,7 +132,7 @@ def test_a_restarted_client_can_take_its_old_port() -> None:
     link.run()
     link.restart("a")
     again = link.stacks["a"].connect(client.local, client.remote)
-    link.run(lambda: again.phase is Phase.OPEN)
+    link.run(lambda: again.state is TcpState.OPEN)
     assert server.take_error() == errno.ECONNRESET
     assert link.now_ns < SECOND
 
@@ -151,7 +151,7 @@ def test_the_end_of_a_process_closes_its_connections(unread: bytes, error: int) 
     refused = link.connect()
     link.run()
     assert refused.take_error() == errno.ECONNREFUSED
-    assert server.phase is (Phase.CLOSED if error else Phase.OPEN)
+    assert server.state is (TcpState.CLOSED if error else TcpState.OPEN)
 
 
 def test_half_of_a_connection_can_be_closed() -> None:
@@ -244,7 +244,7 @@ def test_no_machine_has_the_address() -> None:
 def test_removing_a_peer_moves_no_other(peers: set[str], data: st.DataObject) -> None:
     """An address follows from the name alone."""
     gone = data.draw(st.sampled_from(sorted(peers)))
-    before, after = Names(peers).address_of, Names(peers - {gone}).address_of
+    before, after = HostNames(peers).address_of, HostNames(peers - {gone}).address_of
     assert after == {peer: address for peer, address in before.items() if peer != gone}
     assert len(set(before.values())) == len(before)
 

@@ -28,10 +28,10 @@ from simharness.programs.process_protocol import (
     DUMP_SIGNAL,
     Channel,
     DisconnectedError,
-    Import,
-    Imported,
+    ImportRequest,
+    ImportResult,
     TemplateSetup,
-    Waiting,
+    TurnEnd,
 )
 from simharness.programs.python import harmless_calls, real, sandbox
 from simharness.programs.python.program import Program
@@ -59,7 +59,7 @@ def serve(control: "_socket.socket", program: Program, watch: ImportWatch) -> No
     templates: list[int] = []
     with suppress(DisconnectedError, ConnectionError):
         while True:
-            _obey(control, partial(_run_template, program, watch), templates)
+            _execute_command(control, partial(_run_template, program, watch), templates)
             templates[:] = [pid for pid in templates[:-1] if not real.waitpid(pid, os.WNOHANG)[0]] + templates[-1:]
     if sandbox.IS_SUPPORTED:  # elsewhere a template must kill its programs itself, when its connection ends
         for pid in templates:
@@ -69,7 +69,7 @@ def serve(control: "_socket.socket", program: Program, watch: ImportWatch) -> No
     real.exit_process(0)
 
 
-def _obey(control: "_socket.socket", run_child: Callable[[int], NoReturn], children: list[int]) -> None:
+def _execute_command(control: "_socket.socket", run_child: Callable[[int], NoReturn], children: list[int]) -> None:
     """Carry out one command of the engine.
 
     Raises:
@@ -115,7 +115,7 @@ def _run_template(program: Program, watch: ImportWatch, descriptor: int) -> NoRe
         gc.collect()
         gc.freeze()
         while True:
-            _obey(control, partial(_run_program, program, is_monitored), children)
+            _execute_command(control, partial(_run_program, program, is_monitored), children)
     except (DisconnectedError, ConnectionError):  # the engine has ended
         for pid in children:
             with suppress(OSError):  # see `sandbox.end_with_parent`
@@ -150,18 +150,18 @@ def _preload(channel: Channel, watch: ImportWatch, setup: TemplateSetup) -> None
         running = [name for name, module in modules.items() if _is_being_imported(module)]
         # A module that was imported after a change of the environment may depend on that change.
         finished = [name for name in modules if name not in known] if dict(os.environb) == environment else []
-        channel.send(Imported(not_shared=reason, running=running, finished=finished))
+        channel.send(ImportResult(not_shared=reason, running=running, finished=finished))
         real.exit_process(0)
 
     GUARD.start(setup.paths, give_up, lambda error: give_up(str(error)))
     with watch.watching(setup.peer_variables, give_up):
-        while (request := msgspec.msgpack.decode(channel.receive(), type=Import)).name:
+        while (request := msgspec.msgpack.decode(channel.receive(), type=ImportRequest)).name:
             known = list(sys.modules)
             with watch.importing():
                 error = _import(request)
-            channel.send(Imported(error=error))
+            channel.send(ImportResult(error=error))
     GUARD.access = None
-    channel.send(Imported())
+    channel.send(ImportResult())
 
 
 def _is_being_imported(module: object) -> bool:
@@ -170,7 +170,7 @@ def _is_being_imported(module: object) -> bool:
     return False
 
 
-def _import(request: Import) -> str:
+def _import(request: ImportRequest) -> str:
     """Import a module. Return an error message, or an empty text."""
     try:
         (pkgutil.resolve_name if request.is_optional else importlib.import_module)(request.name)
@@ -189,6 +189,6 @@ def _run_program(program: Program, is_monitored: bool, descriptor: int) -> NoRet
     except DisconnectedError:
         pass
     except BaseException:  # noqa: BLE001  # a fault of ours, as the program's own are caught
-        channel.send(Waiting([], [], None, error=traceback.format_exc()))
+        channel.send(TurnEnd([], [], None, error=traceback.format_exc()))
     finally:
         real.exit_process(0)
