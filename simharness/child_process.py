@@ -14,10 +14,11 @@ _WATCHDOG: Final = """
 trap '' HUP
 read child; read _
 polls=$1
-while [ "$polls" -gt 0 ] && kill -0 "$child"; do command -p sleep 0.1; polls=$((polls - 1)); done
+while [ "$polls" -gt 0 ] && kill -0 "${child:-$$}"; do command -p sleep 0.1; polls=$((polls - 1)); done
 kill -s KILL 0
 """
-"""Waits for the end of its input, which the kernel closes when the parent ends. After the grace period it kills its group.
+"""Waits for the end of its input, which the kernel closes when the parent ends. Then it kills its group, as soon as the
+child has ended or the grace period is over. If the parent ended before it sent the child's id, the whole period is waited.
 
 A thread of the child could not do this: the child may hold the GIL, be stopped, or be no Python at all. `PR_SET_PDEATHSIG` exists
 only on Linux, and does not reach grandchildren. SIGHUP is ignored, because the kernel sends it to an orphaned group that has a

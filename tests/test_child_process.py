@@ -53,9 +53,11 @@ def test_stop_kills_after_the_grace_period() -> None:
 def test_no_descendant_outlives_a_killed_parent(script: str, grace_s: int, last_output: bytes) -> None:
     """Also if the child is stopped. With a grace period, it can clean up first."""
     code = f"""from simharness.child_process import *
-ChildProcess(["sh", "-c", {script!r}], grace_s={grace_s}, stdin=subprocess.PIPE).wait()"""
+child = ChildProcess(["sh", "-c", {script!r}], grace_s={grace_s}, stdin=subprocess.PIPE)
+os.write(1, b"started\\n")
+child.wait()"""
     with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, bufsize=0) as parent:
-        assert parent.stdout.readline() == b"started\n"
+        assert parent.stdout.readline() == parent.stdout.readline() == b"started\n"
         parent.kill()
         assert parent.communicate(timeout=60)[0] == last_output
 
