@@ -18,9 +18,8 @@ from simharness.bundle.event_encoding import snapshot_object
 from simharness.bundle.manifest import RunFacts
 from simharness.bundle.reader import Bundle
 from simharness.bundle.writer import BundleWriter, message_lines
-from simharness.checks.evaluation import Evaluation
+from simharness.checks.evaluation import Evaluation, StreamingEvaluator
 from simharness.checks.post_run import write_verdicts
-from simharness.checks.streaming import StreamingEvaluator
 from simharness.disk.crash import CrashDisk
 from simharness.engine.engine import Engine
 from simharness.engine.traced_engine import CallTracingEngine, MessageTracingEngine

@@ -70,7 +70,7 @@ def recorded(*files: str) -> set[str]:
 
 def test_what_a_kind_says_it_records_is_what_its_code_makes() -> None:
     """Ruling C10: a list that lacked one would call a right name a wrong one."""
-    assert set(ECHO.event_kinds) == recorded("systems/echo/host.py")
+    assert set(ECHO.event_kinds) == recorded("systems/echo/kind.py")
     assert set(PARITY_STUB.event_kinds) | {"ping"} == recorded("systems/parity_stub/kind.py")  # which is a message
     assert set(SWIM.event_kinds) == recorded("systems/swim/host.py")
     own = recorded("systems/swim/stage/host.py")

@@ -17,10 +17,10 @@ from simharness.properties.session_options import ANY_SPEED
 from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.world import settling_phase
 from simharness.systems.supervisor.world.invariants import Violation
-from simharness.systems.supervisor.world.params import SHAPES, Profile, draw, table
+from simharness.systems.supervisor.world.params import SHAPES, WorldProfile, draw, table
 from simharness.systems.supervisor.world.processes import NEVER
 from simharness.systems.supervisor.world.runner import run
-from simharness.systems.supervisor.world.schedule import DISKS, ENV, PERSON, Entry, read, written
+from simharness.systems.supervisor.world.schedule import DISKS, ENV, OPERATOR_COMMANDS, ScheduleEntry, read, written
 from simharness.systems.supervisor.world.schedule_source import Draws, HypothesisSchedule
 from simharness.systems.supervisor.world.world import World
 
@@ -47,7 +47,7 @@ class ScheduleMachine(RuleBasedStateMachine):
         super().__init__()
         self.schedule_source = HypothesisSchedule()
         self.world: World | None = None
-        self.profile: Profile | None = None
+        self.profile: WorldProfile | None = None
 
     @initialize(
         shape=st.sampled_from(SHAPES),
@@ -81,7 +81,7 @@ class ScheduleMachine(RuleBasedStateMachine):
         assert self.world is not None
         return self.world
 
-    def play(self, *entries: Entry) -> None:
+    def play(self, *entries: ScheduleEntry) -> None:
         """Append entries and play them; a move that is cut at a bound takes several steps."""
         for entry in entries:
             self.schedule_source.choose(entry)
@@ -99,13 +99,13 @@ class ScheduleMachine(RuleBasedStateMachine):
         pid = f"sup{i}"
         self._go_on(pid, calls)
         if self._ready(pid):
-            self.play(Entry(0, "run", pid, mode))
+            self.play(ScheduleEntry(0, "run", pid, mode))
 
     def _go_on(self, pid: str, calls: int) -> None:
         for _ in range(calls):
             if not self._ready(pid):
                 return
-            self.play(Entry(0, "run", pid, "ok"))
+            self.play(ScheduleEntry(0, "run", pid, "ok"))
 
     def _ready(self, pid: str) -> bool:
         return self.going.ready.get(pid, NEVER) <= self.going.now
@@ -113,54 +113,54 @@ class ScheduleMachine(RuleBasedStateMachine):
     @rule(seconds=st.sampled_from(_MOVES_S))
     def advance(self, seconds: int) -> None:
         """Time passes; trainers that are due publish."""
-        self.play(Entry(seconds * NS_PER_S, "idle"))
+        self.play(ScheduleEntry(seconds * NS_PER_S, "idle"))
         for pid in [pid for pid in self.going.by_pid if pid.startswith("trainer")]:
             for _ in range(_MAX_CALLS):
                 if not self._ready(pid):
                     break
-                self.play(Entry(0, "run", pid))
+                self.play(ScheduleEntry(0, "run", pid))
 
     @precondition(lambda self: bool(self.going.scheduler.late))
     @rule(i=st.integers(0, 3), fate=st.sampled_from(("land", "lose")))
     def settle_late(self, i: int, fate: str) -> None:
         """A late call lands or is lost; one without a bound always lands in the end."""
         late = self.going.scheduler.late[i % len(self.going.scheduler.late)]
-        self.play(Entry(0, "late", late.late_id, "land" if late.bound_ns is None else fate))
+        self.play(ScheduleEntry(0, "late", late.late_id, "land" if late.bound_ns is None else fate))
 
     @rule(i=_supervisors)
     def crash(self, i: int) -> None:
         """A supervisor crashes."""
-        self.play(Entry(0, "crash", f"sup{i}"))
+        self.play(ScheduleEntry(0, "crash", f"sup{i}"))
 
     @rule(i=_supervisors, seconds=st.sampled_from(_FREEZES_S))
     def freeze(self, i: int, seconds: int) -> None:
         """A supervisor freezes."""
-        self.play(Entry(0, "freeze", f"sup{i}", str(seconds * NS_PER_S)))
+        self.play(ScheduleEntry(0, "freeze", f"sup{i}", str(seconds * NS_PER_S)))
 
     @rule(i=_supervisors)
     def thaw(self, i: int) -> None:
         """A frozen supervisor continues."""
-        self.play(Entry(0, "thaw", f"sup{i}"))
+        self.play(ScheduleEntry(0, "thaw", f"sup{i}"))
 
     @precondition(lambda self: bool(self.going.scheduler.objects()))
     @rule(i=st.integers(0, _OBJECTS - 1), what=st.sampled_from(ENV))
     def env(self, i: int, what: str) -> None:
         """The environment acts on an object."""
         objects = self.going.scheduler.objects()
-        self.play(Entry(0, "env", objects[i % len(objects)].obj, what))
+        self.play(ScheduleEntry(0, "env", objects[i % len(objects)].obj, what))
 
-    @rule(command=st.sampled_from(PERSON[:-1]))
+    @rule(command=st.sampled_from(OPERATOR_COMMANDS[:-1]))
     def person(self, command: str) -> None:
-        """The person asks for something."""
-        self.play(Entry(0, "person", command))
+        """The operator asks for something."""
+        self.play(ScheduleEntry(0, "person", command))
 
     @precondition(lambda self: self._question() is not None)
     @rule()
     def answer(self) -> None:
-        """The person answers a question."""
+        """The operator answers a question."""
         question = self._question()
         assert question is not None
-        self.play(Entry(0, "person", "answer", question))
+        self.play(ScheduleEntry(0, "person", "answer", question))
 
     def _question(self) -> str | None:
         escalations = self.going.ledger.state.escalations.values()
@@ -169,7 +169,7 @@ class ScheduleMachine(RuleBasedStateMachine):
     @rule(which=st.sampled_from(DISKS))
     def power_cut(self, which: str) -> None:
         """A disk loses its power."""
-        self.play(Entry(0, "cut", which))
+        self.play(ScheduleEntry(0, "cut", which))
 
     def teardown(self) -> None:
         """End the schedule, and let the quiet phase bring the job to its end."""

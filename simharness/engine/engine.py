@@ -7,9 +7,8 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Final, Literal, assert_never, cast
 
-from simharness.engine.disk_faults import DiskFaults
 from simharness.engine.host_runtime import HostRuntime, host_raised
-from simharness.engine.peer_state import NEVER, PeerState
+from simharness.engine.peer_state import NEVER, DiskFaults, PeerState
 from simharness.engine.queue import (
     DELIVER,
     END,

@@ -1,11 +1,10 @@
 """Calls hosts: delivers messages and envelopes, carries out the returned actions, and records everything (§4.4 to §4.7)."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from heapq import heappush
 from typing import Any, Final, NoReturn
 
-from simharness.engine.event_counts import EventCounts
 from simharness.engine.peer_state import PeerState
 from simharness.engine.queue import (
     CONSEQUENCES,
@@ -21,7 +20,7 @@ from simharness.engine.queue import (
     TRIGGERED,
     WAKE,
     WAKES,
-    Delivery,
+    DeliveryEntry,
     Entry,
     band,
     deliveries,
@@ -54,6 +53,51 @@ from simharness.model.rng import Root
 from simharness.model.safe_repr import describe_exception, frames_of, shown, text_of
 from simharness.model.scenario import Scenario
 
+
+class _PeerCount:
+    """The events of one kind that one peer has recorded."""
+
+    def __init__(self) -> None:
+        self.number = 0
+        self.latest_ns = 0
+        self.latest_index = 0
+        """The index of its latest event among all events."""
+
+
+class EventCounts:
+    """How often each peer has recorded each kind of event, and when last."""
+
+    def __init__(self) -> None:
+        self._events = 0
+        self._by_kind: dict[str, dict[str, _PeerCount]] = {}
+
+    def add(self, kind: str, peer: str, at_ns: int) -> None:
+        """Count one event."""
+        by_peer = self._by_kind.get(kind)
+        count = None if by_peer is None else by_peer.get(peer)
+        if count is None:
+            count = self._by_kind.setdefault(kind, {})[peer] = _PeerCount()
+        count.number += 1
+        count.latest_ns = at_ns
+        count.latest_index = self._events = self._events + 1
+
+    def kinds(self) -> tuple[str, ...]:
+        """Return the kinds of events that have occurred."""
+        return tuple(self._by_kind)
+
+    def number(self, kind: str, peers: Container[str] | None = None) -> int:
+        """Return how many events of a kind these peers have recorded, or all."""
+        return sum(count.number for _, count in self._counts(kind, peers))
+
+    def latest(self, kind: str, peers: Container[str] | None = None) -> tuple[int, str]:
+        """Return time and peer of the latest event of a kind that these peers have recorded, or any."""
+        peer, count = max(self._counts(kind, peers), key=lambda pair: pair[1].latest_index)
+        return count.latest_ns, peer
+
+    def _counts(self, kind: str, peers: Container[str] | None) -> list[tuple[str, _PeerCount]]:
+        return [pair for pair in self._by_kind.get(kind, {}).items() if peers is None or pair[0] in peers]
+
+
 _OWN_FILES: Final = tuple([f"simharness/engine/{name}.py" for name in ("host_runtime", "clocks", "peer_state")])
 
 
@@ -64,7 +108,7 @@ def _last_sender_first(held: Sequence[Entry]) -> Sequence[Entry]:
     """
     last = {delivery.source: index for index, delivery in enumerate(deliveries(held))}
     return sorted(
-        held, key=lambda entry: -last[Delivery(*entry).source] if operation_of(entry) == DELIVER else -len(held)
+        held, key=lambda entry: -last[DeliveryEntry(*entry).source] if operation_of(entry) == DELIVER else -len(held)
     )
 
 
@@ -201,7 +245,7 @@ class HostRuntime:
     def _deliver(self, entry: Entry) -> None:
         """Deliver a message to its host, or record why it was dropped (§4.4)."""
         peer: PeerState
-        _, _, _, peer, source, wire, arrive, sent_at_ns = entry  # a `Delivery`, which is too slow to build here
+        _, _, _, peer, source, wire, arrive, sent_at_ns = entry  # a `DeliveryEntry`, which is too slow to build here
         now_ns = self._now_ns  # later than its arrival if a pause held the message
         if now_ns < peer.no_calls_before_ns:
             if peer.dead or peer.recv_halted:

@@ -48,7 +48,7 @@ Entry = tuple[Any, ...]
 
 Two entries never share a sequence number, so no comparison reaches the operands. These are:
 
-    DELIVER   see `Delivery`
+    DELIVER   see `DeliveryEntry`
     TICK      peer, `Tick`
     TIMER     peer, instance, token
     NOTICE    notice, message id
@@ -64,7 +64,7 @@ SNAPSHOT and END have none. The last three operations are only among the entries
 """
 
 
-class Delivery(NamedTuple):
+class DeliveryEntry(NamedTuple):
     """A DELIVER entry with named fields, for code outside the hot loop."""
 
     at_ns: int
@@ -106,9 +106,9 @@ def operands_of(entry: Entry) -> Entry:
     return entry[3:]
 
 
-def deliveries(entries: Iterable[Entry]) -> list[Delivery]:
+def deliveries(entries: Iterable[Entry]) -> list[DeliveryEntry]:
     """Return the deliveries among some entries, in their order."""
-    return [Delivery(*entry) for entry in entries if operation_of(entry) == DELIVER]
+    return [DeliveryEntry(*entry) for entry in entries if operation_of(entry) == DELIVER]
 
 
 def mutations_in(entries: Iterable[Entry]) -> list[Mutation]:

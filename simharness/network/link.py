@@ -89,7 +89,11 @@ class Link:
 
     def duplicate_ppm(self, when_ns: int) -> int | None:
         """Return the probability of a duplicate at `when_ns`; None if no burst is active."""
-        bursts = [one.prob_ppm for end_ns, one in self.effects if when_ns < end_ns and isinstance(one, DuplicateBurst)]
+        bursts = [
+            effect.prob_ppm
+            for end_ns, effect in self.effects
+            if when_ns < end_ns and isinstance(effect, DuplicateBurst)
+        ]
         return bursts[-1] if bursts else None
 
     def transmit(  # noqa: C901, PLR0912, PLR0915  # the steps of §5.4 in their order, on the hot path

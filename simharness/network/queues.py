@@ -28,8 +28,8 @@ class Tail:
         arrivals = self._arrivals
         if arrivals and arrival_ns >= arrivals[-1]:
             return self._ends[-1]
-        place = bisect_right(arrivals, arrival_ns)
-        return self._ends[place - 1] if place else 0
+        index = bisect_right(arrivals, arrival_ns)
+        return self._ends[index - 1] if index else 0
 
     def give(self, arrival_ns: int, end_ns: int, now_ns: int) -> None:
         """Add a slot that ends at `end_ns`, not before `seen_from(arrival_ns)`. Later calls pass no arrival before `now_ns`."""
@@ -48,11 +48,11 @@ class Tail:
     def _give_between(self, arrival_ns: int, end_ns: int) -> None:
         """Insert an entry before those of later arrivals, and remove the entries that end earlier than it."""
         arrivals, ends = self._arrivals, self._ends
-        place = stop = bisect_right(arrivals, arrival_ns)
+        index = stop = bisect_right(arrivals, arrival_ns)
         while stop < len(ends) and ends[stop] <= end_ns:
             stop += 1
-        arrivals[place:stop] = (arrival_ns,)
-        ends[place:stop] = (end_ns,)
+        arrivals[index:stop] = (arrival_ns,)
+        ends[index:stop] = (end_ns,)
 
 
 class Occupancy:
@@ -72,12 +72,12 @@ class Occupancy:
     def peak(self, arrival_ns: int, end_ns: int) -> int:
         """Return the largest number of buffered bytes at `arrival_ns` and at each admitted arrival before `end_ns`."""
         self._seek(arrival_ns)
-        changes, place, level = self._changes, self._place, self._level
+        changes, index, level = self._changes, self._place, self._level
         peak = level
         last_ns = min(end_ns - 1, self._latest_ns)  # after the last admitted arrival the number only decreases
-        while place < len(changes) and changes[place][0] <= last_ns:
-            level += changes[place][1]
-            place += 1
+        while index < len(changes) and changes[index][0] <= last_ns:
+            level += changes[index][1]
+            index += 1
             peak = max(peak, level)
         return peak
 
@@ -99,11 +99,11 @@ class Occupancy:
             self._limit = max(_FEW, 2 * len(self._changes))
 
     def _seek(self, when_ns: int) -> None:
-        changes, place, level = self._changes, self._place, self._level
-        while place < len(changes) and changes[place][0] <= when_ns:
-            level += changes[place][1]
-            place += 1
-        while place and changes[place - 1][0] > when_ns:
-            place -= 1
-            level -= changes[place][1]
-        self._place, self._level = place, level
+        changes, index, level = self._changes, self._place, self._level
+        while index < len(changes) and changes[index][0] <= when_ns:
+            level += changes[index][1]
+            index += 1
+        while index and changes[index - 1][0] > when_ns:
+            index -= 1
+            level -= changes[index][1]
+        self._place, self._level = index, level

@@ -6,7 +6,7 @@ from operator import attrgetter
 
 import msgspec
 
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.checks.templates import Facts
 from simharness.model.assertions import SafetyAssertion, Verdict
 from simharness.model.errors import EngineAbort

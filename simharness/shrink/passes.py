@@ -6,7 +6,7 @@ from typing import Any, Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Assertion
 from simharness.model.fault_ends import end_of, is_end, target_of
 from simharness.model.mutations import Mutation, ProcessSignal, Triggered, kind_of, mutation_of

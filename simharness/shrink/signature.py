@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from simharness.bundle.event_encoding import snapshot_object
 from simharness.checks.counts import EventCount
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.engine.engine import Engine
 from simharness.model.assertions import Assertion
 from simharness.model.errors import EngineAbort

@@ -6,7 +6,7 @@ from statistics import median
 
 import msgspec
 
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.records import EventRecord
 from simharness.model.units import NS_PER_S
 from simharness.run import Run, simulate

@@ -19,7 +19,7 @@ from simharness.systems.training.kind import resolve
 from simharness.systems.training.plan import Member
 from simharness.systems.training.reference.ieee import decode
 from simharness.systems.training.reference.problem import problem_of
-from simharness.systems.training.reference.update import Oracle, State
+from simharness.systems.training.reference.update import DecodedState, Oracle
 from simharness.systems.training.state import TrainState, mask
 
 BATCHES: Final = 8
@@ -95,7 +95,7 @@ def oracle_cost(model: str, *, rounds: int) -> OracleCost:
     still = decode(job.start.momentum.hex())
     assert weights is not None
     assert still is not None
-    state = State(weights, still)
+    state = DecodedState(weights, still)
     judged = min(timed(lambda: oracle.judge(state, state, batches)) for _ in range(rounds))
     made = min(
         timed(lambda: [job.kernel.gradient_sum(job.start.weights, ids, scale=1) for _ in range(_REPEATS)])

@@ -9,7 +9,7 @@ from simharness.bundle.manifest import RunFacts
 from simharness.bundle.reader import Bundle, EventLine, SnapshotFile
 from simharness.bundle.writer import BundleWriter
 from simharness.checks import post_run
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Assertion, Outcome, Verdict
 from simharness.model.canonical_json import compact, parse
 from simharness.model.execution import Termination

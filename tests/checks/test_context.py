@@ -10,7 +10,7 @@ from simharness.model.links import LinkOverrides, RelayDecl
 from simharness.model.scenario import LinkDecl, MeshDecl
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_assertion, read_resolved
-from simharness.systems.swim.assertions.members import Cluster
+from simharness.systems.swim.assertions.cluster import Cluster
 from simharness.systems.training.checks.job_facts import job_of
 from tests.checks.strategies import ASSERTIONS, CAST
 from tests.checks.support import scenario, stage, swim, toml

@@ -10,8 +10,8 @@ import pytest
 import simharness as sim
 from simharness.bundle.reader import Bundle
 from simharness.checks.claims import claim_of
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.checks.post_run import evaluate
-from simharness.checks.streaming import StreamingEvaluator
 from simharness.model.errors import InputError, ScenarioError
 from simharness.registry import Kinds, assertion_class, assertion_table
 from simharness.run import run_to_bundle

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from simharness.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
 from simharness.checks.counts import EventCount, EventRate
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Assertion
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import Termination

@@ -8,8 +8,7 @@ import pytest
 
 from simharness.model.call_trace import Message, decoded_content
 from simharness.model.host import Wire
-from simharness.systems.echo.host import EchoCodec
-from simharness.systems.echo.kind import KIND
+from simharness.systems.echo.kind import KIND, EchoCodec
 from tests.benchmarks.meshes import echo_text
 from tests.cli.support import Terminal
 

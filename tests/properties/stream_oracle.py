@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Verdict
 from simharness.model.execution import Termination
 from simharness.model.records import Record

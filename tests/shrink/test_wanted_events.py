@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from simharness.checks.counts import EventCount
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.records import EventRecord
 from simharness.run import MemorySink, engine_for
 from tests.scenario_files.library import FILES, KINDS, declared

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from simharness.properties.conformance import HostKindConformance
 from simharness.registry import Kinds
-from simharness.systems.echo.host import Echo
 from simharness.systems.echo.kind import KIND as ECHO
+from simharness.systems.echo.kind import Echo
 from simharness.systems.parity_stub.kind import KIND as PARITY_STUB
 
 

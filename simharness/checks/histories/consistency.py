@@ -53,10 +53,10 @@ def _by_key(operations: Sequence[Operation]) -> list[list[Operation]]:
 
 def _worst(judgements: Sequence[Judgement]) -> Judgement:
     """Return the judgement with the fewest operations that fail, else one that is open, else Pass."""
-    failed = [one for one in judgements if one.outcome == "Fail"]
+    failed = [judgement for judgement in judgements if judgement.outcome == "Fail"]
     if failed:
-        return min(failed, key=lambda one: len(one.operations))
-    open_ones = [one for one in judgements if one.outcome == "Inconclusive"]
+        return min(failed, key=lambda judgement: len(judgement.operations))
+    open_ones = [judgement for judgement in judgements if judgement.outcome == "Inconclusive"]
     if open_ones or judgements:
         return (open_ones or judgements)[0]
     return Judgement("Inconclusive", note="no client recorded an operation")
@@ -66,16 +66,16 @@ def _together(model: Model, keys: Sequence[object]) -> Model:
     """Return the model of one object that holds the objects of all keys."""
 
     def step(states: State, operation: Operation) -> Sequence[State]:
-        place = keys.index(operation.key)
-        after = model.step(states[place], operation)
-        return [(*states[:place], state, *states[place + 1 :]) for state in after]
+        index = keys.index(operation.key)
+        after = model.step(states[index], operation)
+        return [(*states[:index], state, *states[index + 1 :]) for state in after]
 
     return Model((model.initial,) * len(keys), step)
 
 
 def _judge(operations: Sequence[Operation], model: Model, max_steps: int, *, by_client: bool) -> Judgement:
     search = Search(operations, by_client=by_client, model=model, max_steps=max_steps)
-    ended = sum(one.end is not None for one in operations)
+    ended = sum(operation.end is not None for operation in operations)
     try:
         if search.finds_order((1 << ended) - 1, [model.initial]):
             return Judgement("Pass")

@@ -48,29 +48,29 @@ def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> l
     Raises:
         ValueError: If an event has an unknown type, or ends an operation that has not started.
     """
-    found: dict[int, Operation] = {}
+    operations: dict[int, Operation] = {}
     open_at: dict[tuple[str, Any], int] = {}
     for position, (host, event) in enumerate(events):
         if event["kind"] != EVENT:
             continue
         client, how = host or "", event.get("type")
-        place = (client, frozen(event.get("id")))
+        identity = (client, frozen(event.get("id")))
         if how == INVOKE:
             # A client that was restarted may use an id again. The outcome of the earlier operation stays unknown.
-            open_at[place] = position
+            open_at[identity] = position
             key, argument = frozen(event.get("key")), frozen(event.get("argument"))
-            found[position] = Operation(client, event["call"], key, argument, None, position, None)
+            operations[position] = Operation(client, event["call"], key, argument, None, position, None)
         elif how not in ENDS:
             raise ValueError(f"{host}: an operation has the type {how!r}; choose from {INVOKE}, {', '.join(ENDS)}")
-        elif place not in open_at:
+        elif identity not in open_at:
             raise ValueError(f"{host}: operation {event.get('id')!r} ends, but it has not started, or has ended before")
         else:
-            start = open_at.pop(place)
+            start = open_at.pop(identity)
             if how == "ok":
-                found[start] = found[start]._replace(result=frozen(event.get("result")), end=position)
+                operations[start] = operations[start]._replace(result=frozen(event.get("result")), end=position)
             elif how == "fail":
-                del found[start]
-    return list(found.values())
+                del operations[start]
+    return list(operations.values())
 
 
 class _Object(tuple[tuple[str, Any], ...]):

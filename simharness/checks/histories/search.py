@@ -38,7 +38,9 @@ class Search:
 
     def __init__(self, operations: Sequence[Operation], *, by_client: bool, model: Model, max_steps: int) -> None:
         # The first operation to end comes first. A set of operations is an integer with a bit for each of them.
-        self.operations = sorted(operations, key=lambda one: (one.end is None, one.end or one.start))
+        self.operations = sorted(
+            operations, key=lambda operation: (operation.end is None, operation.end or operation.start)
+        )
         self._model, self._steps_left = model, max_steps
         self.states: dict[State, None] = {}
         """Every state that was reached, in the order of the search."""
@@ -48,13 +50,15 @@ class Search:
         """The operations that were executed at once, because they changed nothing."""
         self._changing_calls: set[str] = set()
         """The calls that are never executed at once."""
-        clients = dict.fromkeys(one.client for one in operations) if by_client else [None]
+        clients = dict.fromkeys(operation.client for operation in operations) if by_client else [None]
         self._groups = [self._group(client) for client in clients]
         self._before = {number: started for group in self._groups for number, started in self._started_before(group)}
 
     def _group(self, client: str | None) -> int:
         """Return the operations of a client, or all."""
-        return sum(1 << number for number, one in enumerate(self.operations) if client in (None, one.client))
+        return sum(
+            1 << number for number, operation in enumerate(self.operations) if client in (None, operation.client)
+        )
 
     def _started_before(self, group: int) -> Iterator[tuple[int, int]]:
         """Yield, for each operation with an end, those of its group that started before that end."""
@@ -74,7 +78,11 @@ class Search:
     def before(self, numbers: int) -> int:
         """Return the operations that ended before the first of these started."""
         start = min(self.operations[number].start for number in bits(numbers))
-        return sum(1 << number for number, one in enumerate(self.operations) if one.end is not None and one.end < start)
+        return sum(
+            1 << number
+            for number, operation in enumerate(self.operations)
+            if operation.end is not None and operation.end < start
+        )
 
     def finds_order(self, required: int, states: Collection[State], done: int = 0) -> bool:
         """Tell whether all `required` operations have an order from one of the states, with any others that are not `done`.
@@ -143,7 +151,7 @@ class Search:
 
     def _next(self, done: int, state: State, required: int, next_to_end: int) -> list[tuple[int, State]]:
         """Return every way to execute one more operation: first those that make the next one to end possible."""
-        found = []
+        candidates = []
         next_operation = self.operations[next_to_end.bit_length() - 1]
         for number in bits(self._possible(done, required)):
             after = self._step(state, number)
@@ -153,10 +161,10 @@ class Search:
                 if self.operations[number].call not in self._changing_calls:
                     self._early |= 1 << number
                     return [(done | 1 << number, state)]
-            found += [(done | 1 << number, one) for one in after]
-        if len(found) > 1:
-            found.sort(key=lambda way: not (way[0] & next_to_end or self._model.step(way[1], next_operation)))
-        return found
+            candidates += [(done | 1 << number, successor) for successor in after]
+        if len(candidates) > 1:
+            candidates.sort(key=lambda way: not (way[0] & next_to_end or self._model.step(way[1], next_operation)))
+        return candidates
 
     def _possible(self, done: int, required: int) -> int:
         """Return the operations that may come next: no required one has ended before they started."""

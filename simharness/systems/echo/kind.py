@@ -1,12 +1,121 @@
 """The host kind `echo`, the smallest one with messages: a ping on every tick, and a pong for every ping (§12 phase 3)."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from struct import Struct
 from typing import Annotated, Any, Final
 
 import msgspec
+import orjson
 
-from simharness import Host, HostContext, Kind, PeerFacts, Validated
-from simharness.systems.echo.host import EchoCodec, EchoHost
+from simharness import (
+    Action,
+    Host,
+    HostContext,
+    HostMessage,
+    Kind,
+    PeerFacts,
+    Received,
+    RecordEvent,
+    Send,
+    SendFailed,
+    Validated,
+    Wire,
+)
+
+_TAGS: Final = {"echo::Ping": False, "echo::Pong": True}
+_HEADER: Final = Struct(">QB")
+_HEADER_BYTES: Final = _HEADER.size
+
+
+class Echo(msgspec.Struct):
+    """A ping or its pong. It contains its sender, as real messages do. `size` is the payload length in bytes."""
+
+    sender: str
+    number: int
+    size: int
+    pong: bool = False
+
+
+class EchoCodec:
+    """The payload is a number (8 bytes, big-endian), the length of the sender (1 byte), the sender, and zeros up to `size`."""
+
+    def encode(self, message: Echo) -> Wire:
+        """Encode a message. If `size` is too small for the content, the payload is longer."""
+        sender = message.sender.encode()
+        head = _HEADER.pack(message.number, len(sender)) + sender
+        return Wire("echo::Pong" if message.pong else "echo::Ping", head.ljust(message.size, b"\0"))
+
+    def decode(self, wire: Wire) -> Echo:
+        """Decode by tag.
+
+        Raises:
+            ValueError: If the tag is unknown or the payload is cut short.
+        """
+        tag, payload = wire.tag, wire.payload
+        pong = _TAGS.get(tag)
+        size = len(payload)
+        if pong is None or size < _HEADER_BYTES:
+            raise ValueError(f"not an echo message: {tag}")
+        number, length = _HEADER.unpack_from(payload)
+        end = _HEADER_BYTES + length
+        if size < end:
+            raise ValueError(f"not an echo message: {tag}")
+        return Echo(payload[_HEADER_BYTES:end].decode(), number, size, pong)
+
+    def frame_overhead(self, tag: str) -> int:
+        """Return 0: the echo transport adds nothing (ruling N19)."""
+        del tag
+        return 0
+
+
+class EchoHost:
+    """Pings every target on every tick and answers every ping."""
+
+    kind_tag = "echo"
+
+    def __init__(self, context: HostContext) -> None:
+        self.id = context.host_id
+        others = [peer.id for peer in context.peers if peer.id != self.id]
+        self._targets: Sequence[str] = context.config.get("targets", others)
+        self._size: int = context.config["payload_bytes"]
+        self._answers: bool = context.config["answers"]
+        self._records: bool = context.config["records"]
+        self._ticks = 0
+        self._pings = self._pongs = self._failures = 0
+
+    def tick(self, now_ns: int) -> Sequence[Action]:
+        """Ping every target."""
+        del now_ns
+        self._ticks += 1
+        ping = Echo(self.id, self._ticks, self._size)
+        return [Send(target, ping) for target in self._targets]
+
+    def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
+        """Answer a ping, and record the message."""
+        del now_ns
+        if not isinstance(message, Received):
+            return self._failed(message) if isinstance(message, SendFailed) else ()
+        echo: Echo = message.message
+        actions: list[Action] = []
+        if self._records:
+            actions.append(RecordEvent({"kind": "EchoReceived", "from": echo.sender, "number": echo.number}))
+        if echo.pong:
+            self._pongs += 1
+        else:
+            self._pings += 1
+            if self._answers:
+                actions.append(Send(echo.sender, Echo(self.id, echo.number, self._size, pong=True)))
+        return actions
+
+    def _failed(self, message: SendFailed) -> Sequence[Action]:
+        self._failures += 1
+        return (RecordEvent({"kind": "EchoFailed", "to": message.to, "reason": message.reason}),)
+
+    def snapshot(self) -> bytes:
+        """Return the counters."""
+        counters = {"ticks": self._ticks, "pings": self._pings, "pongs": self._pongs, "failures": self._failures}
+        return orjson.dumps(counters)
+
 
 _MAX_PAYLOAD: Final = 1 << 20
 

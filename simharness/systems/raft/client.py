@@ -28,14 +28,14 @@ class Client:
         client_id: str,
         session: str,
         first_number: int,
-        place: int,
+        index: int,
         servers: Sequence[str],
         keys: Sequence[str],
         random: Random,
         timeout_ns: int,
         pause_ns: int,
     ) -> None:
-        self.id, self._session, self._place = client_id, session, place
+        self.id, self._session, self._place = client_id, session, index
         self._servers, self._keys, self._random = servers, keys, random
         self._timeout_ns, self._pause_ns = timeout_ns, pause_ns
         self._server = ""

@@ -4,14 +4,58 @@ from collections.abc import Sequence
 from typing import Annotated, Final
 
 import msgspec
+import orjson
 
-from simharness import NS_PER_MS, GroupConfigError, HostContext, Kind, PeerDecl, Wire
+from simharness import (
+    NS_PER_MS,
+    Action,
+    GroupConfigError,
+    HostContext,
+    HostMessage,
+    Kind,
+    PeerDecl,
+    Received,
+    RecordEvent,
+    Send,
+    Wire,
+)
 from simharness.systems.raft.bugs import Bug, with_bugs
 from simharness.systems.raft.client import Client
-from simharness.systems.raft.host import RaftHost
 from simharness.systems.raft.messages import Message
-from simharness.systems.raft.raft import Timing
+from simharness.systems.raft.raft import Outgoing, Timing
 from simharness.systems.raft.store import Store
+
+
+class RaftHost:
+    """Passes time and messages to the node, and returns its messages and events as actions."""
+
+    def __init__(self, host_id: str, kind_tag: str, node: Store | Client) -> None:
+        self.id, self.kind_tag, self._node = host_id, kind_tag, node
+
+    def tick(self, now_ns: int) -> list[Action]:
+        """Advance the node to the given time."""
+        self._node.tick(now_ns)
+        return self._actions()
+
+    def recv(self, message: HostMessage, now_ns: int) -> list[Action]:
+        """Handle a message. A refused send is treated like a lost one: the next heartbeat or the client's timeout handles both."""
+        if not isinstance(message, Received):
+            return []
+        self._node.receive(message.message, now_ns)
+        return self._actions()
+
+    def _actions(self) -> list[Action]:
+        return [
+            Send(output.to, output.message)
+            if isinstance(output, Outgoing)
+            else RecordEvent({"kind": output.kind, **output.details})
+            for output in self._node.take_outputs()
+        ]
+
+    def snapshot(self) -> bytes:
+        """Return the state of the node."""
+        return orjson.dumps(self._node.view())
+
 
 SERVER: Final = "raft"
 CLIENT: Final = "raft_client"
@@ -108,7 +152,7 @@ def _client(context: HostContext) -> Client:
         client_id=context.host_id,
         session=f"{context.host_id}.{context.instance}",
         first_number=context.instance * 1_000_000,
-        place=_peers(context, CLIENT).index(context.host_id),
+        index=_peers(context, CLIENT).index(context.host_id),
         servers=_peers(context, SERVER),
         keys=[f"k{number}" for number in range(config["keys"])],
         random=context.rng,

@@ -346,9 +346,9 @@ class Raft:
 
         A late message may end before the log does; it removes nothing.
         """
-        for place, entry in enumerate(entries):
-            if self.log.term_at(previous_index + place + 1) != entry.term:
-                self.log.write_after(previous_index + place, entries[place:])
+        for offset, entry in enumerate(entries):
+            if self.log.term_at(previous_index + offset + 1) != entry.term:
+                self.log.write_after(previous_index + offset, entries[offset:])
                 return
 
     # --- the state machine and its snapshots (paper, section 7) -------------------------------------------------------

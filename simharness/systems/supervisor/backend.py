@@ -8,7 +8,8 @@ computed from the clock in `advance`, never by a timer.
 from collections.abc import Callable
 from typing import Final, Literal, Protocol
 
-from simharness.systems.supervisor.backend_object import BackendObject
+import msgspec
+
 from simharness.systems.supervisor.config import NO_BUGS, Bugs, Shape, SupervisorBug, Timing
 from simharness.systems.supervisor.effects import (
     BackendCall,
@@ -20,6 +21,7 @@ from simharness.systems.supervisor.effects import (
     Created,
     Find,
     Found,
+    ObjectState,
     Ok,
     Open,
     Refused,
@@ -27,6 +29,43 @@ from simharness.systems.supervisor.effects import (
     Stop,
     View,
 )
+
+
+class BackendObject(msgspec.Struct, kw_only=True, eq=False):
+    """Ground truth of one object. Its identity is (job, n, a, id); `opened`: it could run at some time."""
+
+    job: str
+    n: int
+    a: int
+    id: int
+    created_at: int
+    visible_at: int
+    gated: bool = True
+    opened: bool = False
+    held: bool = False
+    bit: bool = False
+    state: ObjectState = "pending"
+    cause: str | None = None
+    lost: bool = False
+    lost_until: int | None = None
+    runs: int = 0
+    stop_requested: bool = False
+    revived: bool = False
+    kill_at: int | None = None
+    ended_at: int | None = None
+    purge_at: int | None = None
+    purged: bool = False
+
+    @property
+    def obj(self) -> str:
+        """Its identity within the job, as events and views spell it."""
+        return f"{self.n}/{self.a}/{self.id}"
+
+    @property
+    def alive(self) -> bool:
+        """Whether it is not ended."""
+        return self.state != "ended"
+
 
 Act = Literal["place", "complete", "fail", "preempt", "lose", "revive", "purge", "power_off"]
 ACTS: Final[tuple[Act, ...]] = ("place", "complete", "fail", "preempt", "lose", "revive", "purge", "power_off")
@@ -315,7 +354,7 @@ def _view(o: BackendObject) -> View:
 
 
 class Env:
-    """The changes of objects that no call causes: decisions of the scheduler, accidents, and a person who powers a node off."""
+    """The changes of objects that no call causes: decisions of the scheduler, accidents, and an operator who powers a node off."""
 
     def __init__(self, backend: MemoryBackend) -> None:
         self._backend = backend

@@ -4,10 +4,9 @@ from typing import Final
 
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import SECOND, SupervisorBug
-from simharness.systems.supervisor.decisions import Commit, Decision, Send
 from simharness.systems.supervisor.effects import Open, Stop
 from simharness.systems.supervisor.state import Attempt, Obj, Submission
-from simharness.systems.supervisor.steps import Look
+from simharness.systems.supervisor.steps import Commit, Decision, Look, Send
 
 _RESEND_AFTER_NS: Final = 20 * SECOND
 

@@ -109,14 +109,14 @@ _PERIODS: Final = tuple(name for name in Timing.__struct_fields__ if name.endswi
 def complaints(spec: JobSpec) -> list[tuple[str, str]]:
     """Return every mistake of a declaration as (field, one-line rule); none means that it may be declared."""
     timing = spec.timing
-    found = [(f"timing.{name}", "must be at least 1") for name in _PERIODS if getattr(timing, name) < 1]
-    found += [
+    mistakes = [(f"timing.{name}", "must be at least 1") for name in _PERIODS if getattr(timing, name) < 1]
+    mistakes += [
         (f"timing.{name}", "must be at least 1")
         for name in ("retry_bound", "max_submissions")
         if getattr(timing, name) < 1
     ]
     if timing.visible_lag_ns >= timing.settle_gap_ns:
-        found.append(("timing.visible_lag_ns", "must be less than settle_gap_ns"))
+        mistakes.append(("timing.visible_lag_ns", "must be less than settle_gap_ns"))
     if not spec.job or "/" in spec.job:
-        found.append(("job", "a job's label is not empty and has no slash"))
-    return found
+        mistakes.append(("job", "a job's label is not empty and has no slash"))
+    return mistakes

@@ -9,7 +9,6 @@ from typing import Final
 from simharness.systems.supervisor import bugs as planted
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, SupervisorBug
-from simharness.systems.supervisor.decisions import Commit, Decision, Done, Resolve, Send, Wait
 from simharness.systems.supervisor.effects import (
     Open,
     Start,
@@ -27,7 +26,13 @@ from simharness.systems.supervisor.state import (
 )
 from simharness.systems.supervisor.steps import (
     GONE,
+    Commit,
+    Decision,
+    Done,
     Look,
+    Resolve,
+    Send,
+    Wait,
     bounded,
     calls,
     clear_bit,
@@ -61,10 +66,10 @@ def next_step(s: State, ob: LocalView, now: int, me: str, bugs: Bugs = NO_BUGS) 
     facts = tuple(fact for fact in ob.facts if is_news(s, fact))
     if facts:
         return Commit(facts)
-    found = ob.find
-    if found and found.version != s.version and SupervisorBug.STALE_FIND_EVIDENCE not in bugs:
-        found = None
-    look = Look(s, ob, found, now, me, bugs)
+    evidence = ob.find
+    if evidence and evidence.version != s.version and SupervisorBug.STALE_FIND_EVIDENCE not in bugs:
+        evidence = None
+    look = Look(s, ob, evidence, now, me, bugs)
     new = _new_objects(look) + _changed_listings(look)
     if new:
         return Commit(new)
@@ -179,12 +184,12 @@ def _over(look: Look, sub: Submission) -> Decision:
         return Commit((ev.OutcomeDecided(state="failed", cause="recovery_exhausted", at=now),))
     if sub.ended is not None and not sub.hold_served and _recovery(s, sub.ended) == "hold":
         return _policy_hold(look, sub.ended)
-    found = look.ob.ckpt
+    checkpoint = look.ob.ckpt
     remembered = SupervisorBug.RESUME_REMEMBERED in look.bugs
-    if found is None or (found.version != s.version and not remembered):
+    if checkpoint is None or (checkpoint.version != s.version and not remembered):
         return Resolve()
     why = "resubmit" if s.resubmit or sub.ended is None else sub.ended
-    resume = max(found.step, sub.resume)
+    resume = max(checkpoint.step, sub.resume)
     return Commit((ev.SubmissionAuthorised(n=sub.n + 1, resume=resume, why=why, at=now),))
 
 
@@ -298,7 +303,9 @@ def _serve(look: Look, view: View) -> Decision | None:
 def _authorise(look: Look, kind: CallKind, view: View) -> Decision | None:
     """Put a bounded call and its deadline in the record, before it is sent (R1, R8). One that was refused is repeated later."""
     s, obj, deadline = look.s, view.obj, look.now + look.timing.call_window_ns
-    refused = [one.deadline for one in s.calls.values() if (one.kind, one.obj, one.closed) == (kind, obj, "refused")]
+    refused = [
+        other.deadline for other in s.calls.values() if (other.kind, other.obj, other.closed) == (kind, obj, "refused")
+    ]
     if refused and look.now <= refused[-1]:
         return None
     cid = f"c{len(s.calls) + 1}"

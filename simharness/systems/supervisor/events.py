@@ -175,7 +175,7 @@ class StopVerified(_Event, frozen=True, kw_only=True):
 
 
 class ObjectGone(_Event, frozen=True, kw_only=True):
-    """The person found that the object no longer exists."""
+    """The operator found that the object no longer exists."""
 
     obj: str
     by: Literal["person"] = "person"
@@ -198,25 +198,25 @@ class Release(_Event, frozen=True, kw_only=True):
 
 
 class RequeueRequested(_Event, frozen=True, kw_only=True):
-    """The person wants the running object back in the queue."""
+    """The operator wants the running object back in the queue."""
 
     at: int
 
 
 class ResubmitRequested(_Event, frozen=True, kw_only=True):
-    """The person wants a further submission after one that is over."""
+    """The operator wants a further submission after one that is over."""
 
     at: int
 
 
 class CancelRequested(_Event, frozen=True, kw_only=True):
-    """The person wants the job gone."""
+    """The operator wants the job gone."""
 
     at: int
 
 
 class GiveUp(_Event, frozen=True, kw_only=True):
-    """The person wants no further try. Outcome `gave_up`."""
+    """The operator wants no further try. Outcome `gave_up`."""
 
     at: int
 
@@ -248,7 +248,7 @@ class Settled(_Event, frozen=True, kw_only=True):
 
 
 class EscalationRaised(_Event, frozen=True, kw_only=True):
-    """A question to the person about `subject`."""
+    """A question to the operator about `subject`."""
 
     id: str
     kind: EscalationKind
@@ -257,7 +257,7 @@ class EscalationRaised(_Event, frozen=True, kw_only=True):
 
 
 class EscalationAnswered(_Event, frozen=True, kw_only=True):
-    """The person's answer."""
+    """The operator's answer."""
 
     id: str
     answer: Answer

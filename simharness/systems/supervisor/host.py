@@ -29,7 +29,7 @@ from simharness import (
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.fault_modes import KINDS
 from simharness.systems.supervisor.world.invariants import Violation
-from simharness.systems.supervisor.world.params import Profile, draw
+from simharness.systems.supervisor.world.params import WorldProfile, draw
 from simharness.systems.supervisor.world.schedule import read
 from simharness.systems.supervisor.world.schedule_source import JOB, Draws, ReplayedSchedule
 from simharness.systems.supervisor.world.trace import Recorded
@@ -136,11 +136,11 @@ class SupervisorKind(Kind):
     Config = msgspec.defstruct(
         "SupervisorTable",
         [
-            *[(field.name, field.type | None, None) for field in msgspec.structs.fields(Profile)],
+            *[(field.name, field.type | None, None) for field in msgspec.structs.fields(WorldProfile)],
             ("bugs", list[SupervisorBug] | None, None),
             ("schedule", list[str] | None, None),
         ],
-        rename={field.name: field.encode_name for field in msgspec.structs.fields(Profile)},
+        rename={field.name: field.encode_name for field in msgspec.structs.fields(WorldProfile)},
     )
     kind_tag = "supervisor"
     initial_state = "fresh"

@@ -21,7 +21,7 @@ from simharness.systems.supervisor.events import AttemptFailed, CallClosed, Even
 from simharness.systems.supervisor.state import State
 
 
-class Evidence(NamedTuple):
+class FindEvidence(NamedTuple):
     """A Find: the instant before it was sent, the version read before that, and what it showed, by object."""
 
     start: int
@@ -47,13 +47,13 @@ class ResolvedCheckpoint(NamedTuple):
 class LocalView:
     """Memory of one incarnation.
 
-    No wait that decides a question or an outcome begins here: a restart would begin it anew. Those are in the record.
+    No wait that decides a question or an outcome begins here: a restart would begin it again. Those are in the record.
     """
 
     __slots__ = ("cess", "ckpt", "facts", "find", "first_look", "last", "listed", "sent", "unanswered", "unread")
 
     def __init__(self) -> None:
-        self.find: Evidence | None = None
+        self.find: FindEvidence | None = None
         self.unread = False
         """Whether nothing has been decided since the last Find was answered."""
         self.unanswered = 0
@@ -100,7 +100,7 @@ class LocalView:
             case Find(), Found(views=views):
                 self.unread, self.unanswered = True, 0
                 self.listed |= dict.fromkeys((view.obj for view in views), now)
-                self.find = Evidence(sent_at, s.version, {view.obj: view for view in views})
+                self.find = FindEvidence(sent_at, s.version, {view.obj: view for view in views})
             case Find(), _:
                 self.unanswered += 1
             case _, Ceased(ceased=ceased) if not isinstance(call, Start):

@@ -1,4 +1,4 @@
-"""The commands and answers of a person (§6.2 of the design): pure functions that return the batch to commit, or a refusal.
+"""The commands and answers of an operator (§6.2 of the design): pure functions that return the batch to commit, or a refusal.
 
 A refused command commits nothing. Whether it is refused is what `apply` says of its batch, so that there is one table of rules.
 """

@@ -6,7 +6,6 @@ from typing import Final
 from simharness.systems.supervisor.checkpoint import resolve
 from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, SupervisorBug
 from simharness.systems.supervisor.decide import next_step
-from simharness.systems.supervisor.decisions import Commit, Decision, Done, Resolve, Send, Wait
 from simharness.systems.supervisor.effects import (
     AcquireLock,
     BackendCall,
@@ -30,6 +29,7 @@ from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.local_view import LocalView, ResolvedCheckpoint
 from simharness.systems.supervisor.record_transitions import extend
 from simharness.systems.supervisor.state import State
+from simharness.systems.supervisor.steps import Commit, Decision, Done, Resolve, Send, Wait
 from simharness.systems.supervisor.store.codec import RecordCorrupt
 
 LOCK_RETRY_NS: Final = 3 * SECOND
@@ -59,7 +59,7 @@ def supervisor(ctx: Context, store: Store, bugs: Bugs = NO_BUGS) -> Process[Endi
         bugs: Rules switched off.
 
     Raises:
-        Illegal: If the record holds what no supervisor and no person may have put there.
+        Illegal: If the record holds what no supervisor and no operator may have put there.
     """
     return _Incarnation(ctx, store, bugs).run()
 
@@ -112,8 +112,8 @@ class _Incarnation:
             case Wait(until_ns=until):
                 yield Sleep(until_ns=until)
             case Resolve():
-                found = yield from resolve(self._bugs)
-                self._local_view.ckpt = ResolvedCheckpoint(self._state.version, found)
+                newest = yield from resolve(self._bugs)
+                self._local_view.ckpt = ResolvedCheckpoint(self._state.version, newest)
             case Send(call=call, then=then):
                 yield from self._send(call)
                 return (yield from self._commit(then)) if then else None

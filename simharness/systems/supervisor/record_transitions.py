@@ -209,7 +209,7 @@ def _call_authorised(s: State, e: ev.CallAuthorised, bugs: Bugs) -> State:
 def _call_closed(s: State, e: ev.CallClosed, bugs: Bugs) -> State:
     _need(e, "the call is open", holds=e.cid in s.calls and s.calls[e.cid].closed is None)
     call = replace(s.calls[e.cid], closed=e.how)
-    # A request of the person stays until it is carried out.
+    # A request of the operator stays until it is carried out.
     again = call.kind == "requeue" and call.runs is not None and e.how in ("refused", "missed") and s.keeps(call.obj)
     again = again and SupervisorBug.REQUEUE_FORGOTTEN not in bugs
     return replace(s, calls={**s.calls, e.cid: call}, requeue_requested=s.requeue_requested or again)

@@ -27,7 +27,7 @@ class Attempt(_Part, frozen=True, kw_only=True):
 
 
 class Obj(_Part, frozen=True, kw_only=True):
-    """A known object. `gone`: verified by the person, who found that it no longer exists."""
+    """A known object. `gone`: verified by the operator, who found that it no longer exists."""
 
     obj: str
     n: int
@@ -71,7 +71,7 @@ class Submission(_Part, frozen=True, kw_only=True):
     ended_at: int | None = None
     exhausted_at: int | None = None
     hold_served: bool = False
-    """The hold that the policy asks for after this end has been put, or the person waived it."""
+    """The hold that the policy asks for after this end has been put, or the operator waived it."""
 
     @property
     def over(self) -> bool:
@@ -106,7 +106,7 @@ class Outcome(_Part, frozen=True, kw_only=True):
 
 
 class Escalation(_Part, frozen=True, kw_only=True):
-    """A question to the person, and its answer."""
+    """A question to the operator, and its answer."""
 
     id: str
     kind: EscalationKind

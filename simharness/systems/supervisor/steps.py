@@ -1,15 +1,47 @@
-"""The input of a decision, and the steps that running and cleaning up share (§5.3 of the design)."""
+"""The input and the result of a decision, and the steps that running and cleaning up share (§5.3 of the design)."""
 
 from collections.abc import Iterable
 from typing import Final
 
+import msgspec
+
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import Bugs, SupervisorBug, Timing
-from simharness.systems.supervisor.decisions import Commit, Decision, Send, Wait
-from simharness.systems.supervisor.effects import BoundedCall, Cessation, ClearBit, Find, Stop, View
-from simharness.systems.supervisor.events import EscalationKind, Event
-from simharness.systems.supervisor.local_view import Evidence, LocalView
+from simharness.systems.supervisor.effects import BackendCall, BoundedCall, Cessation, ClearBit, Find, Stop, View
+from simharness.systems.supervisor.events import Batch, EscalationKind, Event
+from simharness.systems.supervisor.local_view import FindEvidence, LocalView
 from simharness.systems.supervisor.state import Call, Obj, State, condemned_at, requeue_in_flight
+
+
+class Commit(msgspec.Struct, frozen=True):
+    """Append this batch at the version that was read."""
+
+    batch: Batch
+
+
+class Send(msgspec.Struct, frozen=True):
+    """Make this backend call. `then` is committed after it: only the bug DEADLINE_AFTER_SEND has any."""
+
+    call: BackendCall
+    then: Batch = ()
+
+
+class Resolve(msgspec.Struct, frozen=True):
+    """Find the checkpoint to resume from."""
+
+
+class Wait(msgspec.Struct, frozen=True):
+    """Look again at `until_ns`."""
+
+    until_ns: int
+
+
+class Done(msgspec.Struct, frozen=True):
+    """The record is closed."""
+
+
+Decision = Commit | Send | Resolve | Wait | Done
+
 
 STALE_POLLS: Final = 4
 """How many polls the bug STALE_FIND_EVIDENCE lives on one Find."""
@@ -18,8 +50,8 @@ STALE_POLLS: Final = 4
 class Look:
     """All that one decision looks at. `found`: the Find that counts, if any."""
 
-    def __init__(self, s: State, ob: LocalView, found: Evidence | None, now: int, me: str, bugs: Bugs) -> None:
-        self.s, self.ob, self.found, self.now, self.me, self.bugs = s, ob, found, now, me, bugs
+    def __init__(self, s: State, ob: LocalView, evidence: FindEvidence | None, now: int, me: str, bugs: Bugs) -> None:
+        self.s, self.ob, self.found, self.now, self.me, self.bugs = s, ob, evidence, now, me, bugs
 
     @property
     def timing(self) -> Timing:
@@ -189,12 +221,14 @@ def clear_bit(look: Look, view: View) -> Decision | None:
 
 
 def attempts(look: Look) -> Decision | None:
-    """Give up waiting for Starts that are past their deadline, unless a person decides that."""
+    """Give up waiting for Starts that are past their deadline, unless an operator decides that."""
     assert look.found is not None
     if look.s.declared.abandon == "manual":
         return None
     past = [attempt for attempt in look.s.unresolved() if look.found.start > attempt.deadline]
-    return Commit(tuple(ev.AttemptAbandoned(n=one.n, a=one.a, by="policy") for one in past)) if past else None
+    return (
+        Commit(tuple(ev.AttemptAbandoned(n=earlier.n, a=earlier.a, by="policy") for earlier in past)) if past else None
+    )
 
 
 def _ceasing(s: State) -> str | None:
@@ -231,7 +265,7 @@ def put_question(look: Look, kind: EscalationKind, subject: str) -> tuple[Event,
 
 
 def escalate(look: Look, kind: EscalationKind, subject: str, since: int | None) -> Decision | None:
-    """Ask the person about a condition that has lasted, unless the question is open or was answered lately (R21)."""
+    """Ask the operator about a condition that has lasted, unless the question is open or was answered lately (R21)."""
     if since is None:
         return None
     for asked in look.s.escalations.values():

@@ -48,7 +48,9 @@ class Worlds(SweepTarget):
             row |= {"outcome": "Fail", "failed": [result.violated], "notes": [note]}
         return row
 
-    def run_world(self, seed: int, case: Case, *, keep: bool = False, causes: CauseLog | None = None) -> runner.Run:
+    def run_world(
+        self, seed: int, case: Case, *, keep: bool = False, causes: CauseLog | None = None
+    ) -> runner.WorldRun:
         """Return the run of a seed."""
         is_large = self.settings["size"] == "mixed" and seed % 2 == 1
         shape = cast("Shape", case["shape"])

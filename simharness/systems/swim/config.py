@@ -80,7 +80,7 @@ DEPLOYED: Final = frozenset(
 """The bugs of the deployed version. Captured runs can show them."""
 
 
-class Profile(msgspec.Struct, frozen=True, kw_only=True):
+class SwimProfile(msgspec.Struct, frozen=True, kw_only=True):
     """Bugs and defaults that are used together. `ticks` and `counts` are defaults by field name."""
 
     bugs: frozenset[Bug] = frozenset()
@@ -90,9 +90,9 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
 
 _COUNTS: Final = {"indirect_ping_fanout": 3, "gossip_lambda": 3, "max_piggyback": 6, "max_message_bytes": 4_096}
 
-PROFILES: Final[Mapping[str, Profile]] = {
-    "current": Profile(ticks={"join_at_ns": 0}, counts=_COUNTS),
-    "deployed": Profile(  # from the three N3 runs of 2026-05-20
+PROFILES: Final[Mapping[str, SwimProfile]] = {
+    "current": SwimProfile(ticks={"join_at_ns": 0}, counts=_COUNTS),
+    "deployed": SwimProfile(  # from the three N3 runs of 2026-05-20
         bugs=DEPLOYED,
         ticks={
             "probe_interval_ns": 10,

@@ -39,9 +39,9 @@ class Directory:
 
     def twin(self, node: NodeId) -> bytes:
         """Return two JSON fields for `node`: its id in hex, then its host name."""
-        found = self._twins.get(node)
-        if found is None:
-            found = b'"peer_node_id_hex":"%b","peer":%b' % (node.hex().encode(), orjson.dumps(self.name(node)))
+        twin = self._twins.get(node)
+        if twin is None:
+            twin = b'"peer_node_id_hex":"%b","peer":%b' % (node.hex().encode(), orjson.dumps(self.name(node)))
             if node in self._names:  # unknown ids from the network are not cached, so that the shared table cannot grow
-                self._twins[node] = found
-        return found
+                self._twins[node] = twin
+        return twin

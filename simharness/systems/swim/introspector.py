@@ -62,10 +62,10 @@ class Introspector:
     def _contact(self, peer: NodeId) -> _Contact:
         if self._texts:  # the first snapshot renders all entries anyway
             self._stale[peer] = None
-        found = self._contacts.get(peer)
-        if found is None:
-            self._contacts[peer] = found = _Contact()
-        return found
+        contact = self._contacts.get(peer)
+        if contact is None:
+            self._contacts[peer] = contact = _Contact()
+        return contact
 
     def ping_sent(self, peer: NodeId, now_ns: int) -> None:
         """Record a Ping to `peer`."""

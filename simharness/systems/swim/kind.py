@@ -39,7 +39,7 @@ Mistake = tuple[str, str]
 """A field of a table, and the rule that it breaks."""
 
 
-class Metadata(msgspec.Struct):
+class MetadataTable(msgspec.Struct):
     """What a node tells the cluster about itself."""
 
     relay_url: str | None = None
@@ -64,7 +64,7 @@ class SwimTable(msgspec.Struct):
     initial_incarnation: Annotated[int, msgspec.Meta(ge=0, le=MAX_INCARNATION)] = 0
     seeds: list[str] = []
     names: list[str] = []
-    metadata: Metadata | None = None
+    metadata: MetadataTable | None = None
     probe_mode: Literal["periodic"] = "periodic"
     profile: Literal["current", "deployed"] = "current"
     bugs: list[Bug] = []

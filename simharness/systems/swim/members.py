@@ -92,9 +92,9 @@ class MemberList:
         """Return the first id after `node` that is not Dead and not skipped. After the last id, continue with the first."""
         alive = self.alive_members()
         start = bisect_right(alive, node if self._key is None else self._key(node), key=self._key)
-        for place in range(start - len(alive), start):
-            if alive[place] not in skipped:
-                return alive[place]
+        for index in range(start - len(alive), start):
+            if alive[index] not in skipped:
+                return alive[index]
         return None
 
     def dead_members(self) -> list[NodeId]:

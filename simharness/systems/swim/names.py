@@ -326,5 +326,5 @@ class Names:
         """Merge the names and metadata of a message."""
         for name in names:
             self.registry.merge(name)
-        for told in metadata:
-            self.metadata.merge(told)
+        for entry in metadata:
+            self.metadata.merge(entry)

@@ -518,12 +518,12 @@ class SwimNode:
 
 _HANDLERS: Final[dict[type, Callable[[SwimNode, Any, list[Output]], None]]] = {
     Ping: SwimNode._on_ping,  # noqa: SLF001  # the table belongs to the class
-    Ack: SwimNode._on_ack,  # noqa: SLF001
-    PingReq: SwimNode._on_ping_req,  # noqa: SLF001
-    IndirectAck: SwimNode._on_indirect_ack,  # noqa: SLF001
-    IndirectNack: SwimNode._on_indirect_nack,  # noqa: SLF001
-    JoinRequest: SwimNode._on_join_request,  # noqa: SLF001
-    JoinResponse: SwimNode._on_join_response,  # noqa: SLF001
-    RegistryGossip: SwimNode._on_registry_gossip,  # noqa: SLF001
-    MetadataGossip: SwimNode._on_metadata_gossip,  # noqa: SLF001
+    Ack: SwimNode._on_ack,  # noqa: SLF001  # as above
+    PingReq: SwimNode._on_ping_req,  # noqa: SLF001  # as above
+    IndirectAck: SwimNode._on_indirect_ack,  # noqa: SLF001  # as above
+    IndirectNack: SwimNode._on_indirect_nack,  # noqa: SLF001  # as above
+    JoinRequest: SwimNode._on_join_request,  # noqa: SLF001  # as above
+    JoinResponse: SwimNode._on_join_response,  # noqa: SLF001  # as above
+    RegistryGossip: SwimNode._on_registry_gossip,  # noqa: SLF001  # as above
+    MetadataGossip: SwimNode._on_metadata_gossip,  # noqa: SLF001  # as above
 }

@@ -3,7 +3,7 @@
 Each imports its checker from `checks/` when a run needs it.
 Those modules are too slow to load for `simharness check`.
 """
-# ruff: noqa: PLC0415
+# ruff: noqa: PLC0415  # see the docstring
 
 from typing import Final
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from simharness.checks.checker import mutation_of
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.systems.training.checks.common import Entry, handlers_of
+from simharness.systems.training.checks.common import JobRecord, handlers_of
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import consumed, mask
 
@@ -117,7 +117,7 @@ class Coverage:
 
     # --- faults: only what is needed to tell an effect ----------------------------------------------------------------
 
-    def _on_mutation(self, entry: Entry) -> None:
+    def _on_mutation(self, entry: JobRecord) -> None:
         at_ns, mutation = entry.mark.at_ns, mutation_of(entry.event)
         kind, peer = mutation["kind"], mutation.get("peer", "")
         if kind == "peer_kill":
@@ -152,7 +152,7 @@ class Coverage:
 
     # --- deliveries ---------------------------------------------------------------------------------------------------
 
-    def _on_delivered(self, entry: Entry) -> None:
+    def _on_delivered(self, entry: JobRecord) -> None:
         """Record how far a reduction has come."""
         tag: str = entry.event["type_tag"]
         self._heard[entry.host] = tag, entry.mark.at_ns
@@ -163,14 +163,14 @@ class Coverage:
             at = generation, view, step
             self._phases[at] = max(self._phases.get(at, 0), flags >> 8)
 
-    def _came(self, entry: Entry) -> str:
+    def _came(self, entry: JobRecord) -> str:
         """Return the tag of the message that a host is processing now."""
         tag, then_ns = self._heard.get(entry.host, ("", -1))
         return tag if then_ns == entry.mark.at_ns else ""
 
     # --- the hub ------------------------------------------------------------------------------------------------------
 
-    def _on_view(self, entry: Entry) -> None:
+    def _on_view(self, entry: JobRecord) -> None:
         event, generation, step, at_ns = entry.event, entry.generation, entry.step, entry.mark.at_ns
         view = event["view"]
         members = dict(event["members"])
@@ -202,15 +202,15 @@ class Coverage:
             self.counts["clock shifted across a lease"] += 1
             self._jumped_ns = None
 
-    def _on_pause(self, entry: Entry) -> None:
+    def _on_pause(self, entry: JobRecord) -> None:
         self.counts["pause"] += 1
         if entry.event["why"] == "min_workers":
             self._by_clock(entry.mark.at_ns)
 
-    def _on_evict(self, entry: Entry) -> None:
+    def _on_evict(self, entry: JobRecord) -> None:
         self.counts["eviction by suspicion"] += entry.event["why"] == "suspected"
 
-    def _on_reject(self, entry: Entry) -> None:
+    def _on_reject(self, entry: JobRecord) -> None:
         why, tag = entry.event["why"], self._came(entry)
         if why == "old_incarnation":
             self.counts["old incarnation refused"] += 1
@@ -221,7 +221,7 @@ class Coverage:
         elif tag == "CHUNK":
             self.counts["stale chunk refused"] += 1
 
-    def _on_commit(self, entry: Entry) -> None:
+    def _on_commit(self, entry: JobRecord) -> None:
         event, step, epoch = entry.event, entry.step, entry.event["epoch"]
         counts, ids = [], 0
         for worker, incarnation, seq, count in event["contributions"]:
@@ -253,7 +253,7 @@ class Coverage:
         samples = self._facts.samples
         return min(len(members), samples - used.bit_count() or samples)
 
-    def _on_rollback(self, entry: Entry) -> None:
+    def _on_rollback(self, entry: JobRecord) -> None:
         """Count a rollback, and keep the samples that it has undone."""
         step = entry.step
         self.counts["rollback"] += 1
@@ -266,14 +266,14 @@ class Coverage:
 
     # --- workers, and the replica of a server -------------------------------------------------------------------------
 
-    def _on_gradient(self, entry: Entry) -> None:
+    def _on_gradient(self, entry: JobRecord) -> None:
         """Count what the time of a gradient shows."""
         event, host, at_ns = entry.event, entry.host, entry.mark.at_ns
         ids, incarnation = tuple(event["ids"]), event["incarnation"]
         self._ids[host, incarnation, event["seq"]] = mask(ids)
-        made = host, incarnation, event["base"], ids
-        self.counts["gradient reused"] += bool(ids) and made in self._made
-        self._made[made] = True
+        identity = host, incarnation, event["base"], ids
+        self.counts["gradient reused"] += bool(ids) and identity in self._made
+        self._made[identity] = True
         self._lacking.pop(host, None)
         died_ns, back_ns = self._gaps.pop(host, (-1, -1))
         began_ns = self._began.get(host, at_ns)
@@ -285,7 +285,7 @@ class Coverage:
             slow = self._slow.get(host, ())
             self.counts["computation slowed"] += any(since <= began_ns < until for since, until in slow)
 
-    def _on_apply(self, entry: Entry) -> None:
+    def _on_apply(self, entry: JobRecord) -> None:
         self._consumed[entry.step] = consumed(entry.event) or 0
         if entry.host == self._hub:
             return
@@ -294,7 +294,7 @@ class Coverage:
         self.counts["dead branch"] += entry.generation < self._generation
         self._holds(entry)
 
-    def _on_install(self, entry: Entry) -> None:
+    def _on_install(self, entry: JobRecord) -> None:
         """Count a state that came from another worker."""
         source, host = entry.event["from"], entry.host
         if source != host:
@@ -305,12 +305,12 @@ class Coverage:
                 self.counts["transfer with donor death"] += 1
         self._holds(entry)
 
-    def _holds(self, entry: Entry) -> None:
+    def _holds(self, entry: JobRecord) -> None:
         self._held[entry.host, entry.event["incarnation"]] = entry.at
         self._began[entry.host] = entry.mark.at_ns
         self._lacking.pop(entry.host, None)
 
-    def _on_adopt(self, entry: Entry) -> None:
+    def _on_adopt(self, entry: JobRecord) -> None:
         """Count parameters of a generation that is over."""
         self._began[entry.host] = entry.mark.at_ns
         self.counts["dead branch"] += entry.generation < self._generation

@@ -40,7 +40,7 @@ Mistake = tuple[str, str]
 """A field of the table, and the rule that it breaks."""
 
 
-class Data(msgspec.Struct):
+class DataTable(msgspec.Struct):
     """Explicit samples, in place of drawn ones."""
 
     features: Annotated[list[_Row], _NOT_EMPTY]
@@ -86,7 +86,7 @@ class TrainingTable(msgspec.Struct):
     init: Literal["zeros", "grid"] | None = None
     """By default `grid` for `mlp`, and `zeros` for the other models."""
     initial_weights: Annotated[list[Annotated[int, Meta(ge=-(2**52), le=2**52)]], _NOT_EMPTY] | None = None
-    data: Data | None = None
+    data: DataTable | None = None
     bugs: list[TrainingBug] = []
 
 

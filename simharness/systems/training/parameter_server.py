@@ -94,9 +94,9 @@ class ServerHub(Hub):
 
     def _tell(self, worker: int, now_ns: int) -> None:
         """Send a member the parameters of the open step."""
-        place = [member.worker for member in self.members].index(worker)
+        index = [member.worker for member in self.members].index(worker)
         self._heard[worker].told_ns = now_ns
-        ids, state = self._plan.batches[place], self.replica.state
+        ids, state = self._plan.batches[index], self.replica.state
         params = Params(self._head(), self._plan.epoch, self.replica.digest, ids, state.weights)
         self._send(worker, params)
 
@@ -137,8 +137,8 @@ class ServerHub(Hub):
         """Tell whether a push is part of the step before; None if it is not of that step, view and base."""
         if self._before is None or not self._is_member(push.head):
             return None
-        place, base, workers = self._before
-        of_step = push.head[:3] == place[:3] and push.base == base
+        header, base, workers = self._before
+        of_step = push.head[:3] == header[:3] and push.base == base
         return push.head.sender in workers if of_step else None
 
     # --- closing ----------------------------------------------------------------------------------------------------
@@ -167,14 +167,14 @@ class ServerHub(Hub):
             sums = add(sums, part.sums)
         contributions = tuple([part.contribution for part in parts])
         count = sum([each.samples for each in contributions])
-        place, base, epoch = self._head(), self.replica.digest, self._plan.epoch
+        header, base, epoch = self._head(), self.replica.digest, self._plan.epoch
         self._commit(digest(contributions_bytes(contributions), sums), base, epoch, contributions, count=count)
         scale = self._config.loss_scale
         mean = self._weighting.mean(self._job.kernel, sums, contributions, self.members, scale=scale)
         consumed = self._plan.consumed | self._used(parts)
-        self.replica.apply(mean, place, epoch=epoch, consumed=consumed, out=self._out)
+        self.replica.apply(mean, header, epoch=epoch, consumed=consumed, out=self._out)
         self._save()
-        self._open, self._before = False, (place, base, tuple(self._parts))
+        self._open, self._before = False, (header, base, tuple(self._parts))
         if not self._renew(now_ns):
             self._advance(now_ns)
 

@@ -73,11 +73,11 @@ class Planner:
         if self._config.data_policy == "own":
             return [_without(self._order(epoch, member.worker), consumed) for member in members]
         rest = _without(self._order(epoch, None), consumed)
-        found, at = [], 0
+        remaining, at = [], 0
         for size in runs(len(rest), len(members)):
-            found.append(rest[at : at + size])
+            remaining.append(rest[at : at + size])
             at += size
-        return found
+        return remaining
 
 
 def _without(order: tuple[int, ...], consumed: int) -> tuple[int, ...]:

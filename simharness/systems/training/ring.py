@@ -180,7 +180,7 @@ class RingWorker(Worker):
         fits = state.samples == self._config.samples and len(state.weights) == BYTES * self._config.entries
         if self.phase is not Phase.NEED_STATE or not fits:
             return
-        found = TrainState(
+        received = TrainState(
             step=self.step,
             generation=self.generation,
             epoch=state.epoch,
@@ -189,7 +189,7 @@ class RingWorker(Worker):
             weights=state.weights,
             momentum=state.momentum,
         )
-        self._install(found, self._job.name(state.head.sender))
+        self._install(received, self._job.name(state.head.sender))
         self._begin(now_ns)
 
     def _give_state(self, request: StateRequest) -> None:

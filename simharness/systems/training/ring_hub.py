@@ -48,9 +48,11 @@ class RingHub(Hub):
             if self.phase is HubPhase.OPEN and head.sender in self._heard:
                 self._tell(head.sender, now_ns)
 
-    def _commit_message(self, place: Header, reduction: bytes) -> Commit:
-        """Return the commit of the step that `place` names."""
-        return Commit(self._head()._replace(generation=place.generation, view=place.view, step=place.step), reduction)
+    def _commit_message(self, header: Header, reduction: bytes) -> Commit:
+        """Return the commit of the step that `header` names."""
+        return Commit(
+            self._head()._replace(generation=header.generation, view=header.view, step=header.step), reduction
+        )
 
     def _advance(self, now_ns: int) -> None:
         """Commit if every worker is ready; a commit opens the next step, so it waits for the pace."""
@@ -128,7 +130,7 @@ class RingHub(Hub):
             if not over(now_ns, self._recover_ns, self._config.recover_wait_ns) or not self._roll_back(candidates):
                 return False
             holders = self._holders(candidates)
-        assert holders, "whoever offered the state of a rollback has it"
+        assert holders, "the worker that offered the state of a rollback has it"
         self._donor = holders[0]
         return True
 

@@ -132,7 +132,7 @@ class _Draw:
         """Return `count` different items, in the order of `items`."""
         left = list(range(len(items)))
         chosen = [left.pop(self.stream.below(len(left))) for _ in range(count)]
-        return tuple([items[place] for place in sorted(chosen)])
+        return tuple([items[index] for index in sorted(chosen)])
 
 
 def _workers(draw: _Draw, mix: Mix) -> int:
@@ -209,28 +209,28 @@ class _Fault(_Draw):
             PeerResurrect(at_ns=self.end_ns, peer=peer, preserve_state=preserve_state),
         ]
 
-    def cut(self, one: Sequence[str], other: Sequence[str] = ()) -> list[Mutation]:
+    def cut(self, side: Sequence[str], other: Sequence[str] = ()) -> list[Mutation]:
         """Return a partition between two groups, by default between one and all others."""
-        rest = other or [peer for peer in self.peers if peer not in one]
-        return [Partition(at_ns=self.at_ns, peers_a=tuple(one), peers_b=tuple(rest)), Heal(at_ns=self.end_ns)]
+        rest = other or [peer for peer in self.peers if peer not in side]
+        return [Partition(at_ns=self.at_ns, peers_a=tuple(side), peers_b=tuple(rest)), Heal(at_ns=self.end_ns)]
 
     def pair(self) -> list[Mutation]:
         """Return a partition between two peers, though all others reach both."""
-        one, other = self.some(self.peers, 2)
-        return self.cut((one,), (other,))
+        first, other = self.some(self.peers, 2)
+        return self.cut((first,), (other,))
 
     def flap(self) -> list[Mutation]:
         """Return a worker that dies again and again, faster than a lease runs out, while what it says to the hub comes late."""
         peer, step_ns = self.of(self.workers), 12 * NS_PER_MS
         late = (LinkRef(source=peer, target=HUB),)
         factor = self.of((2_000, 6_000))
-        found: list[Mutation] = [
+        faults: list[Mutation] = [
             LatencySpike(at_ns=self.at_ns, links=late, factor_x100=factor, duration_ns=3 * step_ns // 2)
         ]
-        for place in range(3):
-            began_ns = self.at_ns + step_ns * (2 * place + 1)
-            found += [PeerKill(at_ns=began_ns, peer=peer), PeerResurrect(at_ns=began_ns + step_ns, peer=peer)]
-        return found
+        for index in range(3):
+            began_ns = self.at_ns + step_ns * (2 * index + 1)
+            faults += [PeerKill(at_ns=began_ns, peer=peer), PeerResurrect(at_ns=began_ns + step_ns, peer=peer)]
+        return faults
 
     def offset(self) -> list[Mutation]:
         """Return a clock that is set wrong for a while."""
@@ -278,14 +278,14 @@ KINDS: Final[Mapping[str, Callable[[_Fault], Sequence[Mutation]]]] = {
 
 def _schedule(draw: _Draw, names: tuple[str, ...], mix: Mix) -> tuple[Mutation, ...]:
     enabled = mix.kinds or tuple([kind for kind in KINDS if draw.below(2)]) or ("kill",)
-    found: list[Mutation] = []
+    faults: list[Mutation] = []
     at_ms = draw.of(mix.start_ms)
     while at_ms < mix.horizon_ms:
         kind = draw.of(enabled)
         end_ms = at_ms + draw.within(10, 500)
-        found += KINDS[kind](_Fault(draw.stream, names, at_ms * NS_PER_MS, end_ms * NS_PER_MS))
+        faults += KINDS[kind](_Fault(draw.stream, names, at_ms * NS_PER_MS, end_ms * NS_PER_MS))
         at_ms += draw.within(20, 400)
-    return tuple(sorted(found, key=lambda mutation: mutation.at_ns))
+    return tuple(sorted(faults, key=lambda mutation: mutation.at_ns))
 
 
 def _restoration(peers: tuple[str, ...], faults: Sequence[Mutation], at_ns: int) -> list[Mutation]:
@@ -297,7 +297,7 @@ def _restoration(peers: tuple[str, ...], faults: Sequence[Mutation], at_ns: int)
     # A worker that still lived when it was to return has left after that.
     left = dict.fromkeys([fault.peer for fault in faults if isinstance(fault, ProcessSignal)])
     late = [PeerResurrect(at_ns=at_ns + LEFT_AFTER_MS * NS_PER_MS, peer=peer) for peer in left]
-    skewed = dict.fromkeys([one.peer for one in faults if isinstance(one, ClockOffset | ClockDrift)])
+    skewed = dict.fromkeys([mutation.peer for mutation in faults if isinstance(mutation, ClockOffset | ClockDrift)])
     right: list[Mutation] = [ClockDrift(at_ns=at_ns, peer=peer, drift_ppm=0) for peer in skewed]
     right += [ClockOffset(at_ns=at_ns, peer=peer, offset_ns=0) for peer in skewed]
     return [Heal(at_ns=at_ns), *back, *right, *late]

@@ -65,10 +65,10 @@ class TrainState(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 def mask(ids: tuple[int, ...]) -> int:
     """Return a set of samples as an integer with their bits set."""
-    found = 0
+    bits = 0
     for sample in ids:
-        found |= 1 << sample
-    return found
+        bits |= 1 << sample
+    return bits
 
 
 def to_bytes(state: TrainState) -> bytes:

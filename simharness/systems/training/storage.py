@@ -163,15 +163,15 @@ class Journal:
 
 def _entries(data: bytes) -> list[bytes]:
     """Return the whole entries of a segment."""
-    found, at = [], 0
+    entries, at = [], 0
     while len(data) >= at + _FRAME.size:
         length, check = _FRAME.unpack_from(data, at)
         body = data[at + _FRAME.size : at + _FRAME.size + length]
         if len(body) != length or digest(body)[:_CHECK_BYTES] != check:
             break
-        found.append(body)
+        entries.append(body)
         at += _FRAME.size + length
-    return found
+    return entries
 
 
 def _packed(members: Sequence[Member]) -> bytes:

@@ -177,8 +177,8 @@ class Worker(Process):
     # --- talking ----------------------------------------------------------------------------------------------------
 
     def _head(self, flags: int = 0) -> Header:
-        place = self.generation, self.view, self.step, self.incarnation, self.index, flags
-        return tuple.__new__(Header, place)
+        position = self.generation, self.view, self.step, self.incarnation, self.index, flags
+        return tuple.__new__(Header, position)
 
     def _refuse(self, head: Header) -> None:
         self._reject(self.step, head, older(head, self._head()))

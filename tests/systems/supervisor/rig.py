@@ -9,8 +9,7 @@ from typing import TypeVar
 
 from simharness.disk.crash import CrashDisk
 from simharness.systems.supervisor import effects, operator_commands
-from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
-from simharness.systems.supervisor.backend_object import BackendObject
+from simharness.systems.supervisor.backend import Adapter, BackendObject, Env, MemoryBackend
 from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, JobSpec
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.process import Ending, supervisor
@@ -209,7 +208,7 @@ def drive(process: "effects.Process[T]", answer: Callable[[effects.SeamCall], ef
 
 
 def wander(seed: int, spec: JobSpec, *, files: bool, steps: int, on_batch: Callable[[State, Batch], None]) -> Rig:
-    """Run two supervisors, an environment and a person with faults of every kind, all drawn from `seed`.
+    """Run two supervisors, an environment and an operator with faults of every kind, all drawn from `seed`.
 
     Args:
         seed: What everything is drawn from.
@@ -250,7 +249,7 @@ def wander(seed: int, spec: JobSpec, *, files: bool, steps: int, on_batch: Calla
             rig.adapter.land(late.pop(draw.randrange(len(late))), rig.now, steps=draw.choice((1, 2, 3, 3, 3)))
         _nature(rig, draw)
         if draw.random() < 0.02:
-            _person(rig, draw, on_batch)
+            _command_weights(rig, draw, on_batch)
         chosen = draw.randrange(2)
         if processes[chosen].ending is not None or draw.random() < 0.005:
             processes[chosen].process.close()
@@ -268,7 +267,7 @@ def _nature(rig: Rig, draw: random.Random) -> None:
             rig.env.do(o, draw.choice(("complete", "fail", "preempt", "preempt", "lose", "lose", "revive")), rig.now)
 
 
-def _person(rig: Rig, draw: random.Random, on_batch: Callable[[State, Batch], None]) -> None:
+def _command_weights(rig: Rig, draw: random.Random, on_batch: Callable[[State, Batch], None]) -> None:
     state = rig.state()
     asked = [question for question in state.escalations.values() if question.answer is None]
     if asked:

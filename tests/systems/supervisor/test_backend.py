@@ -5,8 +5,7 @@ from typing import Any
 import pytest
 
 from simharness.systems.supervisor import effects
-from simharness.systems.supervisor.backend import ACTS, Act, Adapter, Env, MemoryBackend
-from simharness.systems.supervisor.backend_object import BackendObject
+from simharness.systems.supervisor.backend import ACTS, Act, Adapter, BackendObject, Env, MemoryBackend
 from simharness.systems.supervisor.config import SECOND, Bugs, Shape, SupervisorBug, Timing
 from tests.systems.supervisor.rig import Calm
 
@@ -281,7 +280,7 @@ def test_a_stop_takes_its_time() -> None:
 
 
 def test_lost_node_kubeflow() -> None:
-    """It stays alive and lost; a Stop waits for its return; the person can power it off (§7.3)."""
+    """It stays alive and lost; a Stop waits for its return; the operator can power it off (§7.3)."""
     scene = Scene("kubeflow", **RUNNING)
     scene.nature.lost_ns = 20 * SECOND
     assert scene.env.do(scene.o, "lose", NOW)

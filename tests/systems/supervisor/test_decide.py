@@ -12,11 +12,11 @@ from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import SECOND, JobSpec, Policy, SupervisorBug, Timing
 from simharness.systems.supervisor.decide import next_step
-from simharness.systems.supervisor.decisions import Commit, Decision, Done, Send, Wait
 from simharness.systems.supervisor.events import Batch, Event
-from simharness.systems.supervisor.local_view import CessationAnswer, Evidence, LocalView, ResolvedCheckpoint
+from simharness.systems.supervisor.local_view import CessationAnswer, FindEvidence, LocalView, ResolvedCheckpoint
 from simharness.systems.supervisor.record_transitions import extend
 from simharness.systems.supervisor.state import State
+from simharness.systems.supervisor.steps import Commit, Decision, Done, Send, Wait
 from tests.systems.supervisor.histories import (
     A1,
     C1,
@@ -118,7 +118,7 @@ def decide(
     s = state(*history, bugs=bugs)
     ob = LocalView()
     if age is not None:
-        ob.find = Evidence(now - age, s.version - behind, {seen.obj: seen for seen in views})
+        ob.find = FindEvidence(now - age, s.version - behind, {seen.obj: seen for seen in views})
     ob.last = {key: now - ago for key, ago in (last or {}).items()}
     for name, value in memory.items():
         setattr(ob, name, value)
@@ -229,7 +229,7 @@ def test_an_attempt_waits_for_its_deadline() -> None:
 
 
 def test_a_requeue_without_effect_is_repeated() -> None:
-    """Once it can have no effect any more, a Find tells whether it had one. The person is not asked to ask again."""
+    """Once it can have no effect any more, a Find tells whether it had one. The operator is not asked to ask again."""
     past = 15 * SECOND + 21
     requeued = (*P1, call("requeue", by="sup1.0", runs=0))
     assert kinds(decide(requeued, view(), now=past, age=1)) == ["Wait"]

@@ -316,7 +316,7 @@ def test_effects_on_requests() -> None:
 
 
 def test_policy_hold_is_served_once() -> None:
-    """A hold by the policy counts as served for the submission that ended; a person's does not."""
+    """A hold by the policy counts as served for the submission that ended; an operator's does not."""
     assert state(*E1, POLICY_HOLD).sub(1).hold_served
     assert not state(*E1, HOLD).sub(1).hold_served
 

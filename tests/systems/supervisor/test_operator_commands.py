@@ -1,4 +1,4 @@
-"""The person's commands and answers (§6.2 of the design): what they commit, and that a refused one changes no byte."""
+"""The operator's commands and answers (§6.2 of the design): what they commit, and that a refused one changes no byte."""
 
 import pytest
 

@@ -6,7 +6,7 @@ import pytest
 
 from simharness.systems.supervisor import effects, operator_commands
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.backend_object import BackendObject
+from simharness.systems.supervisor.backend import BackendObject
 from simharness.systems.supervisor.checkpoint import publish
 from simharness.systems.supervisor.config import SECOND, Bugs, JobSpec, Policy, SupervisorBug
 from simharness.systems.supervisor.events import kind_of
@@ -365,7 +365,7 @@ def test_a_policy_hold_asks_at_once() -> None:
 
 @pytest.mark.parametrize("restart_s", [20, 60, 170])
 def test_restarts_do_not_put_off_a_question(restart_s: int) -> None:
-    """R21: the wait is in the record, so the person is asked about a vanished object however often the supervisor restarts."""
+    """R21: the wait is in the record, so the operator is asked about a vanished object however often the supervisor restarts."""
     made = rig()
     until_opened(made)
     made.nature.purge_ns = 1
@@ -416,7 +416,7 @@ def run_with_restarts(made: Rig, every_s: int, until: Callable[[], bool]) -> Non
 
 
 def test_an_object_that_vanished_is_asked_about() -> None:
-    """R7, R21: absence ends nothing; after ESC_AGE the person is asked, and `confirmed_gone` ends the job as lost."""
+    """R7, R21: absence ends nothing; after ESC_AGE the operator is asked, and `confirmed_gone` ends the job as lost."""
     made = rig()
     until_opened(made)
     made.nature.purge_ns = 1

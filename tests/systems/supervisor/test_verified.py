@@ -19,11 +19,10 @@ from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
 from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, JobSpec, SupervisorBug
 from simharness.systems.supervisor.decide import next_step
-from simharness.systems.supervisor.decisions import Commit, Decision, Send, Wait
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.local_view import LocalView
 from simharness.systems.supervisor.record_transitions import extend
-from simharness.systems.supervisor.steps import bounded
+from simharness.systems.supervisor.steps import Commit, Decision, Send, Wait, bounded
 from tests.systems.supervisor.histories import OBJ, P1, state
 from tests.systems.supervisor.rig import Calm
 
@@ -108,7 +107,7 @@ class Verified(RuleBasedStateMachine):
 
     @rule(command=st.sampled_from(("requeue", "requeue", "requeue", "hold", "release", "resubmit", "cancel")))
     def person(self, command: operator_commands.Command) -> None:
-        """The person asks for something, and is refused or obeyed."""
+        """The operator asks for something, and is refused or obeyed."""
         batch = operator_commands.command(self.record, command, self.now, self.bugs)
         if not isinstance(batch, operator_commands.Refusal):
             self._commit(self.record.version, batch)

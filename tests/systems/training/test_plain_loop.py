@@ -5,18 +5,18 @@ import itertools
 from simharness.registry import Kinds
 from simharness.systems.training.checks.job_facts import job_of
 from simharness.systems.training.reference.ieee import decode
-from simharness.systems.training.reference.update import Oracle, State
+from simharness.systems.training.reference.update import DecodedState, Oracle
 from simharness.systems.training.state import TrainState
 from tests.benchmarks import training_cost
 
 KINDS = Kinds()
 
 
-def vectors(state: TrainState) -> State:
+def vectors(state: TrainState) -> DecodedState:
     weights, momentum = decode(state.weights.hex()), decode(state.momentum.hex())
     assert weights is not None
     assert momentum is not None
-    return State(weights, momentum)
+    return DecodedState(weights, momentum)
 
 
 def test_the_plain_loop_trains_on_the_union() -> None:

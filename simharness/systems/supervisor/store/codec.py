@@ -31,7 +31,7 @@ class RecordForeign(RecordCorrupt):
     """A record in order, but another job's."""
 
 
-class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class StoredBatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One file: batch, its digest, its mutation id, the digest before."""
 
     e: Batch
@@ -50,7 +50,7 @@ class Tombstone(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 _ENCODER: Final = msgspec.json.Encoder(order="sorted")
-_ENTRIES: Final = msgspec.json.Decoder(Entry)
+_ENTRIES: Final = msgspec.json.Decoder(StoredBatch)
 _TOMBSTONES: Final = msgspec.json.Decoder(Tombstone)
 
 
@@ -73,20 +73,20 @@ def temporary_name(mutation_id: str) -> str:
     return f"{TEMPORARY}-{mutation_id.replace('#', '-')}"
 
 
-def chain(previous: str, batch: Batch, mutation_id: str) -> Entry:
+def chain(previous: str, batch: Batch, mutation_id: str) -> StoredBatch:
     """Return the entry of a batch that follows the one of digest `previous`."""
     digest = hashlib.blake2b(previous.encode(), digest_size=16)
     digest.update(encode_batch(batch))
     digest.update(mutation_id.encode())
-    return Entry(e=batch, h=digest.hexdigest(), m=mutation_id, p=previous)
+    return StoredBatch(e=batch, h=digest.hexdigest(), m=mutation_id, p=previous)
 
 
-def encode_entry(entry: Entry) -> bytes:
+def encode_entry(entry: StoredBatch) -> bytes:
     """Return the content of an entry's file: canonical JSON."""
     return _ENCODER.encode(entry)
 
 
-def decode_entry(name: str, data: bytes) -> Entry:
+def decode_entry(name: str, data: bytes) -> StoredBatch:
     """Return an entry as its file says it.
 
     Raises:
@@ -98,7 +98,7 @@ def decode_entry(name: str, data: bytes) -> Entry:
         raise RecordCorrupt(file=name, rule="a batch is one JSON object of the record's schema") from None
 
 
-def verify_entry(name: str, data: bytes, entry: Entry, previous: str) -> None:
+def verify_entry(name: str, data: bytes, entry: StoredBatch, previous: str) -> None:
     """Check that a file is, to the byte, the one that followed `previous` when it was written (R17).
 
     Raises:
@@ -111,7 +111,7 @@ def verify_entry(name: str, data: bytes, entry: Entry, previous: str) -> None:
 
 
 @lru_cache(maxsize=256)  # each new process reads the whole record again
-def verified_entry(name: str, data: bytes, previous: str) -> Entry:
+def verified_entry(name: str, data: bytes, previous: str) -> StoredBatch:
     """Decode and verify a file.
 
     Raises:
@@ -122,7 +122,7 @@ def verified_entry(name: str, data: bytes, previous: str) -> Entry:
     return entry
 
 
-def check_owner(name: str, entry: Entry, job: str) -> None:
+def check_owner(name: str, entry: StoredBatch, job: str) -> None:
     """Check that the first batch declares this job.
 
     Raises:

@@ -39,8 +39,8 @@ from simharness.systems.supervisor.store.codec import (
     GENESIS,
     RECORD,
     TOMBSTONE,
-    Entry,
     RecordCorrupt,
+    StoredBatch,
     Tombstone,
     chain,
     check_owner,
@@ -68,11 +68,11 @@ class FileStore:
 
     def __init__(self, job: str, bugs: Bugs = NO_BUGS) -> None:
         self._job, self._bugs = job, bugs
-        self._known: list[tuple[str, bytes, Entry]] = []
+        self._known: list[tuple[str, bytes, StoredBatch]] = []
         """Name, content and entry of the first files, verified. The same bytes are not verified twice."""
         self._durable = 0
         """How many of them a barrier has made durable: these may never change."""
-        self._entries_known: list[Entry] = []
+        self._entries_known: list[StoredBatch] = []
         self._verified: Mapping[str, bytes] | None = None
         """The listing that was verified last: the very same one is not looked through again."""
 
@@ -153,7 +153,7 @@ class FileStore:
         reply = yield FsSyncDir(fs=FS, epoch=epoch)
         return Committed(version=version) if isinstance(reply, FsDone) else Unknown()
 
-    def _entries(self, listing: object) -> list[Entry] | None:
+    def _entries(self, listing: object) -> list[StoredBatch] | None:
         """Return the record as a listing shows it, verified; None if it was closed: a tombstone outranks every file (R18)."""
         assert isinstance(listing, FsListing), "a reply of another call"
         files = listing.files

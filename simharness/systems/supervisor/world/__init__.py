@@ -1,1 +1,1 @@
-"""The simulated environment of a job: scheduler, disks, locks, processes, the person and the faults."""
+"""The simulated environment of a job: scheduler, disks, locks, processes, the operator and the faults."""

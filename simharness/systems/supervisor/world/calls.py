@@ -9,8 +9,7 @@ from simharness.systems.supervisor.store.memory import MemoryRecord
 from simharness.systems.supervisor.world.fault_modes import OUTAGE_NS, POSSIBLE, CallFaults
 from simharness.systems.supervisor.world.files import Files
 from simharness.systems.supervisor.world.invariants import Checks
-from simharness.systems.supervisor.world.lock_table import LockTable
-from simharness.systems.supervisor.world.processes import SimProcess
+from simharness.systems.supervisor.world.processes import LockTable, SimProcess
 from simharness.systems.supervisor.world.record import Ledger
 from simharness.systems.supervisor.world.schedule_source import Draws
 from simharness.systems.supervisor.world.scheduler_model import SchedulerModel
@@ -181,9 +180,9 @@ class Calls:
 
 def steps_of(names: Any) -> list[int]:
     """Return the steps of the checkpoints among file names `%08d.<trainer>`."""
-    found = []
+    steps = []
     for name in names:
         head, dot, _ = name.partition(".")
         if dot and len(head) == _CHECKPOINT_DIGITS and head.isdigit():
-            found.append(int(head))
-    return found
+            steps.append(int(head))
+    return steps

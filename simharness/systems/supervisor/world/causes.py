@@ -10,7 +10,7 @@ from simharness.model.canonical_json import readable
 from simharness.model.units import NS_PER_MS, NS_PER_S
 
 if TYPE_CHECKING:
-    from simharness.systems.supervisor.world.schedule import Entry
+    from simharness.systems.supervisor.world.schedule import ScheduleEntry
 
 _LEFT_OUT: Final = ("event", "at", "deadline", "job", "timing", "policy")
 """Fields of events that say little."""
@@ -29,9 +29,9 @@ class CauseLog:
     def __init__(self) -> None:
         self.lines: list[str] = []
         self.faults: list[str] = []
-        self.doing: list[Entry] = []
+        self.doing: list[ScheduleEntry] = []
         """Drawn events of this step, as entries of a schedule."""
-        self.deeds: dict[int, list[Entry]] = {}
+        self.deeds: dict[int, list[ScheduleEntry]] = {}
         """Step -> its drawn events."""
 
     def add(self, step: int, now_ns: int, actor: str, records: Sequence[Mapping[str, Any]]) -> None:

@@ -68,28 +68,28 @@ class SeedClass(NamedTuple):
     start_modes: tuple[str, ...] = ()
     """The only modes of a Start, if the class narrows them."""
     weights: tuple[tuple[str, int], ...] = ()
-    """The person's commands; doing nothing weighs 120."""
+    """The operator's commands; doing nothing weighs 120."""
     give_up: int = 6
     resubmit: int = 30
     short_waits: bool = False
     """START_WAIT is 10 s as often as 45 s."""
     first_answer_moot: bool = False
-    """The person answers each question once without doing anything about its cause."""
+    """The operator answers each question once without doing anything about its cause."""
     storm: bool = False
-    """The person acts every 2 to 15 s instead of 5 to 60."""
+    """The operator acts every 2 to 15 s instead of 5 to 60."""
 
 
-def _person(cancel: int, hold: int, release: int, requeue: int) -> tuple[tuple[str, int], ...]:
+def _command_weights(cancel: int, hold: int, release: int, requeue: int) -> tuple[tuple[str, int], ...]:
     return ("cancel", cancel), ("hold", hold), ("release", release), ("requeue", requeue)
 
 
 CLASSES: Final[Mapping[str, SeedClass]] = {
-    "plain": SeedClass(weights=_person(8, 25, 65, 40)),
+    "plain": SeedClass(weights=_command_weights(8, 25, 65, 40)),
     "requeue_storm": SeedClass(
         forced=("call_late", "call_reply_lost", "call_past_deadline", "crash_at_call_commit", "requeue_crash"),
         call_ppm=650_000,
         late_weight=4,
-        weights=_person(4, 8, 48, 300),
+        weights=_command_weights(4, 8, 48, 300),
         give_up=1,
         storm=True,
     ),
@@ -97,20 +97,20 @@ CLASSES: Final[Mapping[str, SeedClass]] = {
         forced=("call_late", "call_past_deadline"),
         call_ppm=650_000,
         late_weight=4,
-        weights=_person(4, 200, 240, 40),
+        weights=_command_weights(4, 200, 240, 40),
         storm=True,
     ),
     "early_cancel": SeedClass(
         forced=("start_late", "start_reply_lost", "open_late"),
         start_ppm=650_000,
-        weights=_person(400, 25, 65, 40),
+        weights=_command_weights(400, 25, 65, 40),
         short_waits=True,
     ),
     "launch_storm": SeedClass(
         forced=("start_late", "start_reply_lost", "find_omits", "stall_call"),
         start_ppm=850_000,
         start_modes=("late", "reply_lost"),
-        weights=_person(4, 25, 65, 40),
+        weights=_command_weights(4, 25, 65, 40),
         short_waits=True,
         storm=True,
     ),
@@ -118,7 +118,7 @@ CLASSES: Final[Mapping[str, SeedClass]] = {
         forced=("start_refused", "sup_crash"),
         start_ppm=650_000,
         start_modes=("refused",),
-        weights=_person(4, 25, 0, 0),
+        weights=_command_weights(4, 25, 0, 0),
         give_up=0,
         resubmit=0,
         first_answer_moot=True,
@@ -147,14 +147,14 @@ def call_faults(kinds: frozenset[str], seed_class: SeedClass, rate_ppm: int) -> 
     table: dict[str, CallFaults] = {}
     for call, modes in _MODES.items():
         bounded = call in ("Hold", "Release", "Requeue")
-        found: list[str] = []
+        active: list[str] = []
         for kind, mode in modes.items():
             allowed = call != "Start" or not seed_class.start_modes or mode in seed_class.start_modes
             if kind in kinds and allowed:
-                found += [mode] * (seed_class.late_weight if bounded and mode == "late" else 1)
+                active += [mode] * (seed_class.late_weight if bounded and mode == "late" else 1)
         own = seed_class.start_ppm if call == "Start" else seed_class.call_ppm if bounded else None
-        if found:
-            table[call] = CallFaults(rate_ppm if own is None else own, tuple(found))
+        if active:
+            table[call] = CallFaults(rate_ppm if own is None else own, tuple(active))
     if "outage" in kinds:
         table["outage"] = CallFaults(OUTAGE_PPM, ("fails",))
     return table

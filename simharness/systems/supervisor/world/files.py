@@ -33,10 +33,10 @@ class Files:
 
     def listing(self) -> effects.FsListing:
         """Return every file with its content."""
-        found = self._listing
-        if found is None:
-            found = self._listing = effects.FsListing(epoch=self._disk.epoch, files=self._disk.contents())
-        return found
+        names = self._listing
+        if names is None:
+            names = self._listing = effects.FsListing(epoch=self._disk.epoch, files=self._disk.contents())
+        return names
 
     def durable(self) -> list[str]:
         """Return the names whose entry and content would outlive a power cut now, sorted."""
@@ -105,7 +105,7 @@ class Files:
 
 def batches_of(files: Mapping[str, bytes]) -> list[Batch]:
     """Return the batches of a record's files, in order, up to the first that is missing."""
-    found: list[Batch] = []
-    while (data := files.get(record_name(len(found) + 1))) is not None:
-        found.append(decode_entry("", data).e)
-    return found
+    batches: list[Batch] = []
+    while (data := files.get(record_name(len(batches) + 1))) is not None:
+        batches.append(decode_entry("", data).e)
+    return batches

@@ -186,9 +186,9 @@ class Checks:
         """The record's machine is back after a power cut: what was acknowledged must still be there (invariant 3)."""
         if self._tampered:
             return
-        for place, batch in enumerate(self.acknowledged):
-            if place >= len(batches) or batches[place] != batch:
-                self.fail("3", f"version {place + 1} was acknowledged and is lost after a power cut")
+        for index, batch in enumerate(self.acknowledged):
+            if index >= len(batches) or batches[index] != batch:
+                self.fail("3", f"version {index + 1} was acknowledged and is lost after a power cut")
 
     def _bases(self, version: int) -> list[_Basis]:
         """Return what the acknowledged batch rests on. Two may propose the same at one instant: then either may be it."""

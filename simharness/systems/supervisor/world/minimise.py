@@ -15,8 +15,8 @@ from simharness.shrink.passes import chunks
 from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.params import table
-from simharness.systems.supervisor.world.runner import Run, run
-from simharness.systems.supervisor.world.schedule import OWN_FORMS, SUPERVISORS, Entry, written
+from simharness.systems.supervisor.world.runner import WorldRun, run
+from simharness.systems.supervisor.world.schedule import OWN_FORMS, SUPERVISORS, ScheduleEntry, written
 from simharness.systems.supervisor.world.schedule_source import JOB
 from simharness.systems.supervisor.world.settling_phase import FILE_BOUND, MEMORY_BOUND
 
@@ -44,7 +44,7 @@ _TICK_NS: Final = 100_000_000_000
 class Minimised(msgspec.Struct, frozen=True, kw_only=True):
     """A violation, with the smallest schedule that was found for it."""
 
-    found: Run
+    found: WorldRun
     """The run of the minimised schedule."""
     before: int
     """Entries of the drawn schedule."""
@@ -60,7 +60,7 @@ class Minimised(msgspec.Struct, frozen=True, kw_only=True):
 class _Search:
     """Simplifies a failing run step by step. A candidate is kept if it breaks the same invariant."""
 
-    def __init__(self, first: Run, bugs: Bugs, skip: tuple[str, ...]) -> None:
+    def __init__(self, first: WorldRun, bugs: Bugs, skip: tuple[str, ...]) -> None:
         self._bugs, self._skip, self._steps_left = bugs, skip, MAX_STEPS
         self._quiet = first.quiet_steps > 0
         self.best = first
@@ -85,14 +85,14 @@ class _Search:
     def _write_out(self, processes: Collection[str], fields: dict[str, Any]) -> bool:
         causes = CauseLog()
         self._run({}, self.entries, causes)
-        entries: list[Entry] = []
+        entries: list[ScheduleEntry] = []
         waited_ns = 0
         for step, entry in enumerate(self.best.schedule, 1):
-            said = causes.deeds.get(step, []) if entry.target in processes else [entry]
-            if entry.target in SUPERVISORS and not any(deed.verb == "run" for deed in said):
-                said = [entry, *said]
+            deeds = causes.deeds.get(step, []) if entry.target in processes else [entry]
+            if entry.target in SUPERVISORS and not any(deed.verb == "run" for deed in deeds):
+                deeds = [entry, *deeds]
             waited_ns += entry.dt_ns
-            for deed in said:
+            for deed in deeds:
                 entries.append(deed._replace(dt_ns=waited_ns))
                 waited_ns = 0
         return self._fails(fields, entries)
@@ -114,20 +114,20 @@ class _Search:
                 part = self.entries[start : start + size]
                 step_ns = -(-sum([entry.dt_ns for entry in part]) // len(part))
                 for pid in dict.fromkeys([entry.target for entry in part if entry.verb == "run"]):
-                    self._replace(start, [Entry(step_ns, "run", pid)] * len(part))
+                    self._replace(start, [ScheduleEntry(step_ns, "run", pid)] * len(part))
                 start += max(1, size // 2)
             size = size * 2 // 3
 
     def stop_clock(self) -> None:
         """Remove clock moves, or join each with the one before it."""
-        for place in range(len(self.entries) - 1, 0, -1):
-            if place < len(self.entries) and self.entries[place].dt_ns:
-                before, entry = self.entries[place - 1 : place + 1]
+        for index in range(len(self.entries) - 1, 0, -1):
+            if index < len(self.entries) and self.entries[index].dt_ns:
+                before, entry = self.entries[index - 1 : index + 1]
                 still = entry._replace(dt_ns=0)
-                if not self._replace(place, [still]):
-                    self._replace(place - 1, [before._replace(dt_ns=before.dt_ns + entry.dt_ns), still])
+                if not self._replace(index, [still]):
+                    self._replace(index - 1, [before._replace(dt_ns=before.dt_ns + entry.dt_ns), still])
 
-    def _replace(self, start: int, part: list[Entry]) -> bool:
+    def _replace(self, start: int, part: list[ScheduleEntry]) -> bool:
         """Replace entries by as many others if the written schedule becomes shorter."""
         entries = [*self.entries[:start], *part, *self.entries[start + len(part) :]]
         return len(written(entries)) < len(written(self.entries)) and self._fails({}, entries)
@@ -146,7 +146,9 @@ class _Search:
         earlier = max(0, min(end, len(self.entries), tamper_step - 1) - start)
         return self._fails({"tamper_step": max(1, tamper_step - earlier)}, self.entries[:start] + rest)
 
-    def _run(self, fields: dict[str, Any], entries: list[Entry] | None, causes: CauseLog | None = None) -> Run:
+    def _run(
+        self, fields: dict[str, Any], entries: list[ScheduleEntry] | None, causes: CauseLog | None = None
+    ) -> WorldRun:
         self.runs += 1
         return run(
             self.best.seed,
@@ -160,7 +162,7 @@ class _Search:
             quiet=self._quiet,
         )
 
-    def _fails(self, fields: dict[str, Any], entries: list[Entry] | None = None) -> bool:
+    def _fails(self, fields: dict[str, Any], entries: list[ScheduleEntry] | None = None) -> bool:
         """Run a candidate, with a drawn schedule if it has no entries; keep it if it breaks the same invariant."""
         if self._steps_left <= 0:
             return False
@@ -173,10 +175,10 @@ class _Search:
         return True
 
 
-def minimise(found: Run, *, bugs: Bugs = NO_BUGS, skip: tuple[str, ...] = ()) -> Minimised:
+def minimise(failure: WorldRun, *, bugs: Bugs = NO_BUGS, skip: tuple[str, ...] = ()) -> Minimised:
     """Simplify a run that broke an invariant and was kept (`keep`), with the same bugs and skipped invariants."""
-    assert found.violated is not None, "there is something to minimise"
-    search = _Search(found, bugs, skip)
+    assert failure.violated is not None, "there is something to minimise"
+    search = _Search(failure, bugs, skip)
     search.simplify_world()
     search.write_out()
     search.shorten()
@@ -184,14 +186,14 @@ def minimise(found: Run, *, bugs: Bugs = NO_BUGS, skip: tuple[str, ...] = ()) ->
     search.stop_clock()
     search.shorten()
     small = msgspec.structs.replace(search.best, schedule=tuple(search.entries))
-    return Minimised(found=small, before=len(found.schedule), runs=search.runs)
+    return Minimised(found=small, before=len(failure.schedule), runs=search.runs)
 
 
-def engine_document(name: str, found: Run, config: Mapping[str, Any]) -> dict[str, Any]:
+def engine_document(name: str, failure: WorldRun, config: Mapping[str, Any]) -> dict[str, Any]:
     """Return the scenario document in which the engine runs the world of a run, judged by both assertions about it."""
     return {
         "name": name,
-        "seed": found.seed,
+        "seed": failure.seed,
         "duration_ns": _DURATION_NS,
         "default_tick": {"period_ns": _TICK_NS},
         "default_link": {
@@ -209,7 +211,7 @@ def engine_document(name: str, found: Run, config: Mapping[str, Any]) -> dict[st
             {"kind": "supervisor_invariants_hold"},
             {
                 "kind": "supervisor_settles_within",
-                "steps": FILE_BOUND if found.profile.store == "file" else MEMORY_BOUND,
+                "steps": FILE_BOUND if failure.profile.store == "file" else MEMORY_BOUND,
             },
         ],
     }
@@ -220,13 +222,13 @@ def regression(small: Minimised, *, found_with: Iterable[str] = ()) -> tuple[str
 
     `found_with`: the bugs that were on. The header names them, for they are what the scenario must notice.
     """
-    found = small.found
-    name = f"{found.violated}-{found.seed}"
-    config: dict[str, Any] = {**table(found.profile), "schedule": written(found.schedule)}
-    document = engine_document(f"supervisor_{name}", found, config)
+    failure = small.found
+    name = f"{failure.violated}-{failure.seed}"
+    config: dict[str, Any] = {**table(failure.profile), "schedule": written(failure.schedule)}
+    document = engine_document(f"supervisor_{name}", failure, config)
     bugs = ", ".join(found_with)
     head = (
-        f"# {found.message}\n#\n# reproduces: invariant {found.violated} at seed {found.seed} in the shape"
-        f" {found.profile.shape}{f', found with {bugs}' if bugs else ''}, minimised\n# expected: pass-now\n# extends: none\n\n"
+        f"# {failure.message}\n#\n# reproduces: invariant {failure.violated} at seed {failure.seed} in the shape"
+        f" {failure.profile.shape}{f', found with {bugs}' if bugs else ''}, minimised\n# expected: pass-now\n# extends: none\n\n"
     )
     return f"{name}.toml", head + tomli_w.dumps(document)

@@ -1,4 +1,4 @@
-"""When the person is asked: each question must come once its cause has lasted long enough, neither earlier nor much later (L).
+"""When the operator is asked: each question must come once its cause has lasted long enough, neither earlier nor much later (L).
 
 The causes are read from the acknowledged record, except for absent objects: there the Finds that were answered decide. Lateness is
 counted in rounds, not in time, so frozen supervisors are not late. A round is a Find whose answer can still be used, or that
@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.systems.supervisor.backend_object import BackendObject
+from simharness.systems.supervisor.backend import BackendObject
 from simharness.systems.supervisor.effects import Stop
 from simharness.systems.supervisor.events import CallClosed, CleanupCompleted, EscalationRaised, Event
 from simharness.systems.supervisor.state import Call, Obj, State, is_clean
@@ -166,7 +166,7 @@ class Waits:
         self.asked.append(Asked(kind, due, at))
 
     def _since(self, state: State, kind: str, subject: str) -> int | None:
-        """Return since when the person could be asked, but for the age that a cause must have; None without a cause."""
+        """Return since when the operator could be asked, but for the age that a cause must have; None without a cause."""
         since: int | None = None
         match kind:
             case "start_unresolved":

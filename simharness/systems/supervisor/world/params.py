@@ -23,7 +23,9 @@ _HOUR_NS: Final = 3_600 * NS_PER_S
 _Steps = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
 
 
-class Profile(msgspec.Struct, frozen=True, kw_only=True, rename={"seed_class": "class"}, forbid_unknown_fields=True):
+class WorldProfile(
+    msgspec.Struct, frozen=True, kw_only=True, rename={"seed_class": "class"}, forbid_unknown_fields=True
+):
     """The parameters of one seed's world. Durations are nanoseconds, probabilities ppm."""
 
     shape: Shape
@@ -49,13 +51,13 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True, rename={"seed_class": "
     """The longest time that a trainer outlives its execution by."""
 
 
-FIELDS: Final = tuple(field.encode_name for field in msgspec.structs.fields(Profile))
+FIELDS: Final = tuple(field.encode_name for field in msgspec.structs.fields(WorldProfile))
 """The names of the fields as a scenario spells them."""
 
 
 def draw(
     draws: Draws, shape: Shape | None = None, given: Mapping[str, Any] | None = None, *, is_large: bool = False
-) -> Profile:
+) -> WorldProfile:
     """Draw the profile of a seed; what is `given`, under its scenario name, stands.
 
     A large world has the maximum of steps, supervisors and fault kinds, and all its supervisors may hold the lock.
@@ -92,7 +94,7 @@ def draw(
         "class": name,
         "supervisors": fewest + size(_MAX_SUPERVISORS + 1 - fewest, "supervisors"),
         "lock": "everyone" if everyone else "exclusive",
-        "kinds": tuple([one for one in KINDS if one in kind.forced or happens(density, f"kind/{one}")]),
+        "kinds": tuple([fault for fault in KINDS if fault in kind.forced or happens(density, f"kind/{fault}")]),
         "rate_ppm": _RATES[below(len(_RATES), "rate")],
         "start_wait_ns": NS_PER_S * ((45, 10)[below(2, "start_wait")] if kind.short_waits else 45),
         "shared": happens(350_000 if name == "requeue_storm" else 200_000, "shared"),
@@ -103,13 +105,13 @@ def draw(
         "steps": steps,
         "linger_ns": lingers[below(len(lingers), "linger")],
     }
-    return msgspec.convert(drawn | fixed, Profile)
+    return msgspec.convert(drawn | fixed, WorldProfile)
 
 
-def table(profile: Profile) -> dict[str, Any]:
+def table(profile: WorldProfile) -> dict[str, Any]:
     """Return every field under its scenario name: what a regression file writes out."""
-    found: dict[str, Any] = msgspec.to_builtins(profile)
-    return found
+    fields: dict[str, Any] = msgspec.to_builtins(profile)
+    return fields
 
 
 def _class(left: int) -> str:

@@ -131,11 +131,11 @@ class ProcessFaults:
         data = files[name]
         match self._state.profile.tamper:
             case "flip":
-                digits = [place for place in range(1, data.index(b'"h":')) if data[place - 1 : place + 1].isdigit()]
-                place = (
+                digits = [offset for offset in range(1, data.index(b'"h":')) if data[offset - 1 : offset + 1].isdigit()]
+                offset = (
                     digits[self._state.draws.below(len(digits), "tamper/byte")] if digits else data.index(b'"event"')
                 )
-                self._state.record.change(name, data[:place] + bytes([data[place] ^ 1]) + data[place + 1 :])
+                self._state.record.change(name, data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :])
             case "delete":
                 self._state.record.change(name, None)
             case "swap":

@@ -8,14 +8,10 @@ from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.operator_commands import declare
 from simharness.systems.supervisor.process import Ending, supervisor
 from simharness.systems.supervisor.record_transitions import Illegal
-from simharness.systems.supervisor.world.actors.fault_injector import chaos
-from simharness.systems.supervisor.world.actors.leftover_jobs import sweeper
-from simharness.systems.supervisor.world.actors.operator import Operator
-from simharness.systems.supervisor.world.actors.record_pruner import pruner
-from simharness.systems.supervisor.world.actors.scheduler_events import env
-from simharness.systems.supervisor.world.actors.trainer import trainer
+from simharness.systems.supervisor.world.actors import chaos, env, pruner, sweeper, trainer
 from simharness.systems.supervisor.world.call_faults import TargetedFaults
 from simharness.systems.supervisor.world.calls import Calls, UnknownCallError
+from simharness.systems.supervisor.world.operator import Operator
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
 from simharness.systems.supervisor.world.processes import Body, SimProcess, Surroundings
 from simharness.systems.supervisor.world.world_state import BACKEND_CALLS, WorldState
@@ -43,7 +39,7 @@ class ProcessTable:
         own_forms: Sequence[str] = (),
     ) -> None:
         self._state, self._faults, self._targeted, self._calls = state, faults, targeted, calls
-        self._person = Operator(state)
+        self._operator = Operator(state)
         state.scheduler.execution = self._execution
         self._declare()
         for number in range(state.profile.supervisors):
@@ -62,7 +58,7 @@ class ProcessTable:
         self._state.by_pid[pid] = SimProcess(pid, body, self._state.draws.process, self._state.ready)
 
     def respawn(self, pid: str) -> None:
-        """Let a process begin anew, as its next incarnation and the last in spawn order, whether it was there or not."""
+        """Start the next incarnation of a process, as the last in spawn order, even if the process did not exist."""
         process = self._state.by_pid.pop(pid, None)
         if process is None:
             self._spawn(pid, self._env if pid == "env" else self._live)
@@ -87,7 +83,7 @@ class ProcessTable:
         return env(self._state, process.stream, quiet=self._state.quiet)
 
     def _live(self, process: SimProcess) -> Body:
-        return self._person.live(process)
+        return self._operator.live(process)
 
     def _chaos(self, process: SimProcess) -> Body:
         return chaos(self._state, self._faults, process.stream)
@@ -101,10 +97,10 @@ class ProcessTable:
         assert isinstance(reply, effects.Committed)
 
     def at_once(self, what: str, escalation: str) -> bool:
-        """Let the person act now, as an entry of a schedule asks."""
+        """Let the operator act now, as an entry of a schedule asks."""
         process = self._visitor
         process.begin()
-        return bool(self.inline(process, self._person.at_once(process, what, escalation)))
+        return bool(self.inline(process, self._operator.at_once(process, what, escalation)))
 
     def inline(self, process: SimProcess, body: Body) -> Any:
         """Run a process to its end at this instant, undisturbed; return its result, or None if it wants to wait."""

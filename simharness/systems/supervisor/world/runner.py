@@ -8,18 +8,18 @@ import msgspec
 from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.invariants import Batch, Violation
-from simharness.systems.supervisor.world.params import Profile, Shape, draw
-from simharness.systems.supervisor.world.schedule import Entry
+from simharness.systems.supervisor.world.params import Shape, WorldProfile, draw
+from simharness.systems.supervisor.world.schedule import ScheduleEntry
 from simharness.systems.supervisor.world.schedule_source import Draws, ReplayedSchedule
 from simharness.systems.supervisor.world.trace import Recorded, readable
 from simharness.systems.supervisor.world.world import World
 
 
-class Run(msgspec.Struct, frozen=True, kw_only=True):
+class WorldRun(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one run. `violated`: the invariant that was broken, if one was."""
 
     seed: int
-    profile: Profile
+    profile: WorldProfile
     trace_hash: str
     steps: int
     quiet_steps: int
@@ -31,7 +31,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     message: str = ""
     refused: bool = False
     """Whether the record was tampered with, and therefore refused: a pass."""
-    schedule: tuple[Entry, ...] = ()
+    schedule: tuple[ScheduleEntry, ...] = ()
     lines: tuple[str, ...] = ()
     """One line for each step."""
 
@@ -42,13 +42,13 @@ def run(
     *,
     given: Mapping[str, Any] | None = None,
     is_large: bool = False,
-    schedule: Sequence[Entry] | None = None,
+    schedule: Sequence[ScheduleEntry] | None = None,
     bugs: Bugs = NO_BUGS,
     skip: Iterable[str] = (),
     keep: bool = False,
     causes: CauseLog | None = None,
     quiet: bool = True,
-) -> Run:
+) -> WorldRun:
     """Run one seed in one shape to its end or to the first violation.
 
     Args:
@@ -81,7 +81,7 @@ def run(
             causes.violation(world.steps, world.now, violated, message)
         if world.lines is not None:
             world.lines.append(readable(world.steps, world.now, "VIOLATION", f"invariant {violated}", message))
-    return Run(
+    return WorldRun(
         seed=seed,
         profile=profile,
         trace_hash=world.trace_hash(),

@@ -6,7 +6,7 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 
-class Entry(NamedTuple):
+class ScheduleEntry(NamedTuple):
     """One step: move the clock by `dt_ns`, then let `verb` happen to `target`."""
 
     dt_ns: int
@@ -25,8 +25,11 @@ MODES: Final = (*("ok", "refused", "dropped", "reply_lost", "late", "crash", "fa
 ENV: Final = ("place", "complete", "fail", "preempt", "lose", "revive", "purge")
 """Actions of the environment on an object."""
 
-PERSON: Final = ("cancel", "hold", "release", "requeue", "resubmit", "give_up", "answer")
-"""The person's commands; `answer` takes the id of an escalation."""
+OPERATOR_COMMANDS: Final = ("cancel", "hold", "release", "requeue", "resubmit", "give_up", "answer")
+"""The operator's commands; `answer` takes the id of an escalation.
+
+Schedules and records call the operator `person`, as the specification does. The word is part of their digests.
+"""
 
 DISKS: Final = ("record", "checkpoint")
 
@@ -46,7 +49,7 @@ _FORMS: Final[Mapping[str, str]] = {
     "late": r"[^ ]+ (land|lose)",
     "reply": _SUPERVISOR,
     "env": rf"{_OBJECT} {_any(ENV)}",
-    "person": rf"({_any(PERSON[:-1])}|answer [^ ]+)",
+    "person": rf"({_any(OPERATOR_COMMANDS[:-1])}|answer [^ ]+)",
     "crash": _SUPERVISOR,
     "drain": _SUPERVISOR,
     "revoke": _SUPERVISOR,
@@ -62,7 +65,7 @@ _SAID: Final[Mapping[str, str]] = {
     "late": "the name of a call and land or lose",
     "reply": _ONE,
     "env": f"an object, such as 1/1/101, and one of {', '.join(ENV)}",
-    "person": f"one of {', '.join(PERSON[:-1])}, or answer and a question",
+    "person": f"one of {', '.join(OPERATOR_COMMANDS[:-1])}, or answer and a question",
     "crash": _ONE,
     "drain": _ONE,
     "revoke": _ONE,
@@ -82,7 +85,7 @@ OWN_FORMS: Final[Mapping[str, tuple[str, ...]]] = {
 """Process -> the verbs that stand in for it: a schedule that uses one of them has no such process."""
 
 
-def parse(text: str) -> Entry:
+def parse(text: str) -> ScheduleEntry:
     """Read one entry.
 
     Raises:
@@ -95,29 +98,29 @@ def parse(text: str) -> Entry:
     if _GRAMMAR[verb].fullmatch(rest) is None:
         raise ValueError(f"'{verb}' is followed by {_SAID[verb]}")
     target, _, arg = rest.partition(" ")
-    return Entry(int(line[1]), verb, target, arg)
+    return ScheduleEntry(int(line[1]), verb, target, arg)
 
 
-def read(lines: Iterable[str]) -> list[Entry]:
+def read(lines: Iterable[str]) -> list[ScheduleEntry]:
     """Read a schedule.
 
     Raises:
         ValueError: If a line is no entry.
     """
-    entries: list[Entry] = []
+    entries: list[ScheduleEntry] = []
     for line in lines:
         repeated = _REPEATED.fullmatch(line)
         entries += [parse(line)] if repeated is None else [parse(repeated[1])] * int(repeated[2])
     return entries
 
 
-def written(entries: Iterable[Entry]) -> list[str]:
+def written(entries: Iterable[ScheduleEntry]) -> list[str]:
     """Return the written form of a schedule."""
     counts = ((str(entry), len(list(equal))) for entry, equal in groupby(entries))
     return [line if count == 1 else f"{line} *{count}" for line, count in counts]
 
 
-def stands_in_for(entries: Iterable[Entry]) -> tuple[str, ...]:
+def stands_in_for(entries: Iterable[ScheduleEntry]) -> tuple[str, ...]:
     """Return the processes that the schedule replaces by entries."""
     verbs = {entry.verb for entry in entries}
     return tuple([process for process, forms in OWN_FORMS.items() if not verbs.isdisjoint(forms)])

@@ -10,7 +10,7 @@ from typing import Final, Protocol, TypeVar
 
 from simharness.model.rng import HostRng, Root, Stream, siphash
 from simharness.model.units import NS_PER_MS, PPM
-from simharness.systems.supervisor.world.schedule import OWN_FORMS, Entry, stands_in_for
+from simharness.systems.supervisor.world.schedule import OWN_FORMS, ScheduleEntry, stands_in_for
 
 JOB: Final = "job"
 """The peer id of every supervisor scenario; draws use it in every driver."""
@@ -112,7 +112,7 @@ class ScheduleSource(Protocol):
     def bound(self, late_id: str) -> str | None:
         """Return "land" or "lose" if the schedule itself says what becomes of a call at its bound, else None."""
 
-    def entry(self, landing: Sequence[str], runnable: Sequence[str]) -> Entry | None:
+    def entry(self, landing: Sequence[str], runnable: Sequence[str]) -> ScheduleEntry | None:
         """Return what happens now; None if nothing can.
 
         Args:
@@ -138,7 +138,7 @@ class SeededSchedule:
 
     def __init__(self, stream: Stream, *, quiet: bool = False) -> None:
         self._stream = stream
-        self._runs: dict[str, Entry] = {}
+        self._runs: dict[str, ScheduleEntry] = {}
         """The one entry of each process: nearly every step needs one."""
         self._on_time = _threshold(_LATE_QUIET_PPM if quiet else _LATE_PPM)
 
@@ -155,19 +155,19 @@ class SeededSchedule:
         del late_id
         return None
 
-    def entry(self, landing: Sequence[str], runnable: Sequence[str]) -> Entry | None:
+    def entry(self, landing: Sequence[str], runnable: Sequence[str]) -> ScheduleEntry | None:
         """Draw a late landing, or one of the processes that can go on."""
         if not (landing or runnable):
             return None
         high, low = self._stream.halves()
         if landing and high >= self._on_time:
-            return Entry(0, "late", landing[(low * len(landing)) >> 32], "land")
+            return ScheduleEntry(0, "late", landing[(low * len(landing)) >> 32], "land")
         if not runnable:
             return None
         pid = runnable[(low * len(runnable)) >> 32]
         entry = self._runs.get(pid)
         if entry is None:
-            entry = self._runs[pid] = Entry(0, "run", pid)
+            entry = self._runs[pid] = ScheduleEntry(0, "run", pid)
         return entry
 
 
@@ -177,7 +177,7 @@ class ReplayedSchedule:
     __slots__ = ("_left_ns", "_place", "entries")
     drawn = False
 
-    def __init__(self, entries: Iterable[Entry] = ()) -> None:
+    def __init__(self, entries: Iterable[ScheduleEntry] = ()) -> None:
         self.entries = list(entries)
         self._place = 0
         self._left_ns = self.entries[0].dt_ns if self.entries else 0
@@ -213,7 +213,7 @@ class ReplayedSchedule:
                 return entry.arg
         return None
 
-    def entry(self, landing: Sequence[str], runnable: Sequence[str]) -> Entry | None:
+    def entry(self, landing: Sequence[str], runnable: Sequence[str]) -> ScheduleEntry | None:
         """Return the next entry, possible or not, unless part of its clock move is still to come."""
         del landing, runnable
         if self.over or self._left_ns:
@@ -242,14 +242,14 @@ class HypothesisSchedule(ReplayedSchedule):
         return self._closed
 
     def stands_in_for(self) -> tuple[str, ...]:
-        """Return all three: environment, person and chaos are rules of the machine."""
+        """Return all three: environment, operator and chaos are rules of the machine."""
         return tuple(OWN_FORMS)
 
     def close(self) -> None:
         """Say that there will be no further entry."""
         self._closed = True
 
-    def choose(self, entry: Entry) -> None:
+    def choose(self, entry: ScheduleEntry) -> None:
         """Append an entry; everything before it must have been played."""
         assert self.over, "one entry at a time"
         self.entries.append(entry)

@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING, Final
 
 from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor import effects
-from simharness.systems.supervisor.backend import Act, Adapter, Env, MemoryBackend
-from simharness.systems.supervisor.backend_object import BackendObject
+from simharness.systems.supervisor.backend import Act, Adapter, BackendObject, Env, MemoryBackend
 from simharness.systems.supervisor.config import Bugs, Timing
 from simharness.systems.supervisor.world.fault_modes import STYLES_BOUNDED, STYLES_UNBOUNDED
 from simharness.systems.supervisor.world.invariants import Checks
-from simharness.systems.supervisor.world.params import Profile
+from simharness.systems.supervisor.world.params import WorldProfile
 from simharness.systems.supervisor.world.schedule_source import JOB, Draws
 
 if TYPE_CHECKING:
@@ -52,7 +51,7 @@ class SchedulerModel:
 
     def __init__(
         self,
-        profile: Profile,
+        profile: WorldProfile,
         draws: Draws,
         timing: Timing,
         checks: Checks,
@@ -283,7 +282,7 @@ class SchedulerModel:
                 if new == "running":
                     self.execution(o.obj, o.runs, True)  # noqa: FBT003  # a callback has no keywords
                 elif old in ("running", "stopping") and new != "stopping":
-                    self.execution(o.obj, o.runs, False)  # noqa: FBT003
+                    self.execution(o.obj, o.runs, False)  # noqa: FBT003  # a callable without keywords
         elif field == "created":
             self._created(o)
         elif field == "purged":

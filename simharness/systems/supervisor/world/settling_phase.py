@@ -14,7 +14,7 @@ MEMORY_BOUND: Final = 2_000
 FILE_BOUND: Final = 8_000
 
 
-class Run(Protocol):
+class WorldParts(Protocol):
     """The parts of a run that the quiet phase changes."""
 
     state: WorldState
@@ -25,7 +25,7 @@ class Run(Protocol):
     jump_ns: int
 
 
-def begin(world: Run) -> None:
+def begin(world: WorldParts) -> None:
     """Turn every fault off, bring back who can come back, and set the clock's jump."""
     state, processes = world.state, world.processes
     state.quiet = True

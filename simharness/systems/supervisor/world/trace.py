@@ -79,15 +79,15 @@ class Recorded(Checks):
 
     def durable(self, steps: Iterable[int]) -> None:
         """Keep a publication."""
-        found = sorted(steps)
-        self.note("CheckpointsDurable", steps=found)
-        super().durable(found)
+        ordered = sorted(steps)
+        self.note("CheckpointsDurable", steps=ordered)
+        super().durable(ordered)
 
     def listed(self, steps: Iterable[int]) -> None:
         """Keep what a power cut has left of the checkpoints."""
-        found = sorted(steps)
-        self.note("CheckpointsSurvived", steps=found)
-        super().listed(found)
+        ordered = sorted(steps)
+        self.note("CheckpointsSurvived", steps=ordered)
+        super().listed(ordered)
 
     def stop_landed(self, obj: str) -> None:
         """Keep the landing of a Stop."""
@@ -126,7 +126,7 @@ class Recorded(Checks):
 
 
 def readable(step: int, now_ns: int, actor: str, op: str, reply: str) -> str:
-    """Return a step as a line for a person."""
+    """Return a step as a readable line."""
     seconds, rest = divmod(now_ns, NS_PER_S)
     return f"{step:5} {seconds:6}.{rest // NS_PER_MS:03} s  {actor:<14} {op:<44} {reply}"
 

@@ -13,11 +13,11 @@ from simharness.systems.supervisor.world.call_faults import TargetedFaults
 from simharness.systems.supervisor.world.calls import Calls
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.fault_modes import CLASSES, call_faults
-from simharness.systems.supervisor.world.params import Profile
+from simharness.systems.supervisor.world.params import WorldProfile
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
 from simharness.systems.supervisor.world.process_table import ProcessTable, subject_of
 from simharness.systems.supervisor.world.processes import NEVER, SimProcess
-from simharness.systems.supervisor.world.schedule import Entry
+from simharness.systems.supervisor.world.schedule import ScheduleEntry
 from simharness.systems.supervisor.world.schedule_source import (
     JOB,
     Draws,
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 _AFTER_SETTLEMENT: Final = 150
 _LAND_AT_BOUND_PPM: Final = 700_000
 _TAKES_EFFECT: Final = (effects.MemCommit, effects.FsLink)
-_IDLE: Final = Entry(0, "idle")
+_IDLE: Final = ScheduleEntry(0, "idle")
 _OK: Final = effects.Ok()
 _SPELT_BARE: Final = frozenset({effects.Sleep, effects.AcquireLock, effects.FsList})
 _SPELT_BY_NAME: Final = frozenset({effects.FsRead, effects.FsWrite, effects.FsSync, effects.FsUnlink})
@@ -59,7 +59,7 @@ class World:
     def __init__(
         self,
         draws: Draws,
-        profile: Profile,
+        profile: WorldProfile,
         *,
         schedule: ReplayedSchedule | None = None,
         bugs: Bugs = NO_BUGS,
@@ -92,7 +92,7 @@ class World:
         self.steps = self.quiet_steps = 0
         self.done = False
         self.jump_ns = 0
-        self.schedule: list[Entry] | None = [] if keep else None
+        self.schedule: list[ScheduleEntry] | None = [] if keep else None
         self.lines: list[str] | None = [] if keep else None
         self._hash = TraceHash()
         self._recorded = self.checks if isinstance(self.checks, Recorded) else None
@@ -231,11 +231,11 @@ class World:
             "counters": sorted(self.seen),
         }
 
-    def _at_bound(self, late: LateCall) -> Entry:
+    def _at_bound(self, late: LateCall) -> ScheduleEntry:
         fate = None if self.jump_ns else self.schedule_source.bound(late.late_id)
         if fate is None:
             fate = "land" if self.state.draws.ppm(_LAND_AT_BOUND_PPM, f"bound/{late.late_id}") else "lose"
-        return Entry(0, "late", late.late_id, fate)
+        return ScheduleEntry(0, "late", late.late_id, fate)
 
     def _after_step(self) -> None:
         """Go over to the quiet phase, or end."""
@@ -262,7 +262,7 @@ class World:
 
     # --- one step ----------------------------------------------------------------------------------------------------
 
-    def _perform(self, entry: Entry) -> tuple[str, str, str]:
+    def _perform(self, entry: ScheduleEntry) -> tuple[str, str, str]:
         """Let an entry happen; return actor, operation and reply for the trace."""
         verb, target, arg = entry.verb, entry.target, entry.arg
         if verb == "reply":

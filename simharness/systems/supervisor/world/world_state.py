@@ -12,12 +12,11 @@ from simharness.systems.supervisor.store.memory import MemoryRecord, MemoryStore
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.files import Files
 from simharness.systems.supervisor.world.invariants import Checks
-from simharness.systems.supervisor.world.lock_table import LockTable
 from simharness.systems.supervisor.world.operator_questions import Waits
-from simharness.systems.supervisor.world.params import Profile
-from simharness.systems.supervisor.world.processes import SimProcess
+from simharness.systems.supervisor.world.params import WorldProfile
+from simharness.systems.supervisor.world.processes import LockTable, SimProcess
 from simharness.systems.supervisor.world.record import Ledger, WatchedStore
-from simharness.systems.supervisor.world.schedule import Entry
+from simharness.systems.supervisor.world.schedule import ScheduleEntry
 from simharness.systems.supervisor.world.schedule_source import JOB, Draws
 from simharness.systems.supervisor.world.scheduler_model import SchedulerModel
 from simharness.systems.supervisor.world.trace import Recorded
@@ -47,7 +46,7 @@ class WorldState:
     def __init__(
         self,
         draws: Draws,
-        profile: Profile,
+        profile: WorldProfile,
         *,
         bugs: Bugs = NO_BUGS,
         record: bool = False,
@@ -90,7 +89,7 @@ class WorldState:
 
     def note(self, verb: str, target: str, arg: str = "") -> None:
         """Note a fault or another drawn event of this step, as an entry of a schedule."""
-        if self.causes is not None and (entry := Entry(0, verb, target, arg)) not in self.causes.doing:
+        if self.causes is not None and (entry := ScheduleEntry(0, verb, target, arg)) not in self.causes.doing:
             self.causes.doing.append(entry)
 
     def store_of(self, process: SimProcess) -> WatchedStore:

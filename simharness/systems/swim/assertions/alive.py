@@ -19,8 +19,7 @@ from simharness import (
     Subscription,
     Template,
 )
-from simharness.systems.swim.assertions.members import ALIVE, Cluster, single_peer
-from simharness.systems.swim.assertions.membership_view import Views
+from simharness.systems.swim.assertions.cluster import ALIVE, Cluster, Views, single_peer
 
 
 class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at"):

@@ -21,8 +21,7 @@ from simharness import (
     Template,
     mutations,
 )
-from simharness.systems.swim.assertions.members import ALIVE, DEAD, UNKNOWN, Cluster, single_peer
-from simharness.systems.swim.assertions.peer_liveness import Lives
+from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, UNKNOWN, Cluster, Lives, single_peer
 
 
 class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="convergence_after"):

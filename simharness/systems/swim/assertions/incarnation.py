@@ -15,7 +15,7 @@ from simharness import (
     Template,
     int_field,
 )
-from simharness.systems.swim.assertions.members import Cluster
+from simharness.systems.swim.assertions.cluster import Cluster
 
 
 class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="self_incarnation_bounded"):

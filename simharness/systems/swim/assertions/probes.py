@@ -23,8 +23,7 @@ from simharness import (
     Subscription,
     Template,
 )
-from simharness.systems.swim.assertions.members import ALIVE, DEAD, SUSPECT, Cluster
-from simharness.systems.swim.assertions.peer_liveness import Lives
+from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, SUSPECT, Cluster, Lives
 
 _NEVER: Final = -1
 

@@ -14,8 +14,7 @@ from simharness import (
     Subscription,
     Template,
 )
-from simharness.systems.swim.assertions.members import ALIVE, DEAD, Cluster
-from simharness.systems.swim.assertions.membership_view import Views
+from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, Cluster, Views
 
 
 class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="dead_peer_resurrects_within"):

@@ -87,7 +87,7 @@ def steps(
     """Draw step functions over the time of the run, with published values as (label, seconds, value)."""
     figure = plotting.figure()
     names = sorted({name: None for side in sides for run in side.runs for name in run.paths if name.startswith(prefix)})
-    for place, side in enumerate(sides):
+    for position, side in enumerate(sides):
         for run in side.runs:
             for index, name in enumerate(names):
                 path = run.paths.get(name, ())
@@ -98,7 +98,7 @@ def steps(
                     line={
                         "shape": "hv",
                         "color": plotting.PALETTE[index % len(plotting.PALETTE)],
-                        "dash": _DASHES[place % 5],
+                        "dash": _DASHES[position % 5],
                         "width": 1.5,
                     },
                     name=name.removeprefix(prefix) + (f" ({side.name})" if len(sides) > 1 else ""),

@@ -11,7 +11,7 @@ from simharness.systems.swim.calibration.distances import ratio
 from simharness.systems.swim.calibration.metrics import FAMILIES, Metrics, family_of
 
 
-class Verdict(StrEnum):
+class MetricVerdict(StrEnum):
     """The result of one metric, or of a whole pair."""
 
     PASS = "pass"  # noqa: S105  # no password
@@ -22,12 +22,12 @@ class Verdict(StrEnum):
     REPORT_ONLY = "report only"
 
 
-JUDGED: Final = (Verdict.PASS, Verdict.FAIL)
+JUDGED: Final = (MetricVerdict.PASS, MetricVerdict.FAIL)
 MIN_JUDGED: Final = 4
 """A pair with fewer judged metrics than this is inconclusive."""
 
 
-class Row(msgspec.Struct, frozen=True, kw_only=True):
+class MetricRow(msgspec.Struct, frozen=True, kw_only=True):
     """One compared metric. `ours` and `theirs` are formatted for display; `allowed` is the range that passes."""
 
     metric: str
@@ -35,7 +35,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     ours: str
     theirs: str
     allowed: str
-    verdict: Verdict
+    verdict: MetricVerdict
     note: str
     """Reason for the tolerance, reason for a missing figure, or source of an input."""
     cause: str = ""
@@ -44,12 +44,12 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """Parameter that was fitted to this figure. A pass is then no evidence for the simulator."""
 
 
-class Comparison(msgspec.Struct, frozen=True, kw_only=True):
+class PairComparison(msgspec.Struct, frozen=True, kw_only=True):
     """All metrics of one pair, in the order of the reference."""
 
     name: str
     reference: str
-    rows: tuple[Row, ...]
+    rows: tuple[MetricRow, ...]
 
     @property
     def judged(self) -> int:
@@ -59,30 +59,30 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def passed(self) -> int:
         """How many metrics pass."""
-        return sum(row.verdict is Verdict.PASS for row in self.rows)
+        return sum(row.verdict is MetricVerdict.PASS for row in self.rows)
 
     @property
-    def verdict(self) -> Verdict:
+    def verdict(self) -> MetricVerdict:
         """Fail if any metric fails. Pass if all judged metrics pass and there are at least `MIN_JUDGED` of them."""
         if self.passed < self.judged:
-            return Verdict.FAIL
-        return Verdict.PASS if self.judged >= MIN_JUDGED else Verdict.INCONCLUSIVE
+            return MetricVerdict.FAIL
+        return MetricVerdict.PASS if self.judged >= MIN_JUDGED else MetricVerdict.INCONCLUSIVE
 
     @property
     def coverage(self) -> str:
         """One line that says how many of the metrics of §11.3 could be compared."""
-        told = {row.family: None for row in self.rows if row.verdict in JUDGED}
+        judged_families = {row.family: None for row in self.rows if row.verdict in JUDGED}
         families = dict.fromkeys(family for _, family in FAMILIES)
-        others = (Verdict.NO_FIGURE, Verdict.INPUT, Verdict.REPORT_ONLY)
+        others = (MetricVerdict.NO_FIGURE, MetricVerdict.INPUT, MetricVerdict.REPORT_ONLY)
         counts = {name.value: sum(row.verdict is name for row in self.rows) for name in others}
         left = ", ".join(f"{count} {name}" for name, count in counts.items())
-        rest = f"{left}; {len(told)} of {len(families)} families judged"
+        rest = f"{left}; {len(judged_families)} of {len(families)} families judged"
         return f"{self.passed} of {self.judged} judged in tolerance{self._fitted}; {rest}"
 
     @property
     def _fitted(self) -> str:
         """How many of the passing metrics were used to fit a parameter."""
-        owed = [row.fitted for row in self.rows if row.fitted and row.verdict is Verdict.PASS]
+        owed = [row.fitted for row in self.rows if row.fitted and row.verdict is MetricVerdict.PASS]
         number = len(dict.fromkeys(owed))
         parameters = "one fitted parameter" if number == 1 else f"{number} fitted parameters"
         return f", of which {len(owed)} follow from {parameters}" if owed else ""
@@ -95,7 +95,7 @@ def against_figures(
     tolerances: Mapping[str, Tolerance],
     causes: Mapping[str, str] | None = None,
     fitted: Mapping[str, str] | None = None,
-) -> Comparison:
+) -> PairComparison:
     """Compare one run with published figures. Inputs are shown but not judged. A null figure is not compared.
 
     `causes` maps a metric to the reason why it fails. `fitted` maps a figure to the parameter that was fitted to it.
@@ -105,15 +105,15 @@ def against_figures(
     rows = [
         msgspec.structs.replace(
             row,
-            cause=known.get(row.metric, "") if row.verdict is Verdict.FAIL else "",
+            cause=known.get(row.metric, "") if row.verdict is MetricVerdict.FAIL else "",
             fitted=chosen.get(row.metric, "") if row.verdict in JUDGED else "",
         )
         for row in rows
     ]
-    return Comparison(name=name, reference=reference.run_id, rows=tuple(rows))
+    return PairComparison(name=name, reference=reference.run_id, rows=tuple(rows))
 
 
-def _row(metric: str, ours: Metrics, figure: Figure, tolerance: Tolerance | None) -> Row:
+def _row(metric: str, ours: Metrics, figure: Figure, tolerance: Tolerance | None) -> MetricRow:
     judged = metric if tolerance is None or not tolerance.of else tolerance.of
     value = value_of(ours, judged)
     shown = "-" if value is None else (f"{value_text(value)} ({judged})" if judged != metric else value_text(value))
@@ -121,18 +121,18 @@ def _row(metric: str, ours: Metrics, figure: Figure, tolerance: Tolerance | None
     theirs = "-" if figure.value is None else mark + value_text(figure.value)
     allowed, note = "", figure.why
     if figure.role == "input":
-        verdict, note = Verdict.INPUT, figure.why or figure.scope
+        verdict, note = MetricVerdict.INPUT, figure.why or figure.scope
     elif figure.value is None:
-        verdict = Verdict.NO_FIGURE
+        verdict = MetricVerdict.NO_FIGURE
     else:
         assert tolerance is not None, "every output with a value has one"
         note, allowed = tolerance.reason, _allowed(tolerance, figure.value)
         theirs += f" {figure.unit} (not compared)" if tolerance.of else ""
         if tolerance.rule == "report":
-            verdict = Verdict.REPORT_ONLY
+            verdict = MetricVerdict.REPORT_ONLY
         else:
-            verdict = Verdict.PASS if _holds(tolerance, value, figure.value) else Verdict.FAIL
-    return Row(
+            verdict = MetricVerdict.PASS if _holds(tolerance, value, figure.value) else MetricVerdict.FAIL
+    return MetricRow(
         metric=metric, family=family_of(metric), ours=shown, theirs=theirs, allowed=allowed, verdict=verdict, note=note
     )
 

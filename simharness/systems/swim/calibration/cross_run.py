@@ -14,7 +14,7 @@ from typing import Final, NoReturn
 import msgspec
 
 from simharness.model.errors import InputError
-from simharness.systems.swim.calibration.compare import Comparison, against_figures, value_of
+from simharness.systems.swim.calibration.compare import PairComparison, against_figures, value_of
 from simharness.systems.swim.calibration.corpus import Reference, Tolerances, tolerances_for
 from simharness.systems.swim.calibration.metrics import Metrics, family_of
 
@@ -24,7 +24,7 @@ _MIN_RUNS: Final = 2
 _FORMS: Final = ("ratio", "order", "spread")
 
 
-def across(reference: Reference, runs: Mapping[str, Metrics], tolerances: Tolerances) -> Comparison | None:
+def across(reference: Reference, runs: Mapping[str, Metrics], tolerances: Tolerances) -> PairComparison | None:
     """Compare every relation whose runs are all present. Return None if there is none.
 
     Args:
@@ -39,9 +39,9 @@ def across(reference: Reference, runs: Mapping[str, Metrics], tolerances: Tolera
     kept = _between(reference, runs)
     if not kept.figures:
         return None
-    found = against_figures(NAME, relations(kept, runs), kept, rows, causes)
-    families = [msgspec.structs.replace(row, family=family_of(_parts(row.metric)[1])) for row in found.rows]
-    return msgspec.structs.replace(found, rows=tuple(families))
+    comparison = against_figures(NAME, relations(kept, runs), kept, rows, causes)
+    families = [msgspec.structs.replace(row, family=family_of(_parts(row.metric)[1])) for row in comparison.rows]
+    return msgspec.structs.replace(comparison, rows=tuple(families))
 
 
 def _between(reference: Reference, runs: Mapping[str, Metrics]) -> Reference:
@@ -75,7 +75,7 @@ def relations(reference: Reference, runs: Mapping[str, Metrics]) -> Metrics:
 def _order(values: Mapping[str, float]) -> str:
     """Return the runs by rising value. An equals sign joins runs with the same value."""
     rising = sorted(values, key=lambda run: values[run])
-    signs = [" = " if values[one] == values[other] else " < " for one, other in pairwise(rising)]
+    signs = [" = " if values[earlier] == values[other] else " < " for earlier, other in pairwise(rising)]
     return "".join(run + sign for run, sign in zip(rising, [*signs, ""], strict=True))
 
 

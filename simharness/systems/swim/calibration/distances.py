@@ -28,15 +28,15 @@ def distribution(values: Sequence[float], weights: Sequence[float] | None = None
     """Summarise a sample that is not empty. Without weights, all values have the same weight."""
     pairs = sorted(zip(values, [1.0] * len(values) if weights is None else weights, strict=True))
     total = sum(weight for _, weight in pairs)
-    found: list[float] = []
+    samples: list[float] = []
     reached, index = pairs[0][1], 0
     for percent in range(100):
         while reached < total * percent / 100 and index < len(pairs) - 1:
             index += 1
             reached += pairs[index][1]
-        found.append(pairs[index][0])
-    found.append(pairs[-1][0])
-    return Distribution(len(pairs), tuple(found))
+        samples.append(pairs[index][0])
+    samples.append(pairs[-1][0])
+    return Distribution(len(pairs), tuple(samples))
 
 
 def median(values: Sequence[float]) -> float:

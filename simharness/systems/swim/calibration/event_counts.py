@@ -10,7 +10,7 @@ from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.production_format.connections import next_of
 
 
-class Tally:
+class EventTotals:
     """Counts and series, filled by `follow`. Times are seconds from the start of the run, delays milliseconds, sizes bytes."""
 
     def __init__(self, events: Iterable[EventLine]) -> None:

@@ -12,7 +12,7 @@ from simharness.model.errors import InputError
 from simharness.model.mutations import PeerKill
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_S
-from simharness.systems.swim.calibration.compare import Comparison, Row, Verdict, value_text
+from simharness.systems.swim.calibration.compare import MetricRow, MetricVerdict, PairComparison, value_text
 from simharness.systems.swim.calibration.distances import PERCENTILES, Distribution, median, total_variation
 from simharness.systems.swim.calibration.metrics import Metrics, family_of
 
@@ -84,7 +84,7 @@ def band(repeats: Sequence[float], spread: float, floor: float) -> Band:
 
 def against_live(
     name: str, ours: Sequence[Metrics], theirs: Sequence[Metrics], scenario: Scenario, tolerance: LiveTolerance
-) -> Comparison:
+) -> PairComparison:
     """Compare simulated runs with live runs by every metric that either side has.
 
     numbers: the median of the simulated runs must lie in the `band` of the live repeats.
@@ -107,7 +107,7 @@ def against_live(
             sides = [[getattr(run, kind).get(metric, default) for run in side] for side in (ours, theirs)]
             mine, live = ([value for value in side if value is not None] for side in sides)
             rows.append(judge.row(metric, judged(metric, mine, live)))
-    return Comparison(name=name, reference=LIVE, rows=tuple(rows))
+    return PairComparison(name=name, reference=LIVE, rows=tuple(rows))
 
 
 class _Finding(NamedTuple):
@@ -133,14 +133,14 @@ class _Judge:
         last_words = {f"events.{what}.{peer}": _LAST_WORDS for peer in killed for what in ("times_s", "total")}
         self._report = tolerance.report | last_words
 
-    def row(self, metric: str, finding: _Finding) -> Row:
+    def row(self, metric: str, finding: _Finding) -> MetricRow:
         """Return the row of a metric. Some metrics are only reported."""
-        verdict = {None: Verdict.NO_FIGURE, True: Verdict.PASS, False: Verdict.FAIL}[finding.passes]
+        verdict = {None: MetricVerdict.NO_FIGURE, True: MetricVerdict.PASS, False: MetricVerdict.FAIL}[finding.passes]
         allowed, note = finding.allowed, finding.note
         reason = next((reason for prefix, reason in self._report.items() if metric.startswith(prefix)), None)
         if reason is not None:
-            verdict, allowed, note = Verdict.REPORT_ONLY, "", reason
-        return Row(
+            verdict, allowed, note = MetricVerdict.REPORT_ONLY, "", reason
+        return MetricRow(
             metric=metric,
             family=family_of(metric),
             ours=finding.ours,

@@ -19,7 +19,7 @@ from simharness.model.units import NS_PER_MS
 from simharness.overrides import bugs_switched_on
 from simharness.run import run_to_bundle
 from simharness.scenario.loader import Loaded, load
-from simharness.systems.swim.calibration.compare import Comparison, Verdict
+from simharness.systems.swim.calibration.compare import MetricVerdict, PairComparison
 from simharness.systems.swim.calibration.distances import median
 from simharness.systems.swim.calibration.live import MIN_REPEATS, LiveTolerance, against_live
 from simharness.systems.swim.calibration.metrics import Metrics, extract
@@ -39,7 +39,7 @@ class BothWays(msgspec.Struct, frozen=True, kw_only=True):
     seeds: tuple[int, ...]
     """Each seed was run live and simulated."""
     bugs: tuple[str, ...]
-    comparison: Comparison
+    comparison: PairComparison
     simulated: tuple[Metrics, ...]
     live: tuple[Metrics, ...]
     late_ns: tuple[int, ...]
@@ -51,9 +51,9 @@ class BothWays(msgspec.Struct, frozen=True, kw_only=True):
     bundles: tuple[str, ...]
 
     @property
-    def verdict(self) -> Verdict:
+    def verdict(self) -> MetricVerdict:
         """The verdict of the comparison. Inconclusive if the machine was too busy to finish the requested live runs."""
-        return self.comparison.verdict if self.live else Verdict.INCONCLUSIVE
+        return self.comparison.verdict if self.live else MetricVerdict.INCONCLUSIVE
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,8 +85,8 @@ def plan(file: "Path", out: "Path", kinds: KindRegistry, *, repeats: int, seed: 
         for seed in range(first, first + repeats)
     }
     with structured_io(out):
-        for place in chain.from_iterable(places.values()):
-            check_bundle_output(place)
+        for directory in chain.from_iterable(places.values()):
+            check_bundle_output(directory)
     return Plan(name=file.stem, file=file, scenario=loaded.scenario, places=places)
 
 
@@ -105,23 +105,23 @@ def run_both_ways(
     """
     kept: dict[int, Path] = {}
     late, left_out = list[int](), 0
-    for seed, (place, _) in planned.places.items():
+    for seed, (directory, _) in planned.places.items():
         while seed not in kept and left_out < _MAX_LEFT_OUT * len(planned.places):
-            done = run_live(load(planned.file, kinds, seed=seed), place)
+            done = run_live(load(planned.file, kinds, seed=seed), directory)
             word = "taken" if done.believable else "left out"
             say(f"{planned.name}  seed {seed}  latest tick {done.late_ns // NS_PER_MS} ms late  {word}")
             if done.believable:
-                kept[seed] = place
+                kept[seed] = directory
                 late.append(done.late_ns)
             else:
                 left_out += 1
     whole = kept if len(kept) == len(planned.places) else {}
     hop_ns = wake_ns(whole, planned.scenario)
     simulated = [
-        _measured(run_to_bundle(_slowed(load(planned.file, kinds, seed=seed), hop_ns), place, kinds).bundle)
-        for seed, (_, place) in planned.places.items()
+        _measured(run_to_bundle(_slowed(load(planned.file, kinds, seed=seed), hop_ns), directory, kinds).bundle)
+        for seed, (_, directory) in planned.places.items()
     ]
-    live = [_measured(place) for place in whole.values()]
+    live = [_measured(directory) for directory in whole.values()]
     return BothWays(
         name=planned.name,
         seeds=tuple(planned.places),
@@ -132,7 +132,9 @@ def run_both_ways(
         hop_ns=hop_ns,
         late_ns=tuple(late),
         left_out=left_out,
-        bundles=tuple(str(place) for place in chain.from_iterable(planned.places.values()) if place.is_dir()),
+        bundles=tuple(
+            str(directory) for directory in chain.from_iterable(planned.places.values()) if directory.is_dir()
+        ),
     )
 
 
@@ -149,12 +151,12 @@ def wake_ns(runs: "Mapping[int, Path]", scenario: Scenario) -> int:
     """
     periods = {peer.id: scenario.tick_period_ns(peer) for peer in scenario.peers}
     late: list[float] = []
-    for seed, place in runs.items():
+    for seed, directory in runs.items():
         root = Root(seed)
         first = {peer: root.host(peer, "tick_offset").u64() % period for peer, period in periods.items()}
         late += [
             (line.virtual_time_ns - first[line.host_id]) % periods[line.host_id]
-            for line in Bundle(place).events()
+            for line in Bundle(directory).events()
             if line.host_id in first
             and line.event.get("kind") == "SwimProbeSent"
             and line.event["probe_kind"] == "direct"

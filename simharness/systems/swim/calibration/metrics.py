@@ -10,7 +10,7 @@ from simharness.bundle.reader import SnapshotFile
 from simharness.model.links import Delay
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.calibration.distances import Distribution, distribution
-from simharness.systems.swim.calibration.event_counts import Tally
+from simharness.systems.swim.calibration.event_counts import EventTotals
 from simharness.systems.swim.production_format.open_run import Capture
 
 FAMILIES: Final = (
@@ -146,7 +146,7 @@ def extract(capture: Capture, parts: Sequence[Part] | None = None) -> Metrics:
     Raises:
         InputError: If a file of the run is malformed.
     """
-    tally = Tally(capture.event_lines())
+    tally = EventTotals(capture.event_lines())
     numbers, labels = _totals(tally), {f"swim.first_dead.{name}": value for name, value in tally.first_dead.items()}
     spread: dict[str, Distribution] = {}
     paths: dict[str, Points] = {}
@@ -174,11 +174,11 @@ def extract(capture: Capture, parts: Sequence[Part] | None = None) -> Metrics:
     return Metrics(numbers=numbers, distributions=spread, counts=counts, labels=labels, paths=paths)
 
 
-def _totals(tally: Tally) -> dict[str, float]:
+def _totals(tally: EventTotals) -> dict[str, float]:
     """Return the metrics that are counts of events, or ratios of such counts."""
-    told = tally.kinds["ConnectionCacheHit"] + tally.kinds["ConnectionCacheMiss"]
-    hits = tally.kinds["ConnectionCacheHit"] if told else tally.hits
-    misses = tally.kinds["ConnectionCacheMiss"] if told else tally.misses
+    lookups = tally.kinds["ConnectionCacheHit"] + tally.kinds["ConnectionCacheMiss"]
+    hits = tally.kinds["ConnectionCacheHit"] if lookups else tally.hits
+    misses = tally.kinds["ConnectionCacheMiss"] if lookups else tally.misses
     sent, transitions = sum(tally.sent.values()), sum(tally.reasons.values())
     receipts = [receipt for node in tally.gossip.values() for receipt in node]
     items = sum(count for _, count in receipts)
@@ -204,7 +204,7 @@ def _totals(tally: Tally) -> dict[str, float]:
     return numbers
 
 
-def _probes(tally: Tally, numbers: dict[str, float], spread: dict[str, Distribution]) -> None:
+def _probes(tally: EventTotals, numbers: dict[str, float], spread: dict[str, Distribution]) -> None:
     """Add the metrics of probes and of failure detection."""
     numbers["swim.false_deaths"] = tally.false_deaths
     if tally.first_dead_s is not None:
@@ -212,10 +212,10 @@ def _probes(tally: Tally, numbers: dict[str, float], spread: dict[str, Distribut
     numbers |= {f"probe.timed_out.{kind}": total for kind, total in sorted(tally.timeouts.items())}
     if tally.rtt_ms:
         spread["probe.rtt_ms"] = distribution(tally.rtt_ms)
-    found = [*tally.detections.values()]
-    if found:
-        spread["swim.detection_s"] = distribution(found)
-        numbers |= {"swim.detection_first_s": min(found), "swim.detection_last_s": max(found)}
+    detections = [*tally.detections.values()]
+    if detections:
+        spread["swim.detection_s"] = distribution(detections)
+        numbers |= {"swim.detection_first_s": min(detections), "swim.detection_last_s": max(detections)}
 
 
 def _stepped(
@@ -239,7 +239,7 @@ def _stepped(
 
 
 def _opinions(
-    tally: Tally, numbers: dict[str, float], spread: dict[str, Distribution], paths: dict[str, Points]
+    tally: EventTotals, numbers: dict[str, float], spread: dict[str, Distribution], paths: dict[str, Points]
 ) -> None:
     """Add the state that each observer held of each peer. Before the first transition, it is the transition's old state."""
     observers = sorted({observer: None for observer, _ in tally.opinions})
@@ -270,7 +270,7 @@ def _opinions(
 
 
 def _from_snapshots(
-    snapshots: Iterable[SnapshotFile], tally: Tally, numbers: dict[str, float], paths: dict[str, Points]
+    snapshots: Iterable[SnapshotFile], tally: EventTotals, numbers: dict[str, float], paths: dict[str, Points]
 ) -> None:
     """Add self-incarnations and the first snapshot that shows each registered name.
 

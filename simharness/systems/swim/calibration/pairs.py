@@ -14,7 +14,7 @@ from simharness.model.units import U64_MAX
 from simharness.overrides import bugs_switched_on
 from simharness.run import Drive, run_to_bundle
 from simharness.scenario.loader import Loaded
-from simharness.systems.swim.calibration.compare import Comparison, against_figures
+from simharness.systems.swim.calibration.compare import PairComparison, against_figures
 from simharness.systems.swim.calibration.corpus import Reference, Tolerances, tolerances_for
 from simharness.systems.swim.calibration.metrics import DelayParts, Metrics, extract
 from simharness.systems.swim.config import PROFILES
@@ -29,7 +29,7 @@ SEEDS_WITH_FAILING_DIALS: Final = 21
 """A few failed dials decide such a run, so one seed says little. The medians of so many successive seeds are judged."""
 
 
-class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+class PairResult(msgspec.Struct, frozen=True, kw_only=True):
     """A pair that was run."""
 
     name: str
@@ -37,7 +37,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     seeds: int = 1
     """Each number of `metrics` is the median of so many seeds, from `seed` on. All else is from the first one."""
     bugs: tuple[str, ...]
-    comparison: Comparison
+    comparison: PairComparison
     metrics: Metrics
 
     @property
@@ -48,8 +48,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
 def paired_run(text: str) -> str | None:
     """Return the captured run that a scenario file names in its opening comment (`# pairs with: ...`), or None."""
-    found = _PAIRED.search(text.partition("\n\n")[0])
-    return None if found is None else found[1]
+    header = _PAIRED.search(text.partition("\n\n")[0])
+    return None if header is None else header[1]
 
 
 def calibrate(
@@ -61,7 +61,7 @@ def calibrate(
     *,
     name: str,
     drive: Drive = Engine.finish,
-) -> Outcome:
+) -> PairResult:
     """Run a scenario, write its bundle at `out`, and compare it with published figures.
 
     Raises:
@@ -80,7 +80,7 @@ def calibrate(
     seeds = SEEDS_WITH_FAILING_DIALS if loaded.scenario.dials_can_fail else 1
     runs = [measure(loaded.scenario.seed + step) for step in reversed(range(seeds))]  # the last bundle stays
     metrics = msgspec.structs.replace(runs[-1], numbers=median_numbers(runs))
-    return Outcome(
+    return PairResult(
         name=name,
         seed=loaded.scenario.seed,
         seeds=seeds,

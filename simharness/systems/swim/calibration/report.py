@@ -6,7 +6,7 @@ from typing import Any, Final
 import msgspec
 
 from simharness.systems.swim.calibration import charts
-from simharness.systems.swim.calibration.compare import JUDGED, Comparison, Verdict
+from simharness.systems.swim.calibration.compare import JUDGED, MetricVerdict, PairComparison
 from simharness.systems.swim.calibration.corpus import Reference, Tolerance
 from simharness.systems.swim.calibration.metrics import Metrics
 from simharness.view import plotting
@@ -14,13 +14,19 @@ from simharness.view.templating import render, template_beside
 
 _COLUMNS: Final = ("metric", "ours", "theirs", "allowed", "verdict")
 _MARK: Final = ", fitted"
-_ORDER: Final = (Verdict.FAIL, Verdict.PASS, Verdict.REPORT_ONLY, Verdict.INPUT, Verdict.NO_FIGURE)
+_ORDER: Final = (
+    MetricVerdict.FAIL,
+    MetricVerdict.PASS,
+    MetricVerdict.REPORT_ONLY,
+    MetricVerdict.INPUT,
+    MetricVerdict.NO_FIGURE,
+)
 
 
-class Part(msgspec.Struct, frozen=True, kw_only=True):
+class ReportPart(msgspec.Struct, frozen=True, kw_only=True):
     """One comparison of a report: its result, the runs of both sides if there are any, and the published figures."""
 
-    comparison: Comparison
+    comparison: PairComparison
     ours: tuple[Metrics, ...]
     theirs: tuple[Metrics, ...] = ()
     reference: Reference | None = None
@@ -29,7 +35,7 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
     """Lines below the title, such as the enabled bugs."""
 
 
-def table(comparison: Comparison) -> list[str]:
+def table(comparison: PairComparison) -> list[str]:
     """Return a comparison as lines of text: judged metrics, other metrics, then the coverage."""
     rows = sorted(comparison.rows, key=lambda row: _ORDER.index(row.verdict))
     cells = [
@@ -41,7 +47,7 @@ def table(comparison: Comparison) -> list[str]:
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
         for row in map(_cut, cells)
     ]
-    causes = dict.fromkeys(row.cause or "nobody has found out" for row in rows if row.verdict is Verdict.FAIL)
+    causes = dict.fromkeys(row.cause or "nobody has found out" for row in rows if row.verdict is MetricVerdict.FAIL)
     lines += [f"cause        {cause}" for cause in causes]
     lines += [f"fitted       {fit}" for fit in dict.fromkeys(row.fitted for row in rows if row.fitted)]
     return [*lines, f"coverage     {comparison.coverage}"]
@@ -51,7 +57,7 @@ def _cut(row: Sequence[str]) -> list[str]:
     return [cell if len(cell) <= 44 else cell[:43] + "\u2026" for cell in row]  # noqa: PLR2004  # the widest column
 
 
-def plain(comparison: Comparison) -> dict[str, Any]:
+def plain(comparison: PairComparison) -> dict[str, Any]:
     """Return a comparison as plain data for JSON."""
     return {
         "name": comparison.name,
@@ -64,7 +70,7 @@ def plain(comparison: Comparison) -> dict[str, Any]:
     }
 
 
-def page(title: str, parts: Sequence[Part]) -> str:
+def page(title: str, parts: Sequence[ReportPart]) -> str:
     """Return the report as HTML. The same parts give the same bytes.
 
     Raises:
@@ -76,14 +82,14 @@ def page(title: str, parts: Sequence[Part]) -> str:
         title=title,
         parts=parts,
         plotly_script=plotting.plotly_script(),
-        fail=Verdict.FAIL,
+        fail=MetricVerdict.FAIL,
         judged=JUDGED,
         ratio_chart=_ratio_chart,
         titled_charts=_titled_charts,
     )
 
 
-def _ratio_chart(part: Part, prefix: str) -> str:
+def _ratio_chart(part: ReportPart, prefix: str) -> str:
     """Draw the ratio ours / published of every judged number, with the band that passes."""
     if part.reference is None:
         return ""
@@ -101,7 +107,7 @@ def _ratio_chart(part: Part, prefix: str) -> str:
     return charts.ratios(shown, f"{prefix}-ratios") if shown else ""
 
 
-def _titled_charts(part: Part, prefix: str) -> list[tuple[str, str]]:
+def _titled_charts(part: ReportPart, prefix: str) -> list[tuple[str, str]]:
     ours = charts.Side("simulated", part.ours, charts.OURS)
     sides = [ours, *([charts.Side(part.comparison.reference, part.theirs, charts.THEIRS)] if part.theirs else [])]
     drawn = [
@@ -130,7 +136,7 @@ def _titled_charts(part: Part, prefix: str) -> list[tuple[str, str]]:
     return drawn
 
 
-def _published(part: Part) -> list[tuple[str, float, float]]:
+def _published(part: ReportPart) -> list[tuple[str, float, float]]:
     """Return the published final self-incarnations, placed at the end of the simulated run."""
     if part.reference is None:
         return []

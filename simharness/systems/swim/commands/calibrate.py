@@ -27,7 +27,7 @@ from simharness.model.units import NS_PER_MS
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
 from simharness.systems.swim.calibration import corpus, live, report
-from simharness.systems.swim.calibration.compare import JUDGED, Comparison, Verdict
+from simharness.systems.swim.calibration.compare import JUDGED, MetricVerdict, PairComparison
 from simharness.systems.swim.calibration.corpus import Reference, read_reference, read_tolerances, tolerances_for
 from simharness.systems.swim.calibration.cross_run import RELATIONS, across
 from simharness.systems.swim.calibration.live_vs_simulated import BothWays, plan, run_both_ways
@@ -42,15 +42,15 @@ _HEAD: Final = 1_000
 """Number of bytes at the start of a page that contain its title."""
 
 _REPEATS: Final = 8
-_CODES: Final = {Verdict.FAIL: FAILED, Verdict.INCONCLUSIVE: INCONCLUSIVE, Verdict.PASS: PASSED}
+_CODES: Final = {MetricVerdict.FAIL: FAILED, MetricVerdict.INCONCLUSIVE: INCONCLUSIVE, MetricVerdict.PASS: PASSED}
 """Exit codes, worst first."""
 
 
 class _Result(NamedTuple):
     """One comparison, in the forms in which it is printed and written."""
 
-    part: report.Part
-    verdict: Verdict
+    part: report.ReportPart
+    verdict: MetricVerdict
     text: list[str]
     facts: dict[str, Any]
     """Fields of the JSON output beside those of the comparison."""
@@ -94,7 +94,7 @@ def run(args: argparse.Namespace) -> int:
         between = None if relations is None else across(relations, runs, _tolerances())
         more["across"] = None if between is None else report.plain(between)
         if between is not None:
-            parts.append(report.Part(comparison=between, ours=()))
+            parts.append(report.ReportPart(comparison=between, ours=()))
             verdicts.append(between.verdict)
             if not args.json:
                 head = f"relations    between the runs of {len(results)} pairs"
@@ -126,16 +126,16 @@ def _check_output(out: Path) -> None:
         check_output_file(out / name, recognises, by="this command")
 
 
-def _print(text: Sequence[str], verdict: Verdict) -> None:
+def _print(text: Sequence[str], verdict: MetricVerdict) -> None:
     print("\n".join([*text, f"verdict      {verdict}\n"]))
 
 
 def _is_calibration(data: bytes) -> bool:
     try:
-        found = canonical_json.parse(data)
+        document = canonical_json.parse(data)
     except ValueError:
         return False
-    return isinstance(found, dict) and "pairs" in found
+    return isinstance(document, dict) and "pairs" in document
 
 
 def _is_report(data: bytes) -> bool:
@@ -178,9 +178,9 @@ def _captured_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
         for name, *_ in pairs:
             check_bundle_output(out.joinpath(name))
     for name, loaded, reference, rows in pairs:
-        place = out.joinpath(name)
-        done = calibrate(loaded, reference, tolerances, place, kinds, name=name, drive=progress.finish)
-        part = report.Part(
+        directory = out.joinpath(name)
+        done = calibrate(loaded, reference, tolerances, directory, kinds, name=name, drive=progress.finish)
+        part = report.ReportPart(
             comparison=done.comparison,
             ours=(done.metrics,),
             reference=reference,
@@ -190,7 +190,7 @@ def _captured_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
         head = f"pair         {name} against {reference.run_id}  {done.seeds_text}"
         facts = {"seed": done.seed, "median_of": done.seeds, "bugs": done.bugs}
         text = [head, *report.table(done.comparison)]
-        yield _Result(part, done.comparison.verdict, text, facts, done.metrics, (str(place),))
+        yield _Result(part, done.comparison.verdict, text, facts, done.metrics, (str(directory),))
 
 
 def _relations() -> Reference | None:
@@ -209,17 +209,17 @@ def _all_captured() -> list[str]:
     Raises:
         UsageError: If there is none.
     """
-    found = [str(path) for path in sorted(_SCENARIOS.glob("*.toml")) if paired_run(_text(path)) is not None]
-    if not found:
+    files = [str(path) for path in sorted(_SCENARIOS.glob("*.toml")) if paired_run(_text(path)) is not None]
+    if not files:
         rule = f"{_SCENARIOS} holds no scenario with a line `# pairs with: RUN`; name a file"
         raise UsageError("PAIR", rule)
-    return found
+    return files
 
 
-def _reference(place: Path) -> Reference:
-    with structured_io(place):
-        data = read_named(place)
-    return read_reference(data, printable(str(place)))
+def _reference(directory: Path) -> Reference:
+    with structured_io(directory):
+        data = read_named(directory)
+    return read_reference(data, printable(str(directory)))
 
 
 def _figures_of(file: Path) -> Path:
@@ -260,7 +260,7 @@ def _live_result(pair: BothWays) -> _Result:
         f"a hop takes {pair.hop_ns} ns longer than its link; latest ticks {late or '-'} late; "
         f"{pair.left_out} left out, in which a tick came a whole period late"
     )
-    part = report.Part(
+    part = report.ReportPart(
         comparison=pair.comparison,
         ours=pair.simulated,
         theirs=pair.live,
@@ -280,11 +280,11 @@ def _live_result(pair: BothWays) -> _Result:
     return _Result(part, pair.verdict, text, facts, {"simulated": pair.simulated, "live": pair.live}, pair.bundles)
 
 
-def _without_node_events(comparison: Comparison) -> Comparison:
+def _without_node_events(comparison: PairComparison) -> PairComparison:
     """Drop the rows that count the events of each node, unless they fail. There are many of them."""
     rows = [
         row
         for row in comparison.rows
-        if row.verdict in JUDGED and not (row.verdict is Verdict.PASS and row.metric.startswith("events."))
+        if row.verdict in JUDGED and not (row.verdict is MetricVerdict.PASS and row.metric.startswith("events."))
     ]
     return msgspec.structs.replace(comparison, rows=tuple(rows))

@@ -23,14 +23,14 @@ def run(args: argparse.Namespace) -> int:
     """Read a bundle or an archive, write its summary and tables, and print the record types that the schema does not know."""
     capture = open_capture(Path(args.source))
     rendered = render(capture, Path(args.out), args.node)
-    place = printable(str(rendered.directory))
+    directory = printable(str(rendered.directory))
     if args.json:
         unknown = dict(capture.unknown_types)
         formatting.print_json(
-            {"source": printable(args.source), "out": place, "files": rendered.files, "unknown": unknown}
+            {"source": printable(args.source), "out": directory, "files": rendered.files, "unknown": unknown}
         )
         return PASSED
-    print(f"rendered     {place}  {formatting.count(len(rendered.files), 'file')}")
+    print(f"rendered     {directory}  {formatting.count(len(rendered.files), 'file')}")
     for name, count in capture.unknown_types.items():
         print(f"unknown      {printable(name)} x {count}: not a type of production's schema, passed through")
     return PASSED

@@ -15,12 +15,18 @@ import msgspec
 
 from simharness.bundle.reader import EventLine, SnapshotFile
 from simharness.model.units import NS_PER_MS
-from simharness.systems.swim.production_format.archive_files import EVENTS, EXACT, EXACT_SNAPSHOTS, SNAPSHOTS, Store
-from simharness.systems.swim.production_format.capture import Exact, ExactTime, Facts, NodeEvent, NodeSnapshot
+from simharness.systems.swim.production_format.archive_files import (
+    EVENTS,
+    EXACT,
+    EXACT_SNAPSHOTS,
+    SNAPSHOTS,
+    ArchiveFiles,
+)
+from simharness.systems.swim.production_format.capture import CaptureFacts, Exact, ExactTime, NodeEvent, NodeSnapshot
 from simharness.systems.swim.production_format.event_translation import from_production, tag_of
 from simharness.systems.swim.production_format.event_types import TYPES, record_fault
 from simharness.systems.swim.production_format.manifest import HexId, Identity, read_index
-from simharness.systems.swim.production_format.node_names import Names, Node
+from simharness.systems.swim.production_format.node_names import Node, NodeNames
 from simharness.systems.swim.production_format.states import from_body
 
 
@@ -58,9 +64,9 @@ class _Files:
     def see(self, item: dict[str, Any]) -> None:
         """Process the next item."""
         at_ms = item["wall_ms"]
-        place = (at_ms, item["monotonic_seq"])
-        self.ordered = self.ordered and self._last <= place
-        self._last = place
+        position = (at_ms, item["monotonic_seq"])
+        self.ordered = self.ordered and self._last <= position
+        self._last = position
         self.first_ms = at_ms if self.first_ms is None else min(self.first_ms, at_ms)
 
 
@@ -74,12 +80,12 @@ class Archive:
         InputError: If anything in it is malformed.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: ArchiveFiles) -> None:
         self._store = store
         index = read_index(store)
-        self.facts: Facts = index.facts
+        self.facts: CaptureFacts = index.facts
         self.nodes: tuple[Node, ...] = index.nodes
-        self.names: Names = Names(index.nodes)
+        self.names: NodeNames = NodeNames(index.nodes)
         self._exact = index.simulated
         below = defaultdict[str, list[str]](list)
         for path in store.paths:
@@ -183,13 +189,13 @@ class Archive:
         """Yield a node's snapshots, numbered in order. If they are already sorted, only one file at a time is in memory."""
         files = self._snapshots[label]
         times = self._snapshot_times(label) if self._exact else [None] * len(files.paths)
-        found: Iterable[NodeSnapshot] = (
+        snapshots: Iterable[NodeSnapshot] = (
             NodeSnapshot(label, 0, self._store.read_json(path), exact)
             for path, exact in zip(files.paths, times, strict=True)
         )
         if not files.ordered:
-            found = sorted(found, key=_snapshot_place)
-        return (snapshot._replace(number=number) for number, snapshot in enumerate(found))
+            snapshots = sorted(snapshots, key=_snapshot_place)
+        return (snapshot._replace(number=number) for number, snapshot in enumerate(snapshots))
 
     def _snapshot_times(self, label: str) -> list[ExactTime]:
         return self._store.read_typed(_exact_snapshots(label), list[ExactTime])

@@ -44,7 +44,7 @@ _FASTEST: Final = 1
 _BROKEN: Final = (tarfile.TarError, EOFError, zlib.error, gzip.BadGzipFile, ValueError, OverflowError)
 
 
-class Store:
+class ArchiveFiles:
     """The files below the top directory of a run.
 
     Args:
@@ -97,7 +97,7 @@ class Store:
         raise InputError(file=f"{self._top}{path}", field=field, rule=rule)
 
 
-def unpacked(directory: Path) -> Store:
+def unpacked(directory: Path) -> ArchiveFiles:
     """Return the files of an unpacked archive: a directory with a run's manifest, or whose only subdirectory has it."""
     with structured_io(directory):
         subdirectories = [path for path in sorted(directory.iterdir()) if path.is_dir() and not path.is_symlink()]
@@ -112,7 +112,7 @@ def unpacked(directory: Path) -> Store:
                 raise InputError(file=str(path), field="(type)", rule=_WRONG_TYPE)
             if path.is_file():
                 files[path.relative_to(root).as_posix()] = partial(_read, path)
-    return Store(f"{root}/", files)
+    return ArchiveFiles(f"{root}/", files)
 
 
 def _read(file: Path) -> bytes:
@@ -120,7 +120,7 @@ def _read(file: Path) -> bytes:
         return read_regular(file)
 
 
-def packed(archive: Path) -> Store:
+def packed(archive: Path) -> ArchiveFiles:
     """Return the files of a gzip tar archive with one top directory."""
     files = _compressed_files(archive)
     tops = [
@@ -128,13 +128,15 @@ def packed(archive: Path) -> Store:
     ]
     top = _the_only_top(tops, archive)
     inside = sorted(path for path in files if path.startswith(top))
-    return Store(f"{archive}:", {path.removeprefix(top): partial(zlib.decompress, files[path]) for path in inside})
+    return ArchiveFiles(
+        f"{archive}:", {path.removeprefix(top): partial(zlib.decompress, files[path]) for path in inside}
+    )
 
 
 def _the_only_top(tops: list[_Top], where: Path) -> _Top:
     if len(tops) != 1:
-        found = "no" if not tops else "more than one"
-        raise InputError(file=str(where), field=MANIFEST, rule=f"{found} top directory holds {MANIFEST}")
+        amount = "no" if not tops else "more than one"
+        raise InputError(file=str(where), field=MANIFEST, rule=f"{amount} top directory holds {MANIFEST}")
     return tops[0]
 
 

@@ -7,7 +7,7 @@ import msgspec
 _Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
-class Facts(NamedTuple):
+class CaptureFacts(NamedTuple):
     """Facts about the whole run. Times are Unix milliseconds, or virtual milliseconds if the run was simulated. None if unknown."""
 
     run_id: str

@@ -8,12 +8,12 @@ from collections import Counter
 from typing import Any
 
 from simharness.bundle.reader import EventLine
-from simharness.systems.swim.production_format.node_names import Names
+from simharness.systems.swim.production_format.node_names import NodeNames
 
 _COOLED = ("idle_cooled", "invalidated")
 
 
-class Connections:
+class ConnectionTracker:
     """Follows the connections of a run.
 
     Args:
@@ -21,7 +21,7 @@ class Connections:
         names: The names of the nodes.
     """
 
-    def __init__(self, hops: dict[tuple[str, str], str], names: Names) -> None:
+    def __init__(self, hops: dict[tuple[str, str], str], names: NodeNames) -> None:
         self._hops, self._names = hops, names
         self._dials = Counter[tuple[str, str]]()
 

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.production_format.event_types import CUSTOM, ENVELOPE, SHARED, payload_fault
-from simharness.systems.swim.production_format.node_names import Names, is_hex_id
+from simharness.systems.swim.production_format.node_names import NodeNames, is_hex_id
 
 DIAL_TIMEOUT_MS: Final = 10_000
 """Production's constant. Every simulated dial is exported as a first attempt."""
@@ -35,7 +35,7 @@ class Emitter(NamedTuple):
     """When this node last started a dial, by target. `to_production` updates it."""
 
 
-def to_production(event: dict[str, Any], emitter: Emitter, at_ns: int, names: Names) -> dict[str, Any]:
+def to_production(event: dict[str, Any], emitter: Emitter, at_ns: int, names: NodeNames) -> dict[str, Any]:
     """Return the payload of an event: its `type`, then the fields of that type."""
     kind = event.get("kind")
     match kind:
@@ -50,7 +50,7 @@ def to_production(event: dict[str, Any], emitter: Emitter, at_ns: int, names: Na
     return _custom(event) if typed is None else typed
 
 
-def from_production(record: dict[str, Any], emitter: str, names: Names) -> dict[str, Any]:
+def from_production(record: dict[str, Any], emitter: str, names: NodeNames) -> dict[str, Any]:
     """Return the event of a record. An event of an unknown type keeps its fields and its type name."""
     name = record["type"]
     if name == CUSTOM:
@@ -78,7 +78,7 @@ def tag_of(kind: Any) -> str:
     return "swim" if kind in _SWIM_TYPES else _TAGS.get(kind, "production")
 
 
-def _shared(kind: str, event: dict[str, Any], names: Names) -> dict[str, Any] | None:
+def _shared(kind: str, event: dict[str, Any], names: NodeNames) -> dict[str, Any] | None:
     """Return the payload of an event whose kind also exists in production, or None if its fields do not match."""
     fields = SHARED[kind]
     if len(event) != len(fields) + 1 or not all(field.ours in event for field in fields):
@@ -94,7 +94,7 @@ def _shared(kind: str, event: dict[str, Any], names: Names) -> dict[str, Any] | 
     return payload if payload_fault(payload) is None else None
 
 
-def _dial_start(event: dict[str, Any], emitter: Emitter, at_ns: int, names: Names) -> dict[str, Any] | None:
+def _dial_start(event: dict[str, Any], emitter: Emitter, at_ns: int, names: NodeNames) -> dict[str, Any] | None:
     target = _target(event, emitter, ["kind", "from", "to"], names)
     if target is None:
         return None
@@ -102,7 +102,7 @@ def _dial_start(event: dict[str, Any], emitter: Emitter, at_ns: int, names: Name
     return {"type": "DialStarted", "peer": target, "attempt": 1, "timeout_ms": DIAL_TIMEOUT_MS}
 
 
-def _dial_outcome(event: dict[str, Any], emitter: Emitter, at_ns: int, names: Names) -> dict[str, Any] | None:
+def _dial_outcome(event: dict[str, Any], emitter: Emitter, at_ns: int, names: NodeNames) -> dict[str, Any] | None:
     target = _target(event, emitter, ["kind", "from", "to", "warm"], names)
     if target is None or type(event["warm"]) is not bool or event["to"] not in emitter.dialled_ns:
         return None
@@ -111,7 +111,7 @@ def _dial_outcome(event: dict[str, Any], emitter: Emitter, at_ns: int, names: Na
     return {"type": "DialOutcome", "peer": target, "attempt": 1, "outcome": outcome, "duration_ms": duration_ms}
 
 
-def _target(event: dict[str, Any], emitter: Emitter, fields: list[str], names: Names) -> list[int] | None:
+def _target(event: dict[str, Any], emitter: Emitter, fields: list[str], names: NodeNames) -> list[int] | None:
     """Return the target of a dial by the emitter, or None if the event is not such a dial."""
     if [*event] != fields or event["from"] != emitter.name or type(event["to"]) is not str:
         return None
@@ -126,7 +126,7 @@ def _custom(event: dict[str, Any]) -> dict[str, Any]:
     return {"type": CUSTOM, "kind": kind, "fields": {field: value for field, value in event.items() if field != "kind"}}
 
 
-def _uncustom(kind: str, fields: Any, names: Names) -> dict[str, Any]:
+def _uncustom(kind: str, fields: Any, names: NodeNames) -> dict[str, Any]:
     if type(fields) is not dict or (kind and "kind" in fields):
         return {"kind": kind, "fields": fields}
     if not kind:
@@ -136,7 +136,7 @@ def _uncustom(kind: str, fields: Any, names: Names) -> dict[str, Any]:
     return {"kind": kind, **fields}
 
 
-def _registered(fields: dict[str, Any], names: Names) -> dict[str, Any]:
+def _registered(fields: dict[str, Any], names: NodeNames) -> dict[str, Any]:
     """Translate the fields of production's first version of `register_name` into those of §6A.4."""
     owner = fields["our_node_id_hex"]
     known = names.name_of(bytes.fromhex(owner)) if is_hex_id(owner) else owner

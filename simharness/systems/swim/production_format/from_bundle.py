@@ -14,10 +14,10 @@ from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.units import NS_PER_MS
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.production_format import node_names as roles
-from simharness.systems.swim.production_format.capture import Exact, ExactTime, Facts, NodeEvent, NodeSnapshot
-from simharness.systems.swim.production_format.connections import Connections
+from simharness.systems.swim.production_format.capture import CaptureFacts, Exact, ExactTime, NodeEvent, NodeSnapshot
+from simharness.systems.swim.production_format.connections import ConnectionTracker
 from simharness.systems.swim.production_format.event_translation import Emitter, to_production
-from simharness.systems.swim.production_format.node_names import Names, Node, labelled
+from simharness.systems.swim.production_format.node_names import Node, NodeNames, labelled
 from simharness.systems.swim.production_format.reachability import Reachability
 from simharness.systems.swim.production_format.states import opinions, tier2
 
@@ -66,7 +66,7 @@ class Simulated:
         has_engine = self._read_participants()
         name = scenario.get("name")
         text = _NO_NAME.sub("_", name if type(name) is str else "")[:_NAME_CHARS].lstrip(".")
-        self.facts: Facts = Facts(
+        self.facts: CaptureFacts = CaptureFacts(
             run_id=f"{text or 'run'}-{bundle.manifest['seed']}",
             start_ms=0,
             end_ms=bundle.manifest["termination"]["at_ns"] // NS_PER_MS,
@@ -78,7 +78,7 @@ class Simulated:
         if has_engine:
             nodes.append(self._node("", roles.ENGINE_ID, roles.ENGINE, synthetic=True))
         self.nodes: tuple[Node, ...] = labelled(nodes)
-        self.names: Names = Names(self.nodes)
+        self.names: NodeNames = NodeNames(self.nodes)
         self.unknown_types: Mapping[str, int] = MappingProxyType({})
         self._by_name = {node.name: node for node in self.nodes}
 
@@ -185,7 +185,7 @@ class Simulated:
     def _made(self) -> Iterator[tuple[int, NodeEvent]]:
         """Yield every record with its virtual time, in the order of the bundle's lines."""
         emitters = {node.name: Emitter(node.name, {}) for node in self.nodes}
-        connections = Connections(self._hops, self.names)
+        connections = ConnectionTracker(self._hops, self.names)
         written = Counter[str]()
         for line, following in pairwise(chain(self.bundle.events(), (None,))):
             assert line is not None, "only the last has none after it"
@@ -193,7 +193,7 @@ class Simulated:
             payload = to_production(line.event, emitters[node.name], at_ns, self.names)
             derived = connections.before(node.name, line, payload, following)
             exact = Exact(at_ns, line.line, line.kind_tag)
-            for item, told in ((derived, None), (payload, exact)):
+            for item, exact_values in ((derived, None), (payload, exact)):
                 if item is not None:
                     written[node.label] += 1
                     envelope = {
@@ -201,20 +201,20 @@ class Simulated:
                         "monotonic_seq": written[node.label],
                         "wall_ms": at_ns // NS_PER_MS,
                     }
-                    yield at_ns, NodeEvent(node.label, envelope | item, told)
+                    yield at_ns, NodeEvent(node.label, envelope | item, exact_values)
 
     def _snapshots(self) -> Iterator[NodeSnapshot]:
         """Yield every snapshot. Records with the same time count as written before it."""
         known = {node.label: Reachability() for node in self.nodes}
         written = Counter[str]()
-        made = self._made()
-        ahead = next(made, None)
+        events = self._made()
+        ahead = next(events, None)
         for item in self.bundle.snapshots():
             while ahead is not None and ahead[0] <= item.virtual_time_ns:
                 label, record, _ = ahead[1]
                 known[label].follow(record)
                 written[label] += 1
-                ahead = next(made, None)
+                ahead = next(events, None)
             node = self._by_name[item.host_id]
             yield self._snapshot(item, node, known[node.label], written[node.label])
 

@@ -5,8 +5,8 @@ from typing import Annotated, Any, NamedTuple
 import msgspec
 
 from simharness.systems.swim.production_format import node_names as roles
-from simharness.systems.swim.production_format.archive_files import BOOT, FINALIZE, MANIFEST, Store
-from simharness.systems.swim.production_format.capture import Facts
+from simharness.systems.swim.production_format.archive_files import BOOT, FINALIZE, MANIFEST, ArchiveFiles
+from simharness.systems.swim.production_format.capture import CaptureFacts
 from simharness.systems.swim.production_format.node_names import LABEL, LABEL_RULE, Node, host_of, is_label
 
 _Count = Annotated[int, msgspec.Meta(ge=0)]
@@ -49,13 +49,13 @@ class _Manifest(msgspec.Struct):
 class Index(NamedTuple):
     """The facts about a run, and its nodes."""
 
-    facts: Facts
+    facts: CaptureFacts
     nodes: tuple[Node, ...]
     simulated: bool
     """Whether simharness exported this archive."""
 
 
-def read_index(store: Store) -> Index:
+def read_index(store: ArchiveFiles) -> Index:
     """Read the manifest and every node's boot and finalize records.
 
     Raises:
@@ -80,7 +80,7 @@ def read_index(store: Store) -> Index:
             store.refuse(label, "(directory)", LABEL_RULE)
         nodes.setdefault(label, Node(label, None, label, None, orphan=True))
     simulated = manifest.simulated is not None
-    facts = Facts(
+    facts = CaptureFacts(
         run_id=manifest.run_id,
         start_ms=manifest.run_start_collector_ms,
         end_ms=manifest.run_end_collector_ms,
@@ -89,7 +89,7 @@ def read_index(store: Store) -> Index:
     return Index(facts, tuple(_completed(store, node, simulated=simulated) for node in nodes.values()), simulated)
 
 
-def _completed(store: Store, node: Node, *, simulated: bool) -> Node:
+def _completed(store: ArchiveFiles, node: Node, *, simulated: bool) -> Node:
     """Add the data from the node's own files."""
     boot, finalize = f"{node.label}/{BOOT}", f"{node.label}/{FINALIZE}"
     if boot in store.paths:

@@ -39,7 +39,7 @@ def is_hex_id(text: Any) -> TypeGuard[str]:
 
 def is_node_id(value: Any) -> TypeGuard[list[int]]:
     """Return whether `value` is a node id as an array of 32 bytes."""
-    bytewise = isinstance(value, list) and all(type(byte) is int and 0 <= byte < 256 for byte in value)  # noqa: PLR2004
+    bytewise = isinstance(value, list) and all(type(byte) is int and byte in range(256) for byte in value)
     return bytewise and len(value) == ID_BYTES
 
 
@@ -63,7 +63,7 @@ class Node(NamedTuple):
     """Whether the manifest does not list the node."""
 
 
-class Names:
+class NodeNames:
     """Finds the nodes of a run by id or name. An unknown id gets a name that is derived from the id."""
 
     def __init__(self, nodes: Iterable[Node]) -> None:
@@ -74,11 +74,11 @@ class Names:
 
     def id_of(self, name: str) -> list[int] | None:
         """Return the id of a node by its name. A name that is an id in hex gives that id. None if the name is unknown."""
-        found = self._ids.get(name)
-        if found is None and is_hex_id(name):
+        node = self._ids.get(name)
+        if node is None and is_hex_id(name):
             key = bytes.fromhex(name)
             return None if key in self._names else [*key]
-        return found
+        return node
 
     def name_of(self, node: Sequence[int]) -> str:
         """Return the host id of a node, or its hex if it is unknown."""

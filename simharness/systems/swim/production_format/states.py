@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from simharness.systems.swim.production_format.node_names import Names, is_hex_id
+from simharness.systems.swim.production_format.node_names import NodeNames, is_hex_id
 
 _TIER2: Final[tuple[str, ...]] = (
     *("config", "self_node_id_hex", "self_incarnation", "metadata_local_version", "peers", "recent_messages"),
@@ -34,7 +34,7 @@ def opinions(state: dict[str, Any] | None) -> dict[str, str]:
     return {peer["peer_node_id_hex"]: str(peer.get("state")) for peer in peers}
 
 
-def from_body(body: dict[str, Any], names: Names) -> dict[str, Any]:
+def from_body(body: dict[str, Any], names: NodeNames) -> dict[str, Any]:
     """Return the snapshot in the form of a bundle: the tier-2 state with host ids beside the hex, and the registered names.
 
     Raises:
@@ -75,7 +75,7 @@ def _without_twin(entry: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in entry.items() if name != "peer"}
 
 
-def _with_twin(entry: dict[str, Any], names: Names) -> dict[str, Any]:
+def _with_twin(entry: dict[str, Any], names: NodeNames) -> dict[str, Any]:
     twin: dict[str, Any] = {}
     for name, value in entry.items():
         twin[name] = value
@@ -84,5 +84,5 @@ def _with_twin(entry: dict[str, Any], names: Names) -> dict[str, Any]:
     return twin
 
 
-def _name(key: Any, names: Names) -> str:
+def _name(key: Any, names: NodeNames) -> str:
     return names.name_of(bytes.fromhex(key)) if is_hex_id(key) else str(key)

@@ -30,7 +30,7 @@ _COMMAND: Final = "worker"
 _NOTHING: Final[tuple[Action, ...]] = ()
 
 
-class State(StrEnum):
+class StageState(StrEnum):
     """The state of a stage, with its spelling in records and snapshots. It only changes to a later one (§6A.2)."""
 
     COLD = "Cold"
@@ -55,7 +55,7 @@ class StageHost:
         self._worker = {"label": f"{self._name}-worker", "pid": context.instance + 1}
         self._spawned_ns: int | None = None
         self._ready = False
-        self._state = State.COLD
+        self._state = StageState.COLD
         self._exit_reason: str | None = None
         self._names: dict[str, str] = {}
         """Every name that this instance registered, with its address. The names are kept after the stage halts (§6A.6)."""
@@ -64,9 +64,9 @@ class StageHost:
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Start the stage on the first tick. Then tick the node."""
-        if self._state is State.COLD:
+        if self._state is StageState.COLD:
             return self._start(now_ns)
-        return _NOTHING if self._swim is None or self._state is State.HALTED else self._swim.tick(now_ns)
+        return _NOTHING if self._swim is None or self._state is StageState.HALTED else self._swim.tick(now_ns)
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
         """Stop the stage when its worker exits. Pass everything else to the node.
@@ -82,15 +82,15 @@ class StageHost:
             if isinstance(message, Received | SendFailed):
                 raise _no_traffic(message, self.id, now_ns)
             return _NOTHING  # a stage without a node has no work that slowness could delay
-        if self._state is State.COLD:  # no actions before the first tick (§6A.2), so the input waits
+        if self._state is StageState.COLD:  # no actions before the first tick (§6A.2), so the input waits
             self._waiting.append(message)
             return _NOTHING
-        return _NOTHING if self._state is State.HALTED else self._swim.recv(message, now_ns)
+        return _NOTHING if self._state is StageState.HALTED else self._swim.recv(message, now_ns)
 
     def snapshot(self) -> bytes:
         """Return the state of the stage and of its node (§6A.4). If both know a name, the stage's own address is used."""
         state: dict[str, Any] = {"state": self._state.value}
-        if self._state is State.HALTED:
+        if self._state is StageState.HALTED:
             state["last_exit_reason"] = self._exit_reason
         node = {} if self._swim is None else orjson.loads(self._swim.snapshot())
         names = node.get("name_registry", {}) | self._names
@@ -98,10 +98,10 @@ class StageHost:
 
     def _start(self, now_ns: int) -> Sequence[Action]:
         """Register the name, start the worker and the node, and handle the messages that have waited."""
-        actions: list[Action] = [self._change_state(State.REGISTERING)]
+        actions: list[Action] = [self._change_state(StageState.REGISTERING)]
         self._register(self._name)
         name = {"kind": "register_name", "name": self._name, "address": self._address, "peer_node_id": self.id}
-        actions += [RecordEvent(name), self._change_state(State.RUNNING)]
+        actions += [RecordEvent(name), self._change_state(StageState.RUNNING)]
         if self._script is not None:
             self._spawned_ns = now_ns
             actions.append(RecordEvent({"kind": "SubprocessSpawned", **self._worker, "command": _COMMAND}))
@@ -120,7 +120,7 @@ class StageHost:
         if self._swim is not None:
             self._swim.node.register(name)
 
-    def _change_state(self, state: State) -> RecordEvent:
+    def _change_state(self, state: StageState) -> RecordEvent:
         before, self._state = self._state, state
         return RecordEvent({"kind": "stage_lifecycle", "from": before.value, "to": state.value})
 
@@ -142,7 +142,7 @@ class StageHost:
 
         The last three actions are those of §6A.3, in that order. All others come before them, while the process can still send.
         """
-        if self._state is State.HALTED:
+        if self._state is StageState.HALTED:
             return _NOTHING
         actions: list[Action] = []
         if self._spawned_ns is not None:
@@ -154,7 +154,12 @@ class StageHost:
             actions += self._swim.farewell(now_ns)
         self._exit_reason = worker.reason
         exited = {"reason": worker.reason, "status_code": worker.status_code, "signal": worker.signal}
-        return [*actions, RecordEvent({"kind": "worker_exited", **exited}), self._change_state(State.HALTED), Halt()]
+        return [
+            *actions,
+            RecordEvent({"kind": "worker_exited", **exited}),
+            self._change_state(StageState.HALTED),
+            Halt(),
+        ]
 
     def _uptime_ms(self, now_ns: int) -> int:
         assert self._spawned_ns is not None

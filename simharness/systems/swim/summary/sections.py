@@ -7,10 +7,46 @@ from typing import Any, Final, TypeVar
 from simharness.systems.swim.calibration.distances import distribution
 from simharness.systems.swim.production_format.capture import NodeEvent, NodeSnapshot
 from simharness.systems.swim.production_format.event_types import CUSTOM, TYPES
-from simharness.systems.swim.production_format.node_names import RELAY, SHORT, Names, is_node_id
+from simharness.systems.swim.production_format.node_names import RELAY, SHORT, NodeNames, is_node_id
 from simharness.systems.swim.production_format.open_run import Capture
 from simharness.systems.swim.production_format.reachability import outcome_text
-from simharness.systems.swim.summary.formatting import UNKNOWN, block, cell, entries, flag, known, number
+
+UNKNOWN: Final = "?"
+
+
+def cell(value: Any) -> str:
+    """Return a value as text for one line and one TSV cell."""
+    text = str(value)
+    return text if text.isprintable() else "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
+
+
+def flag(value: bool) -> str:  # noqa: FBT001  # it is the value that is shown
+    """Return a boolean in JSON spelling."""
+    return "true" if value else "false"
+
+
+def known(value: Any) -> str:
+    """Return a value as text, or a question mark if it is null."""
+    return UNKNOWN if value is None else cell(value)
+
+
+def block(document: Any, *path: str) -> dict[str, Any]:
+    """Return the object at a path of keys, or an empty one if it is missing."""
+    for key in path:
+        document = document.get(key) if isinstance(document, dict) else None
+    return document if isinstance(document, dict) else {}
+
+
+def entries(holder: dict[str, Any], field: str) -> list[dict[str, Any]]:
+    """Return the objects of an array, or an empty list if the array is missing."""
+    value = holder.get(field)
+    return [item for item in value if isinstance(item, dict)] if isinstance(value, list) else []
+
+
+def number(value: Any) -> int:
+    """Return a counter, or 0 if the value is not an integer."""
+    return value if type(value) is int else 0
+
 
 _BUCKET_MS: Final = 5_000
 _HOST_FIELDS: Final = {
@@ -56,7 +92,7 @@ class _ProbeTimes:
     difference of `wall_ms`.
     """
 
-    def __init__(self, names: Names) -> None:
+    def __init__(self, names: NodeNames) -> None:
         self._names = names
         self._probes: dict[tuple[str, str], list[_Probe]] = defaultdict(list)
         self._open: dict[tuple[str, bytes, int, str], _Probe] = {}

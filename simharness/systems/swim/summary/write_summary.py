@@ -9,11 +9,10 @@ from simharness.bundle.files import check_output_directory, write_directory
 from simharness.model.errors import UsageError
 from simharness.systems.swim.production_format.capture import NodeEvent
 from simharness.systems.swim.production_format.event_types import ENVELOPE
-from simharness.systems.swim.production_format.node_names import Names, Node
+from simharness.systems.swim.production_format.node_names import Node, NodeNames
 from simharness.systems.swim.production_format.open_run import Capture
 from simharness.systems.swim.production_format.reachability import outcome_text
-from simharness.systems.swim.summary.formatting import UNKNOWN, cell, entries, flag
-from simharness.systems.swim.summary.sections import Summary
+from simharness.systems.swim.summary.sections import UNKNOWN, Summary, cell, entries, flag
 
 SUMMARY: Final = "summary.md"
 REACHABILITY: Final = "reachability.tsv"
@@ -103,7 +102,7 @@ def _timeline_labels(capture: Capture, nodes: Sequence[str]) -> list[str]:
     if len(labels) > MAX_NODES:
         rule = f"{len(labels)} nodes would give {len(labels) * (len(labels) - 1)} timelines; name those that matter"
         raise UsageError("--node", rule)
-    names = [_timeline_name(one, other) for one in labels for other in labels if one != other]
+    names = [_timeline_name(first, other) for first in labels for other in labels if first != other]
     if len(dict.fromkeys(names)) != len(names):
         raise UsageError("--node", "labels that contain -to- make timelines share a name")
     return labels
@@ -126,10 +125,10 @@ class _Timelines:
     It holds the records of each node that name the other.
     """
 
-    def __init__(self, labels: list[str], names: Names, root: Path) -> None:
+    def __init__(self, labels: list[str], names: NodeNames, root: Path) -> None:
         self._names, self._root = names, root
         self._place = {label: index for index, label in enumerate(labels)}
-        self._pairs = [(one, other) for index, one in enumerate(labels) for other in labels[index + 1 :]]
+        self._pairs = [(first, other) for index, first in enumerate(labels) for other in labels[index + 1 :]]
         self._rows = {pair: [_TIMELINE_HEAD] for pair in self._pairs}
 
     def event(self, event: NodeEvent) -> None:
@@ -141,19 +140,19 @@ class _Timelines:
         named = self._names.label_of(peer)
         if named not in self._place or named == event.label:
             return
-        one, other = sorted((event.label, named), key=self._place.__getitem__)
-        rows = self._rows[one, other]
+        first, other = sorted((event.label, named), key=self._place.__getitem__)
+        rows = self._rows[first, other]
         cells = (str(record["wall_ms"]), event.label, record["type"], named, _details(record))
         rows.append(_row(*cells))
         if len(rows) >= _HELD_ROWS:
-            self._flush((one, other))
+            self._flush((first, other))
 
     def finish(self) -> None:
         """Write the remaining records, then copy each timeline for the other direction, which has the same content."""
-        for one, other in self._pairs:
-            self._flush((one, other))
-            self._root.joinpath(_timeline_name(other, one)).write_bytes(
-                self._root.joinpath(_timeline_name(one, other)).read_bytes()
+        for first, other in self._pairs:
+            self._flush((first, other))
+            self._root.joinpath(_timeline_name(other, first)).write_bytes(
+                self._root.joinpath(_timeline_name(first, other)).read_bytes()
             )
 
     def _flush(self, pair: tuple[str, str]) -> None:
@@ -162,9 +161,9 @@ class _Timelines:
         self._rows[pair].clear()
 
 
-def _timeline_name(one: str, other: str) -> str:
+def _timeline_name(first: str, other: str) -> str:
     """Return the file name of a timeline."""
-    return f"timeline-{one}-to-{other}.tsv"
+    return f"timeline-{first}-to-{other}.tsv"
 
 
 def _details(record: dict[str, Any]) -> str:

@@ -38,7 +38,9 @@ class EpochFromStart(Planner):
         groups = [[member] for member in members] if self._config.data_policy == "own" else [members]
         rests = []
         for group in groups:
-            rests += super()._remaining(epoch, 0 if any(one.incarnation > 1 for one in group) else consumed, group)
+            rests += super()._remaining(
+                epoch, 0 if any(worker.incarnation > 1 for worker in group) else consumed, group
+            )
         return rests
 
 

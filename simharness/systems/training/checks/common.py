@@ -31,7 +31,7 @@ _METHODS: Final = {
 """Kind of record to the method that handles it."""
 
 
-class Entry(msgspec.Struct, gc=False):
+class JobRecord(msgspec.Struct, gc=False):
     """A record of the job."""
 
     host: str
@@ -103,11 +103,11 @@ def handlers_of(reader: object) -> dict[str, Handler]:
     return {kind: _handler(getattr(reader, name)) for kind, name in _METHODS.items() if hasattr(reader, name)}
 
 
-def _handler(method: Callable[[Entry], None]) -> Handler:
+def _handler(method: Callable[[JobRecord], None]) -> Handler:
     """Return the form of a method that the event router calls."""
 
     def handle(at_ns: int, host: str | None, event: Payload, key: int) -> None:
         generation, step = place(event)
-        method(Entry(str(host), event, generation, step, EvidenceRef(at_ns, "", key)))
+        method(JobRecord(str(host), event, generation, step, EvidenceRef(at_ns, "", key)))
 
     return handle

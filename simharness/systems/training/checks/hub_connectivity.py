@@ -105,8 +105,8 @@ class Reach:
                 worst_ns = max(worst_ns, delay_ns)
         return worst_ns + link.cold_dial_penalty_ns
 
-    def _part(self, one: tuple[str, ...], other: tuple[str, ...]) -> None:
-        for here, there in ((one, other), (other, one)):
+    def _part(self, side: tuple[str, ...], other: tuple[str, ...]) -> None:
+        for here, there in ((side, other), (other, side)):
             if self._hub in here:
                 self._cut |= {worker: True for worker in there if worker in self._since}
 

@@ -5,10 +5,10 @@ from typing import Any, Final
 import msgspec
 
 from simharness import InputError, LinkPolicy, Scenario, Topology
-from simharness.systems.training.checks.record_fields import Parts, cursor_digest, digest, mask
+from simharness.systems.training.checks.record_fields import RecordedState, cursor_digest, digest, mask
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, per_worker
 from simharness.systems.training.kind import resolve
-from simharness.systems.training.reference.problem import Problem, problem_of, shards
+from simharness.systems.training.reference.problem import TrainingProblem, problem_of, shards
 from simharness.systems.training.reference.update import Oracle
 
 _CHECKED: Final = ("linear", "sqhinge", "mlp")
@@ -57,17 +57,17 @@ class TrainingFacts(msgspec.Struct, frozen=True, kw_only=True):
         return dict(zip(self.workers, per_worker(self.config["batch_size"], len(self.workers)), strict=False))
 
     @property
-    def problem(self) -> Problem:
+    def problem(self) -> TrainingProblem:
         """What the reference computes on."""
         return problem_of(self.config, self.seed)
 
     @property
-    def start(self) -> Parts | None:
+    def start(self) -> RecordedState | None:
         """The digests of state 0; None if the model has no reference."""
         if not self.checked:
             return None
         weights, momentum = Oracle(self.problem).start()
-        return Parts(digest(weights), digest(momentum), cursor_digest(0, 0, bytes((self.samples + 7) // 8)))
+        return RecordedState(digest(weights), digest(momentum), cursor_digest(0, 0, bytes((self.samples + 7) // 8)))
 
 
 def job_of(scenario: Scenario) -> TrainingFacts | None:

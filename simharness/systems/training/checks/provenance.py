@@ -8,11 +8,11 @@ import struct
 from typing import Final
 
 from simharness import EvidenceRef, Subscription, int_field
-from simharness.systems.training.checks.common import Entry, TrainingChecker
+from simharness.systems.training.checks.common import JobRecord, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
-    Contribution,
     Gradients,
+    RecordedContribution,
     contributions,
     data_of,
     members,
@@ -51,34 +51,39 @@ class TrainProvenanceChecker(TrainingChecker):
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Want deliveries of the one tag that matters only: most deliveries have other tags."""
-        found = super().subscriptions()
+        inherited = super().subscriptions()
         return tuple(
-            [one._replace(field="type_tag", value=self._tag) if one.kind == "Delivered" else one for one in found]
+            [
+                subscription._replace(field="type_tag", value=self._tag)
+                if subscription.kind == "Delivered"
+                else subscription
+                for subscription in inherited
+            ]
         )
 
-    def _on_view(self, entry: Entry) -> None:
+    def _on_view(self, entry: JobRecord) -> None:
         self._view = entry.generation, int_field(entry.event, "view")
         self._members = members(entry.event)
 
-    def _on_gradient(self, entry: Entry) -> None:
+    def _on_gradient(self, entry: JobRecord) -> None:
         """Record a gradient, and report a sequence number that is used twice."""
         former = self._gradients.add(entry.host, entry.event, entry.mark)
         if former is not None:
             name = entry.host, int_field(entry.event, "incarnation"), int_field(entry.event, "seq")
             self._ambiguous[name] = former.mark
 
-    def _on_apply(self, entry: Entry) -> None:
+    def _on_apply(self, entry: JobRecord) -> None:
         self._hold(entry, "post")
 
-    def _on_install(self, entry: Entry) -> None:
+    def _on_install(self, entry: JobRecord) -> None:
         self._hold(entry, "digests")
 
-    def _hold(self, entry: Entry, field: str) -> None:
-        made = parts(entry.event, field)
-        if made is not None:
-            self._held[entry.host, int_field(entry.event, "incarnation")] = (*entry.at, made.whole)
+    def _hold(self, entry: JobRecord, field: str) -> None:
+        digests = parts(entry.event, field)
+        if digests is not None:
+            self._held[entry.host, int_field(entry.event, "incarnation")] = (*entry.at, digests.whole)
 
-    def _on_delivered(self, entry: Entry) -> None:
+    def _on_delivered(self, entry: JobRecord) -> None:
         if entry.host != self._facts.hub:
             return
         sender, data = word(entry.event, "from"), data_of(entry.event, "head")
@@ -89,7 +94,7 @@ class TrainProvenanceChecker(TrainingChecker):
             self._arrived += 1
             self._recent[sender, generation, view, step, incarnation] = entry.mark
 
-    def _on_commit(self, entry: Entry) -> None:
+    def _on_commit(self, entry: JobRecord) -> None:
         self._commits += 1
         generation, step, view = entry.generation, entry.step, int_field(entry.event, "view")
         if (generation, view) != self._view:
@@ -106,19 +111,19 @@ class TrainProvenanceChecker(TrainingChecker):
         """Summarise what was seen."""
         return True, f"{self._contributions} contributions, {self._arrived} messages of {self._tag} delivered"
 
-    def _judge(self, each: Contribution, at: tuple[int, int, int], base: str, mark: EvidenceRef) -> None:
+    def _judge(self, each: RecordedContribution, at: tuple[int, int, int], base: str, mark: EvidenceRef) -> None:
         who = f"step {at[2]}, {each.worker} (incarnation {each.incarnation}, gradient {each.seq})"
-        found = self._gradients.of(each)
+        gradient = self._gradients.of(each)
         again = self._ambiguous.get(each.name)
         arrival = each.worker, *at, each.incarnation
-        if found is None:
+        if gradient is None:
             self.broken(f"{who}: no such gradient", mark)
         elif again is not None:
-            self.broken(f"{who}: two gradients of that name", again, found.mark, mark)
-        elif found.at != at:
-            self.broken(f"{who}: computed for generation, view, step {found.at}, used for {at}", found.mark, mark)
-        elif found.base != base and self._held.get(each.name[:2]) != (at[0], at[2], found.base):
-            self.broken(f"{who}: computed on another state", found.mark, mark)
+            self.broken(f"{who}: two gradients of that name", again, gradient.mark, mark)
+        elif gradient.at != at:
+            self.broken(f"{who}: computed for generation, view, step {gradient.at}, used for {at}", gradient.mark, mark)
+        elif gradient.base != base and self._held.get(each.name[:2]) != (at[0], at[2], gradient.base):
+            self.broken(f"{who}: computed on another state", gradient.mark, mark)
         elif self._members.get(each.worker) != each.incarnation:
             self.broken(f"{who}: not a member of the view", mark)
         elif arrival not in self._recent and arrival not in self._older:

@@ -19,7 +19,7 @@ Place = tuple[int, int]
 """Generation and step."""
 
 
-class Contribution(msgspec.Struct, gc=False):
+class RecordedContribution(msgspec.Struct, gc=False):
     """A worker's part in a committed step."""
 
     worker: str
@@ -49,7 +49,7 @@ class Gradient(msgspec.Struct, gc=False):
         return self.generation, self.view, self.step
 
 
-class Parts(msgspec.Struct, gc=False):
+class RecordedState(msgspec.Struct, gc=False):
     """The digests of a state, in hex."""
 
     weights: str
@@ -61,7 +61,7 @@ class Parts(msgspec.Struct, gc=False):
         """The digest that names the state, computed over the three digests in order."""
         return _whole(self.weights, self.momentum, self.cursor)
 
-    def other_than(self, other: "Parts") -> str:
+    def other_than(self, other: "RecordedState") -> str:
         """Return which parts differ, in words."""
         names = [name for name in ("weights", "momentum", "cursor") if getattr(self, name) != getattr(other, name)]
         return " and ".join(names)
@@ -108,34 +108,34 @@ def place(event: Payload) -> Place:
     return generation if type(generation) is int else 0, step if type(step) is int else 0
 
 
-def parts(event: Payload, field: str) -> Parts | None:
+def parts(event: Payload, field: str) -> RecordedState | None:
     """Return three digests; None if there are not three."""
     value = event.get(field)
     if type(value) is list and [type(item) for item in value] == [str, str, str]:
-        return Parts(value[0], value[1], value[2])
+        return RecordedState(value[0], value[1], value[2])
     return None
 
 
-def contributions(event: Payload) -> tuple[Contribution, ...]:
+def contributions(event: Payload) -> tuple[RecordedContribution, ...]:
     """Return the contributions of a commit. A malformed one has no worker."""
-    found = []
+    parsed = []
     for item in _list(event.get("contributions")):
         match item:
             case [str(), int(), int(), int()]:
-                found.append(Contribution(*item))
+                parsed.append(RecordedContribution(*item))
             case _:
-                found.append(Contribution("", -1, -1, -1))
-    return tuple(found)
+                parsed.append(RecordedContribution("", -1, -1, -1))
+    return tuple(parsed)
 
 
 def members(event: Payload) -> dict[str, int]:
     """Return the incarnations of a view's members."""
-    found: dict[str, int] = {}
+    incarnations: dict[str, int] = {}
     for item in _list(event.get("members")):
         match item:
             case [str(worker), int(incarnation)]:
-                found[worker] = incarnation
-    return found
+                incarnations[worker] = incarnation
+    return incarnations
 
 
 def _list(value: Any) -> list[Any]:
@@ -172,22 +172,22 @@ class Gradients:
         """Add a `TrainGradient`. Return the gradient of the same name that it replaces, if there is one."""
         ids = tuple([item if type(item) is int else -1 for item in _list(event.get("ids"))])
         generation, step = place(event)
-        made = Gradient(generation, int_field(event, "view"), step, word(event, "base"), ids, mark)
+        gradient = Gradient(generation, int_field(event, "view"), step, word(event, "base"), ids, mark)
         name = worker or "", int_field(event, "incarnation"), int_field(event, "seq")
         former = self._found.get(name)
-        self._found[name] = made
+        self._found[name] = gradient
         return former
 
-    def of(self, contribution: Contribution) -> Gradient | None:
+    def of(self, contribution: RecordedContribution) -> Gradient | None:
         """Return the gradient of a contribution, for whatever step it was computed; None if there is none."""
         return self._found.get(contribution.name)
 
-    def samples_of(self, contribution: Contribution) -> tuple[int, ...] | None:
+    def samples_of(self, contribution: RecordedContribution) -> tuple[int, ...] | None:
         """Return the samples of a contribution; None if it has no gradient, or if the gradient's samples are unknown."""
-        found = self.of(contribution)
-        if found is None or (found.ids and not 0 <= min(found.ids) <= max(found.ids) < self._samples):
+        gradient = self.of(contribution)
+        if gradient is None or (gradient.ids and not 0 <= min(gradient.ids) <= max(gradient.ids) < self._samples):
             return None
-        return found.ids
+        return gradient.ids
 
 
 class Lineage:
@@ -208,10 +208,10 @@ class Lineage:
     def rollback(self, to: Place) -> Place | None:
         """Begin a generation at an earlier state. Return where that state was made, or None if it is not in the chain."""
         generation, step = to
-        made = self.place_of(step)
+        position = self.place_of(step)
         self.generation, self.end = generation, step
         self._made[step] = generation
-        return made
+        return position
 
     def place_of(self, step: int) -> Place | None:
         """Return where the lineage's state of that step was made; None beyond its end."""

@@ -3,12 +3,12 @@
 from typing import NamedTuple
 
 from simharness import EvidenceRef, int_field
-from simharness.systems.training.checks.common import Entry, TrainingChecker
+from simharness.systems.training.checks.common import JobRecord, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
     Lineage,
-    Parts,
     Place,
+    RecordedState,
     cursor_digest,
     data_of,
     digest,
@@ -20,7 +20,7 @@ from simharness.systems.training.checks.record_fields import (
 class _Known(NamedTuple):
     """A state as it was first reported."""
 
-    parts: Parts
+    parts: RecordedState
     by: str
     mark: EvidenceRef | None
     """None for state 0, which the scenario states."""
@@ -43,37 +43,37 @@ class TrainReplicasIdenticalChecker(TrainingChecker):
         if start is not None:
             self._known[0, 0] = _Known(start, "the scenario", None)
 
-    def _on_commit(self, entry: Entry) -> None:
+    def _on_commit(self, entry: JobRecord) -> None:
         self._commits += 1
         self._lineage.commit(entry.at)
         self._epochs[entry.at] = int_field(entry.event, "epoch")
 
-    def _on_apply(self, entry: Entry) -> None:
+    def _on_apply(self, entry: JobRecord) -> None:
         """Compare a state that was computed, its vectors included."""
-        made, who = parts(entry.event, "post"), f"step {entry.step}, {entry.host}"
-        if made is None:
+        digests, who = parts(entry.event, "post"), f"step {entry.step}, {entry.host}"
+        if digests is None:
             self.broken(f"{who}: an apply without three digests", entry.mark)
             return
         weights, momentum, consumed = (data_of(entry.event, field) for field in ("weights", "momentum", "consumed"))
         epoch = self._epochs.get(entry.before)
-        own = Parts(
-            made.weights if weights is None else digest(weights),
-            made.momentum if momentum is None else digest(momentum),
-            made.cursor if consumed is None or epoch is None else cursor_digest(entry.step, epoch, consumed),
+        own = RecordedState(
+            digests.weights if weights is None else digest(weights),
+            digests.momentum if momentum is None else digest(momentum),
+            digests.cursor if consumed is None or epoch is None else cursor_digest(entry.step, epoch, consumed),
         )
-        if own != made:
-            self.broken(f"{who}: {made.other_than(own)} on record has another digest than recorded", entry.mark)
-        self._compare(entry, made)
+        if own != digests:
+            self.broken(f"{who}: {digests.other_than(own)} on record has another digest than recorded", entry.mark)
+        self._compare(entry, digests)
 
-    def _on_install(self, entry: Entry) -> None:
+    def _on_install(self, entry: JobRecord) -> None:
         """Compare a state that was fetched or read from disk."""
-        made = parts(entry.event, "digests")
-        if made is None:
+        digests = parts(entry.event, "digests")
+        if digests is None:
             self.broken(f"step {entry.step}, {entry.host}: an install without three digests", entry.mark)
         else:
-            self._compare(entry, made)
+            self._compare(entry, digests)
 
-    def _on_adopt(self, entry: Entry) -> None:
+    def _on_adopt(self, entry: JobRecord) -> None:
         """Compare the weights that a server sent to a worker."""
         known, got = self._known.get(entry.at), entry.event.get("digests")
         if known is None:
@@ -82,7 +82,7 @@ class TrainReplicasIdenticalChecker(TrainingChecker):
         if type(got) is not list or got[:1] != [known.parts.weights]:
             self._differ(entry, "weights", known)
 
-    def _on_rollback(self, entry: Entry) -> None:
+    def _on_rollback(self, entry: JobRecord) -> None:
         """Compare the state that a generation begins with."""
         made_at = self._lineage.rollback(entry.at)
         known = None if made_at is None else self._known.get(made_at)
@@ -97,16 +97,16 @@ class TrainReplicasIdenticalChecker(TrainingChecker):
         note = f"{len(self._known)} states, {self._compared} reports compared with an earlier one"
         return self._reported > 0, note if self._compared else f"{note}: single replica"
 
-    def _compare(self, entry: Entry, made: Parts) -> None:
+    def _compare(self, entry: JobRecord, digests: RecordedState) -> None:
         self._reported += 1
         known = self._known.get(entry.at)
         if known is None:
-            self._known[entry.at] = _Known(made, entry.host, entry.mark)
+            self._known[entry.at] = _Known(digests, entry.host, entry.mark)
             return
         self._compared += 1
-        if made != known.parts:
-            self._differ(entry, made.other_than(known.parts), known)
+        if digests != known.parts:
+            self._differ(entry, digests.other_than(known.parts), known)
 
-    def _differ(self, entry: Entry, what: str, known: _Known) -> None:
+    def _differ(self, entry: JobRecord, what: str, known: _Known) -> None:
         note = f"state {entry.step} of generation {entry.generation}: {entry.host} differs from {known.by} in {what}"
         self.broken(note, *([entry.mark] if known.mark is None else [known.mark, entry.mark]))

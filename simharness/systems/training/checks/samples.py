@@ -4,13 +4,13 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from simharness import Checker, EvidenceRef, Payload, int_field
-from simharness.systems.training.checks.common import Entry, TrainingChecker
+from simharness.systems.training.checks.common import JobRecord, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
-    Contribution,
     Gradients,
     Lineage,
     Place,
+    RecordedContribution,
     consumed,
     contributions,
     listed,
@@ -29,10 +29,10 @@ class SamplesChecker(TrainingChecker):
         self._every = (1 << facts.samples) - 1
         self._shards = facts.shards
 
-    def _on_view(self, entry: Entry) -> None:
+    def _on_view(self, entry: JobRecord) -> None:
         self._views[entry.generation, int_field(entry.event, "view")] = members(entry.event)
 
-    def _on_gradient(self, entry: Entry) -> None:
+    def _on_gradient(self, entry: JobRecord) -> None:
         self._gradients.add(entry.host, entry.event, entry.mark)
 
     def _members(self, event: Payload) -> dict[str, int]:
@@ -76,13 +76,13 @@ class TrainSampleAccountingChecker(SamplesChecker):
         """Samples that did not contribute in a closed epoch, by epoch."""
         return {step.epoch_before: listed(step.orphans) for step in self._lineage if step.orphans}
 
-    def _on_commit(self, entry: Entry) -> None:
+    def _on_commit(self, entry: JobRecord) -> None:
         self._commits += 1
         step, epoch = entry.step, int_field(entry.event, "epoch")
         self._undo(step)
-        found = [self._gradients.samples_of(each) for each in contributions(entry.event)]
+        batches = [self._gradients.samples_of(each) for each in contributions(entry.event)]
         bits = 0
-        for ids in found:
+        for ids in batches:
             bits |= mask(ids or ())
         before_epoch, before, orphans = self._epoch, self._consumed, 0
         if epoch == before_epoch + 1:
@@ -97,11 +97,11 @@ class TrainSampleAccountingChecker(SamplesChecker):
             if self._consumed & bits:
                 self._twice(entry, self._consumed & bits)
             self._consumed |= bits
-        if None in found:
+        if None in batches:
             self._consumed = None
         self._after[entry.at] = self._consumed
 
-    def _on_apply(self, entry: Entry) -> None:
+    def _on_apply(self, entry: JobRecord) -> None:
         recorded, step = consumed(entry.event), entry.step - 1
         if recorded is None or entry.before not in self._after:
             return
@@ -115,7 +115,7 @@ class TrainSampleAccountingChecker(SamplesChecker):
             note = f"step {step}, {entry.host}: consumed holds {_some(extra)} that did not contribute, lacks {_some(missing)}"
             self.broken(note, entry.mark)
 
-    def _on_rollback(self, entry: Entry) -> None:
+    def _on_rollback(self, entry: JobRecord) -> None:
         self._undo(entry.step)
 
     def summary(self) -> tuple[bool, str]:
@@ -133,7 +133,7 @@ class TrainSampleAccountingChecker(SamplesChecker):
             self._epoch, self._consumed = last.epoch_before, last.consumed_before
             self._undone += last.bits.bit_count()
 
-    def _close(self, entry: Entry, used: int) -> int:
+    def _close(self, entry: JobRecord, used: int) -> int:
         """Close an epoch; return its orphans."""
         due = self._every
         if self._shards:
@@ -145,7 +145,7 @@ class TrainSampleAccountingChecker(SamplesChecker):
             self.broken(f"step {entry.step}: epoch {self._epoch} closes without {left} of its members", entry.mark)
         return self._every & ~used
 
-    def _twice(self, entry: Entry, bits: int) -> None:
+    def _twice(self, entry: JobRecord, bits: int) -> None:
         first = next((step for step in reversed(self._lineage[:-1]) if step.bits & bits), None)
         note = f"step {entry.step}: {_some(listed(bits))} contributed in this epoch before"
         self.broken(note, *([entry.mark] if first is None else [first.mark, entry.mark]))
@@ -182,27 +182,27 @@ class TrainWeightsChecker(SamplesChecker):
         """Epoch and consumed samples of each state, by the generation and step that made it."""
         self._counted = 0
 
-    def _on_commit(self, entry: Entry) -> None:
+    def _on_commit(self, entry: JobRecord) -> None:
         self._commits += 1
         self._weigh(entry)
         self._lineage.commit(entry.at)
         self._epochs[entry.at] = int_field(entry.event, "epoch")
 
-    def _on_apply(self, entry: Entry) -> None:
+    def _on_apply(self, entry: JobRecord) -> None:
         used, epoch = consumed(entry.event), self._epochs.get(entry.before)
         if used is not None and epoch is not None:
             self._cursors.setdefault(entry.at, (epoch, used))
 
-    def _on_rollback(self, entry: Entry) -> None:
-        made = self._lineage.rollback(entry.at)
-        if made in self._cursors:
-            self._cursors[entry.at] = self._cursors[made]
+    def _on_rollback(self, entry: JobRecord) -> None:
+        position = self._lineage.rollback(entry.at)
+        if position in self._cursors:
+            self._cursors[entry.at] = self._cursors[position]
 
     def summary(self) -> tuple[bool, str]:
         """Summarise how many contributions were checked."""
         return True, f"{self._counted} contributions in {self._commits} steps"
 
-    def _weigh(self, entry: Entry) -> None:
+    def _weigh(self, entry: JobRecord) -> None:
         event, step = entry.event, entry.step
         total, taken, workers = 0, 0, dict[str, bool]()
         for each in contributions(event):
@@ -228,10 +228,10 @@ class TrainWeightsChecker(SamplesChecker):
         if count != total or count <= 0:
             self.broken(f"step {step}: counts {count}, its contributions {total}", entry.mark)
 
-    def _idle(self, event: Payload, contribution: Contribution) -> bool:
+    def _idle(self, event: Payload, contribution: RecordedContribution) -> bool:
         """Tell whether a worker's plan was empty, or may have been: with `reshard` the last samples may not reach all workers."""
-        made = self._lineage.place_of(int_field(event, "step"))
-        cursor = None if made is None else self._cursors.get(made)
+        position = self._lineage.place_of(int_field(event, "step"))
+        cursor = None if position is None else self._cursors.get(position)
         if cursor is None:
             return True  # the previous state is not on record
         epoch, used = cursor

@@ -8,7 +8,7 @@ from bisect import bisect_right
 import msgspec
 
 from simharness import Checker, EvidenceRef, Payload, Scenario, Subscription, int_field, mutation_of, whole_stream
-from simharness.systems.training.checks.common import Entry, TrainingChecker
+from simharness.systems.training.checks.common import JobRecord, TrainingChecker
 from simharness.systems.training.checks.hub_connectivity import Reach
 from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checks.record_fields import Lineage, Place, parts, word
@@ -51,7 +51,7 @@ class TrainStepOrderChecker(TrainingChecker):
         if start is not None:
             self._states[0, 0] = (start.whole,)
 
-    def _on_commit(self, entry: Entry) -> None:
+    def _on_commit(self, entry: JobRecord) -> None:
         """Check (a)."""
         self._commits += 1
         generation, step, lineage = entry.generation, entry.step, self._lineage
@@ -61,8 +61,8 @@ class TrainStepOrderChecker(TrainingChecker):
         elif step != lineage.end:
             self.broken(f"step {step} is committed where step {lineage.end} is due", entry.mark)
         else:
-            made = lineage.place_of(step)
-            known = None if made is None else self._states.get(made)
+            position = lineage.place_of(step)
+            known = None if position is None else self._states.get(position)
             base = word(entry.event, "base")
             if known is None and step:
                 self.broken(f"step {step} is committed on a state that nobody holds", entry.mark)
@@ -74,7 +74,7 @@ class TrainStepOrderChecker(TrainingChecker):
         self._ends[generation] = step + 1
         self._committed[entry.at] = entry.mark
 
-    def _on_apply(self, entry: Entry) -> None:
+    def _on_apply(self, entry: JobRecord) -> None:
         """Check (b) and (c)."""
         self._applies += 1
         mark, step = entry.mark, entry.step - 1
@@ -94,19 +94,19 @@ class TrainStepOrderChecker(TrainingChecker):
             self.broken(f"{called}: applied to another state {step} than anybody holds", mark)
         self._hold(entry, after.whole)
 
-    def _on_install(self, entry: Entry) -> None:
-        made = parts(entry.event, "digests")
-        if self._is_committed(entry, "installs") and made is not None:
-            self._hold(entry, made.whole)
+    def _on_install(self, entry: JobRecord) -> None:
+        digests = parts(entry.event, "digests")
+        if self._is_committed(entry, "installs") and digests is not None:
+            self._hold(entry, digests.whole)
 
-    def _on_adopt(self, entry: Entry) -> None:
+    def _on_adopt(self, entry: JobRecord) -> None:
         self._is_committed(entry, "adopts")
 
-    def _on_checkpoint(self, entry: Entry) -> None:
+    def _on_checkpoint(self, entry: JobRecord) -> None:
         saved = _Held(entry.generation, entry.step, word(entry.event, "digest"), entry.mark)
         self._disk.setdefault(entry.host, []).append(saved)
 
-    def _on_rollback(self, entry: Entry) -> None:
+    def _on_rollback(self, entry: JobRecord) -> None:
         """Check (d)."""
         self._rollbacks += 1
         generation, step, lineage = entry.generation, entry.step, self._lineage
@@ -123,13 +123,13 @@ class TrainStepOrderChecker(TrainingChecker):
             if step != due:
                 note = f"generation {generation} begins with state {step}; the newest checkpoint is of state {due}"
                 self.broken(note, *([entry.mark] if newest is None else [newest.mark, entry.mark]))
-        made = lineage.rollback(entry.at)
+        position = lineage.rollback(entry.at)
         self._ends[generation] = step
-        known = self._states.get(made, ()) if made is not None else ()
+        known = self._states.get(position, ()) if position is not None else ()
         whole = word(entry.event, "digest")
         self._states[entry.at] = known if whole in known else (*known, whole)
 
-    def _on_mutation(self, entry: Entry) -> None:
+    def _on_mutation(self, entry: JobRecord) -> None:
         forgetful = self._reach.follow(entry.mark.at_ns, mutation_of(entry.event))
         if forgetful is not None:
             self._live.pop(forgetful, None)
@@ -138,7 +138,7 @@ class TrainStepOrderChecker(TrainingChecker):
         """Summarise what was seen."""
         return True, f"{self._commits} commits, {self._applies} applies, {self._rollbacks} rollbacks"
 
-    def _need(self, entry: Entry) -> None:
+    def _need(self, entry: JobRecord) -> None:
         """Check whether a ring had to go back to a state."""
         step = entry.step
         for worker in self._facts.workers:
@@ -156,10 +156,10 @@ class TrainStepOrderChecker(TrainingChecker):
         """Tell whether a state is later than `step` and the hub could have continued from it."""
         if held.step == self._lineage.end and held.generation != self._lineage.generation:
             return False  # the hub learns the digest of the newest commit's state only with the next commit
-        made = self._lineage.place_of(held.step)
-        return held.step > step and made is not None and held.whole in self._states.get(made, ())
+        position = self._lineage.place_of(held.step)
+        return held.step > step and position is not None and held.whole in self._states.get(position, ())
 
-    def _hold(self, entry: Entry, whole: str) -> None:
+    def _hold(self, entry: JobRecord, whole: str) -> None:
         held = _Held(entry.generation, entry.step, whole, entry.mark)
         self._replicas[entry.host, int_field(entry.event, "incarnation")] = held
         self._live.setdefault(entry.host, []).append(held)
@@ -167,7 +167,7 @@ class TrainStepOrderChecker(TrainingChecker):
         if whole not in known:
             self._states[entry.at] = (*known, whole)
 
-    def _is_committed(self, entry: Entry, does: str) -> bool:
+    def _is_committed(self, entry: JobRecord, does: str) -> bool:
         """Tell whether a state of the generation was committed; if not, fail."""
         good = entry.step <= self._ends.get(entry.generation, -1)
         if not good:

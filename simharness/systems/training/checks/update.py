@@ -7,7 +7,7 @@ from them. A false report therefore gives a different update, and the check fail
 from typing import Final, NamedTuple
 
 from simharness import Scenario, int_field
-from simharness.systems.training.checks.common import Entry, TrainingChecker
+from simharness.systems.training.checks.common import JobRecord, TrainingChecker
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.record_fields import (
     Gradients,
@@ -19,7 +19,7 @@ from simharness.systems.training.checks.record_fields import (
     parts,
 )
 from simharness.systems.training.reference.ieee import decode
-from simharness.systems.training.reference.update import Oracle, State, Worst
+from simharness.systems.training.reference.update import DecodedState, Oracle, Worst
 
 _SEVERAL: Final = 2
 _OUT_OF_RANGE: Final = 500
@@ -63,7 +63,7 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
         super()._start(facts)
         self._gradients = Gradients(facts.samples)
         self._oracle = Oracle(facts.problem) if facts.checked else None
-        self._states: dict[tuple[str, str], State] = {}
+        self._states: dict[tuple[str, str], DecodedState] = {}
         self._waiting: dict[Place, _Committed] = {}
         self._planned: dict[Place, int] = {}
         """How many samples full batches of a view would have, by generation and view."""
@@ -76,20 +76,20 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
         if self._oracle is not None:
             self._keep(*self._oracle.start())
 
-    def _on_view(self, entry: Entry) -> None:
+    def _on_view(self, entry: JobRecord) -> None:
         """Record how many samples a step of this view has if all batches are full."""
         sizes = self._facts.batch_sizes
         planned = sum([sizes.get(worker, 0) for worker in members(entry.event)])
         self._planned[entry.generation, int_field(entry.event, "view")] = planned
 
-    def _on_gradient(self, entry: Entry) -> None:
+    def _on_gradient(self, entry: JobRecord) -> None:
         self._gradients.add(entry.host, entry.event, entry.mark)
 
-    def _on_commit(self, entry: Entry) -> None:
+    def _on_commit(self, entry: JobRecord) -> None:
         self._commits += 1
-        found = [self._gradients.samples_of(each) for each in contributions(entry.event)]
-        batches = tuple([ids for ids in found if ids is not None])
-        whole = len(batches) == len(found) and any(batches)
+        sample_ids = [self._gradients.samples_of(each) for each in contributions(entry.event)]
+        batches = tuple([ids for ids in sample_ids if ids is not None])
+        whole = len(batches) == len(sample_ids) and any(batches)
         count = sum(map(len, batches))
         self._first = self._first or count
         view = int_field(entry.event, "view")
@@ -103,7 +103,7 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
             tuple([other for other in (self._first, planned) if other not in (0, count)]),
         )
 
-    def _on_apply(self, entry: Entry) -> None:
+    def _on_apply(self, entry: JobRecord) -> None:
         weights, momentum = data_of(entry.event, "weights"), data_of(entry.event, "momentum")
         if self._oracle is None or weights is None or momentum is None:
             return
@@ -152,7 +152,7 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
             return False, f"{note}, {self._wanted} wanted"
         return not self._several or self._discriminating > 0, note
 
-    def _judge_no_state(self, entry: Entry, vectors: tuple[bytes, bytes], reach: int) -> None:
+    def _judge_no_state(self, entry: JobRecord, vectors: tuple[bytes, bytes], reach: int) -> None:
         """Distinguish a job that left the range of float64 from one with invalid vectors (ruling G15)."""
         assert self._oracle is not None
         where = f"step {entry.step - 1}, {entry.host}: the vectors are"
@@ -163,16 +163,16 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
         else:
             self._diverged = self._diverged or f"{where} not finite: the job diverged"
 
-    def _keep(self, weights: bytes, momentum: bytes) -> State | None:
+    def _keep(self, weights: bytes, momentum: bytes) -> DecodedState | None:
         """Store a state under the digests of its vectors; return None if the vectors do not fit this problem."""
         name = digest(weights), digest(momentum)
         known = self._states.get(name)
         if known is not None:
             return known
-        one, two = decode(weights.hex()), decode(momentum.hex())
-        if one is None or two is None or self._oracle is None:
+        exact_weights, two = decode(weights.hex()), decode(momentum.hex())
+        if exact_weights is None or two is None or self._oracle is None:
             return None
-        state = State(one, two)
+        state = DecodedState(exact_weights, two)
         if not self._oracle.fits(state):
             return None
         self._states[name] = state

@@ -111,16 +111,16 @@ def sweep_rows(name: str) -> tuple[SweepRow, ...]:
     Raises:
         InputError: If there is none, or one is cut off, malformed or there twice.
     """
-    found: dict[tuple[int, str, str], SweepRow] = {}
+    by_key: dict[tuple[int, str, str], SweepRow] = {}
     for number, plain in read_rows(Path(name))[1]:
         line = f"line {number}"
         row = _decoded(name, line, msgspec.json.encode(plain), SweepRow)
         key = row.seed, row.strategy, row.policy
-        if key in found:
+        if key in by_key:
             rule = f"seed {row.seed}, {row.strategy}, {row.policy} stands in a line before"
             raise _refused(name, line, rule)
-        found[key] = row
-    return tuple(_some(name, list(found.values())))
+        by_key[key] = row
+    return tuple(_some(name, list(by_key.values())))
 
 
 def bug_rows(name: str) -> tuple[BugRow, ...]:
@@ -129,14 +129,14 @@ def bug_rows(name: str) -> tuple[BugRow, ...]:
     Raises:
         InputError: If it has no row, or one is malformed or there twice.
     """
-    found: dict[tuple[str, str, str], BugRow] = {}
+    by_key: dict[tuple[str, str, str], BugRow] = {}
     for number, item in enumerate(read_json(name, list[msgspec.Raw], "(rows)"), 1):
         row = _decoded(name, f"row {number}", bytes(item), BugRow)
         key = row.system, row.bug, row.variant
-        if key in found:
+        if key in by_key:
             raise _refused(name, f"row {number}", f"{row.bug} is in an earlier row")
-        found[key] = row
-    return tuple(_some(name, list(found.values())))
+        by_key[key] = row
+    return tuple(_some(name, list(by_key.values())))
 
 
 def _decoded(name: str, where: str, data: bytes, form: type[_T]) -> _T:

@@ -28,7 +28,7 @@ from simharness.systems.training.commands.inputs import (
 from simharness.systems.training.report import page, report
 from simharness.systems.training.report.bench import bench
 from simharness.systems.training.report.first_failure import way_on
-from simharness.systems.training.report.report_schema import Finding, Report, Run, SweepRow
+from simharness.systems.training.report.report_schema import Finding, Report, ReportedRun, SweepRow
 from simharness.systems.training.report.runner import (
     BUG_NAMES,
     File,
@@ -110,7 +110,7 @@ def _scenarios(args: argparse.Namespace) -> int:
     if not args.json:
         formatting.print_bugs(bugs)
         print(report.MARKS, flush=True)
-    runs: list[Run] = []
+    runs: list[ReportedRun] = []
     for file in files:
         progress.step(file.shown)
         runs.append(run_file(file, kinds, bug_settings(*bugs) if bugs else None))
@@ -144,14 +144,14 @@ def _with_bugs(files: Sequence[File], bugs: Sequence[str], *, named: bool) -> li
     return kept
 
 
-def _run_lines(run: Run) -> list[str]:
+def _run_lines(run: ReportedRun) -> list[str]:
     line = f"{formatting.coloured(run.outcome)} {run.name}  {run.strategy}  {report.marks(run)}  "
     line += f"{formatting.count(len(run.steps), 'step')}, "
     line += f"{run.discriminating} discriminating, {formatting.count(run.counters.get('TrainRollback', 0), 'rollback')}"
     return [line, *(f"{'':13}{words}" for words in report.ends(run))]
 
 
-def _plain_run(run: Run) -> dict[str, Any]:
+def _plain_run(run: ReportedRun) -> dict[str, Any]:
     return {
         "name": run.name,
         "strategy": run.strategy,
@@ -184,21 +184,21 @@ def _report(args: argparse.Namespace) -> int:
         plotting.require_plotly()
     out = _OUT if args.out is None else Path(args.out)
     places = [out.joinpath("report.json"), *([] if args.no_html else [out.joinpath("index.html")])]
-    for place in places:
+    for target in places:
         check_output_file(
-            place, _is_page if place.suffix == ".html" else _is(Report), by="training report", field="--out"
+            target, _is_page if target.suffix == ".html" else _is(Report), by="training report", field="--out"
         )
-    made = report.decode(read_input(args.source), printable(args.source)) if args.source else _made(args)
-    texts = [report.encode(made), *([] if args.no_html else [page.page(made).encode()])]
+    content = report.decode(read_input(args.source), printable(args.source)) if args.source else _made(args)
+    texts = [report.encode(content), *([] if args.no_html else [page.page(content).encode()])]
     with structured_io(out):
         out.mkdir(parents=True, exist_ok=True)
         write_files(dict(zip(places, texts, strict=True)))
-    files = [printable(str(place)) for place in places]
-    code = _CODES[report.outcome_of(made)]
+    files = [printable(str(target)) for target in places]
+    code = _CODES[report.outcome_of(content)]
     if args.json:
-        formatting.print_json({"files": files, "runs": [_plain_run(each) for each in made.runs]})
+        formatting.print_json({"files": files, "runs": [_plain_run(each) for each in content.runs]})
     else:
-        print("\n".join([*map(printable, report.lines(made)), *(f"written      {file}" for file in files)]))
+        print("\n".join([*map(printable, report.lines(content)), *(f"written      {file}" for file in files)]))
     return code
 
 
@@ -226,16 +226,16 @@ def _made(args: argparse.Namespace) -> Report:
         files = {name: file for name, file in files.items() if name.removesuffix("_ps") in _QUICK}
     sweep = () if args.sweep is None else sweep_rows(args.sweep)
     bugs = () if args.bugs is None else bug_rows(args.bugs)
-    pairs = run_pairs(files, kinds, told=progress.step)
+    pairs = run_pairs(files, kinds, progress=progress.step)
     curves = []
     for model in (_MODELS[:1] if args.quick else _MODELS) if _CLEAN in files else ():
         progress.step(f"{_CLEAN} with the model {model}, and with a wrong weighting")
         curves.append(invisible(files[_CLEAN], model, kinds, others=_OTHERS[args.quick]))
     if args.sweep is None:
         sweep = _swept(_SEEDS[args.quick])
-    figures = bench(kinds, quick=args.quick, told=progress.step)
+    figures = bench(kinds, quick=args.quick, progress=progress.step)
     progress.step("")
-    made = Report(
+    content = Report(
         version=simulator_version(),
         quick=args.quick,
         pairs=pairs,
@@ -245,7 +245,7 @@ def _made(args: argparse.Namespace) -> Report:
         bench=figures,
         findings=all_findings(),
     )
-    return report.normal(made)
+    return report.normal(content)
 
 
 def _by_name(files: Sequence[File]) -> dict[str, File]:
@@ -254,13 +254,13 @@ def _by_name(files: Sequence[File]) -> dict[str, File]:
     Raises:
         InputError: If two have one name.
     """
-    found: dict[str, File] = {}
+    by_name: dict[str, File] = {}
     for file in files:
-        if file.name in found:
-            rule = f"has the bare name of {found[file.name].shown}; a report tells schedules by their names"
+        if file.name in by_name:
+            rule = f"has the bare name of {by_name[file.name].shown}; a report tells schedules by their names"
             raise InputError(file=file.shown, field="NAME", rule=rule)
-        found[file.name] = file
-    return found
+        by_name[file.name] = file
+    return by_name
 
 
 def _swept(seeds: int) -> tuple[SweepRow, ...]:
@@ -279,12 +279,12 @@ def _swept(seeds: int) -> tuple[SweepRow, ...]:
 def _bench(args: argparse.Namespace) -> int:
     """Print assumed and simulated step times."""
     require_numpy()
-    found = bench(Kinds(), quick=args.quick, told=progress.step)
+    result = bench(Kinds(), quick=args.quick, progress=progress.step)
     progress.step("")
     if args.json:
-        formatting.print_json(formatting.plain(found))
+        formatting.print_json(formatting.plain(result))
     else:
-        print("\n".join(report.bench_table(found)))
+        print("\n".join(report.bench_table(result)))
     return PASSED
 
 
@@ -295,30 +295,30 @@ def _crosscheck(args: argparse.Namespace) -> int:
 
     if args.source:
         refuse_with(args, "--from", "out")
-        recorded = read_json(args.source, crosscheck.Recorded)
+        recorded = read_json(args.source, crosscheck.TorchRecording)
     else:
-        place = None if args.out is None else Path(args.out)
-        if place is not None:
-            check_output_file(place, _is(crosscheck.Recorded), by="training crosscheck", field="--out")
+        target = None if args.out is None else Path(args.out)
+        if target is not None:
+            check_output_file(target, _is(crosscheck.TorchRecording), by="training crosscheck", field="--out")
         with tempfile.TemporaryDirectory(prefix="simharness-ddp-") as scratch:
             recorded = crosscheck.record(str(Path(scratch, "store")))
-        if place is not None:
-            with structured_io(place):
-                place.parent.mkdir(parents=True, exist_ok=True)
-                write_file(place, msgspec.json.format(msgspec.json.encode(recorded), indent=1) + b"\n")
-    found = crosscheck.checks(recorded)
+        if target is not None:
+            with structured_io(target):
+                target.parent.mkdir(parents=True, exist_ok=True)
+                write_file(target, msgspec.json.format(msgspec.json.encode(recorded), indent=1) + b"\n")
+    results = crosscheck.checks(recorded)
     if args.json:
         formatting.print_json(
-            {"torch": recorded.torch, "checks": [check._asdict() | {"holds": check.holds} for check in found]}
+            {"torch": recorded.torch, "checks": [check._asdict() | {"holds": check.holds} for check in results]}
         )
     else:
         print(f"torch        {printable(recorded.torch)}, gloo, two processes, float64")
-        for check in found:
+        for check in results:
             print(f"{formatting.coloured('Pass' if check.holds else 'Fail')} {report.check_line(check)}")
-    return PASSED if all(check.holds for check in found) else FAILED
+    return PASSED if all(check.holds for check in results) else FAILED
 
 
 def all_findings() -> tuple[Finding, ...]:
     """Return the findings, those first that would have given a confident but wrong result."""
-    found = [msgspec.toml.decode(path.read_bytes(), type=Finding) for path in sorted(FINDINGS.glob("*.toml"))]
-    return tuple(sorted(found, key=lambda finding: not finding.confidently_wrong))
+    findings = [msgspec.toml.decode(path.read_bytes(), type=Finding) for path in sorted(FINDINGS.glob("*.toml"))]
+    return tuple(sorted(findings, key=lambda finding: not finding.confidently_wrong))

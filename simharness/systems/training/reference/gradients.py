@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from operator import mul
 from typing import Final, NamedTuple
 
-from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, Problem
+from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, TrainingProblem
 
 FINER: Final = 2 * FEATURE_BITS
 """A sum has so many more fractional bits than the parameters."""
@@ -47,7 +47,7 @@ class LinearGradients:
     least_bits = _TARGET_SHIFT
     """The fewest fractional bits that the parameters may come with."""
 
-    def __init__(self, problem: Problem) -> None:
+    def __init__(self, problem: TrainingProblem) -> None:
         self.operations = problem.features + 5
         """How many roundings from sample to mean a model adds to n + N."""
         self._hinge = problem.model == "sqhinge"
@@ -93,7 +93,7 @@ class LayeredGradients:
     least_bits = _FRACTION_BITS - FINER
     operations = 2
 
-    def __init__(self, problem: Problem) -> None:
+    def __init__(self, problem: TrainingProblem) -> None:
         self._problem = problem
 
     def sums(self, parameters: Sequence[int], bits: int, batch: Sequence[int]) -> Sums:
@@ -122,7 +122,7 @@ class LayeredGradients:
 class _Network:
     """The parameters of one step, and what a sample adds to the sums."""
 
-    def __init__(self, problem: Problem, parameters: Sequence[int], bits: int) -> None:
+    def __init__(self, problem: TrainingProblem, parameters: Sequence[int], bits: int) -> None:
         d, h = problem.features, problem.hidden
         self._d, self._h, self._bits = d, h, bits + FINER
         self._units = [(*parameters[at * d : at * d + d], parameters[d * h + at]) for at in range(h)]

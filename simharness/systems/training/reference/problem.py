@@ -19,7 +19,7 @@ _NOISE: Final = 3000
 SYSTEM: Final = "training"
 
 
-class Problem(NamedTuple):
+class TrainingProblem(NamedTuple):
     """Model, optimiser and data. Rates are (numerator, denominator)."""
 
     model: ModelName
@@ -48,7 +48,7 @@ def trained(model: str, features: int, hidden: int) -> int:
     return features + 1 if model != "mlp" else hidden * (features + 2) + 1
 
 
-def problem_of(config: Mapping[str, Any], seed: int) -> Problem:
+def problem_of(config: Mapping[str, Any], seed: int) -> TrainingProblem:
     """Return the problem that a worker's resolved `kind_config` states, under the scenario's seed."""
     model, features, hidden = config["model"], config["features"], config.get("hidden", 0)
     root = Root(seed)
@@ -59,7 +59,7 @@ def problem_of(config: Mapping[str, Any], seed: int) -> Problem:
         rows, targets = _draw(root.system(SYSTEM, "data"), model, features, config["samples"])
     track = bool(config.get("track_stats", False))
     start = _start(config, root, model, trained(model, features, hidden))
-    return Problem(
+    return TrainingProblem(
         model=model,
         features=features,
         hidden=hidden,

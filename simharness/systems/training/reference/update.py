@@ -28,7 +28,7 @@ from simharness.systems.training.reference.gradients import (
     gamma,
 )
 from simharness.systems.training.reference.ieee import Vector, encode
-from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, Problem
+from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, TrainingProblem
 
 DISCRIMINATION: Final = 1000
 _LONGEST: Final = 3
@@ -38,7 +38,7 @@ _SMALLEST_BITS: Final = 1074
 VectorName = Literal["weights", "momentum"]
 
 
-class State(NamedTuple):
+class DecodedState(NamedTuple):
     """The two vectors of a training state, decoded."""
 
     weights: Vector
@@ -73,7 +73,7 @@ class Worst(NamedTuple):
         return f"{thousandths // 1000}.{thousandths % 1000:03}"
 
 
-class Reference(NamedTuple):
+class ExactUpdate(NamedTuple):
     """An exact update; all numbers are integers over the common denominator D."""
 
     bits: int
@@ -85,7 +85,7 @@ class Reference(NamedTuple):
     momentum_tolerance: tuple[int, ...]
     discriminates: bool
 
-    def judge(self, actual: State) -> Worst:
+    def judge(self, actual: DecodedState) -> Worst:
         """Compare with what was computed. The vectors have the reference's length and no more than T fractional bits."""
         return self.compare(
             [value * self.multiple for value in actual.weights.over(self.bits)],
@@ -107,7 +107,7 @@ class Reference(NamedTuple):
         return worst
 
 
-class Judgement(NamedTuple):
+class StepJudgement(NamedTuple):
     """The result of one step."""
 
     worst: Worst
@@ -117,7 +117,7 @@ class Judgement(NamedTuple):
 class Oracle:
     """The reference of one problem. Keeps products of the data, nothing of a run."""
 
-    def __init__(self, problem: Problem) -> None:
+    def __init__(self, problem: TrainingProblem) -> None:
         self.problem = problem
         self.length = len(problem.start)
         self._gradients = (LayeredGradients if problem.model == "mlp" else LinearGradients)(problem)
@@ -126,22 +126,22 @@ class Oracle:
         """Return weights and momentum of state 0 as recorded bytes."""
         return encode(self.problem.start, TARGET_BITS), bytes(8 * self.length)
 
-    def fits(self, state: State) -> bool:
+    def fits(self, state: DecodedState) -> bool:
         """Tell whether the vectors have the problem's length."""
         return len(state.weights.values) == len(state.momentum.values) == self.length
 
     def judge(
-        self, before: State, after: State, batches: Sequence[Sequence[int]], divisors: Sequence[int] = ()
-    ) -> Judgement:
+        self, before: DecodedState, after: DecodedState, batches: Sequence[Sequence[int]], divisors: Sequence[int] = ()
+    ) -> StepJudgement:
         """Judge one update, given each contributor's samples; there is at least one sample.
 
         `divisors` are the numbers by which a wrong weighting may divide the sum.
         """
         bits = max(after.weights.bits, after.momentum.bits)
         reference = self.reference(before, batches, bits, divisors)
-        return Judgement(reference.judge(after), reference.discriminates)
+        return StepJudgement(reference.judge(after), reference.discriminates)
 
-    def reach(self, before: State, batches: Sequence[Sequence[int]]) -> int:
+    def reach(self, before: DecodedState, batches: Sequence[Sequence[int]]) -> int:
         """Return how many bits the largest number of a state, or of its exact update, has before the point."""
         exact = self.reference(before, batches)
         unit = exact.bits + exact.multiple.bit_length()
@@ -150,8 +150,8 @@ class Oracle:
         return max(after, *(abs(value).bit_length() - side.bits for side in sides for value in side.values))
 
     def reference(
-        self, before: State, batches: Sequence[Sequence[int]], fine: int = 0, divisors: Sequence[int] = ()
-    ) -> Reference:
+        self, before: DecodedState, batches: Sequence[Sequence[int]], fine: int = 0, divisors: Sequence[int] = ()
+    ) -> ExactUpdate:
         """Return the exact update of a state; T is at least `fine`. For `divisors` see `judge`."""
         bits = max(before.weights.bits, before.momentum.bits, self._gradients.least_bits, fine)
         weights = before.weights.over(bits)
@@ -170,7 +170,7 @@ class Oracle:
         sums = [part.gradient for part in parts]
         if self.problem.track_stats:
             moments = [self._moments(bits, piece) for of_one in pieces for piece in of_one]
-            sums = [one + more for one, more in zip(sums, moments, strict=True)]
+            sums = [first + more for first, more in zip(sums, moments, strict=True)]
             # The gradient of a running mean is n x (entry - batch mean), its magnitude n |entry| + sum |x|.
             own = [len(samples) * entry << FINER for entry in weights[self.problem.trained :]]
             sizes = self._moments(bits, samples, of=abs)
@@ -183,7 +183,7 @@ class Oracle:
             for w, v, g, e in zip(weights, before.momentum.over(bits), gradient, errors, strict=True)
         ]
         new_weights, new_momentum, w_tolerance, v_tolerance = zip(*updated, strict=True)
-        return Reference(
+        return ExactUpdate(
             bits=scale.bits,
             multiple=scale.multiple,
             weights=new_weights,
@@ -216,7 +216,7 @@ class Oracle:
 class _Scale:
     """The common denominator of one step, and the update over it."""
 
-    def __init__(self, problem: Problem, bits: int, samples: int) -> None:
+    def __init__(self, problem: TrainingProblem, bits: int, samples: int) -> None:
         (self._a, self._b), (self._c, self._e) = problem.momentum, problem.learning_rate
         self.bits, self._n = bits, samples
         self.multiple = samples * self._b * self._e
@@ -240,30 +240,30 @@ class _Scale:
     def discriminates(
         self,
         sums: Sequence[Sequence[int]],
-        weightings: "Sequence[Weighting]",
+        weightings: "Sequence[WeightedMean]",
         w_tolerance: Sequence[int],
         v_tolerance: Sequence[int],
     ) -> bool:
         """Tell whether a wrong weighting of these sums would be beyond 1000 tolerances in any coordinate."""
         for at, (w, v) in enumerate(zip(w_tolerance, v_tolerance, strict=True)):
-            column = [one[at] for one in sums]
+            column = [entry[at] for entry in sums]
             total = sum(column)
             for below, weights in weightings:
-                wrong = sum([weight * one for weight, one in zip(weights, column, strict=True)])
+                wrong = sum([weight * entry for weight, entry in zip(weights, column, strict=True)])
                 off = abs(self._n * wrong - below * total) * self._b
                 if off * self._e > DISCRIMINATION * below * v or off * self._c > DISCRIMINATION * below * w:
                     return True
         return False
 
 
-class Weighting(NamedTuple):
+class WeightedMean(NamedTuple):
     """A mean of sums: each times its weight, all divided by `below`."""
 
     below: int
     weights: list[int]
 
 
-def _wrong_weightings(sizes: Sequence[Sequence[int]], divisors: Sequence[int]) -> list[Weighting]:
+def _wrong_weightings(sizes: Sequence[Sequence[int]], divisors: Sequence[int]) -> list[WeightedMean]:
     """Return the known wrong ways to make a mean of gradient sums, without those that are right for these sizes.
 
     One divides the whole sum by a wrong divisor. The second is the unweighted mean of the workers' means. The third is, for each
@@ -280,12 +280,12 @@ def _wrong_weightings(sizes: Sequence[Sequence[int]], divisors: Sequence[int]) -
     return [_over_one_number(weights) for weights in wrong if any(up * samples != down for up, down in weights)]
 
 
-def _over_one_number(fractions: Sequence[tuple[int, int]]) -> Weighting:
+def _over_one_number(fractions: Sequence[tuple[int, int]]) -> WeightedMean:
     below = 1
     for _, down in fractions:
         if below % down:
             below *= down
-    return Weighting(below, [up * below // down for up, down in fractions])
+    return WeightedMean(below, [up * below // down for up, down in fractions])
 
 
 def _u(value: int) -> int:

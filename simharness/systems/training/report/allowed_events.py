@@ -97,24 +97,24 @@ def _between(pair: Pair) -> dict[str, int]:
     times = zip(pair.ring.steps, pair.ps.steps, strict=False)
     return {
         "other last weights": int(pair.ring.last_weights != pair.ps.last_weights),
-        "step at another time": sum(one.at_ns != other.at_ns for one, other in times),
+        "step at another time": sum(earlier.at_ns != other.at_ns for earlier, other in times),
     }
 
 
 def counters(facts: TrainingFacts, events: Sequence[Line]) -> dict[str, int]:
     """Count what event lines show, by name, sorted: the coverage of the run, records by kind and reason, and a little more."""
-    found = covered(facts, events)
+    counts = covered(facts, events)
     held: dict[str, int] = {}
     for record in events:
         event = record.event
         kind = str(event["kind"])
         if not kind.startswith("Train"):
             continue
-        found[f"{kind}:{event['why']}" if kind in _REASONED else kind] += 1
+        counts[f"{kind}:{event['why']}" if kind in _REASONED else kind] += 1
         if kind == "TrainView":
-            found["view without a worker"] += len(event["members"]) < len(facts.workers)
+            counts["view without a worker"] += len(event["members"]) < len(facts.workers)
         elif kind == "TrainRollback":
-            found["holder of a dead branch"] += sum(step > event["step"] for step in held.values())
+            counts["holder of a dead branch"] += sum(step > event["step"] for step in held.values())
         elif kind in _HOLDING and record.host_id in facts.workers:
             held[record.host_id] = event["step"]
-    return dict(sorted((+found).items()))
+    return dict(sorted((+counts).items()))

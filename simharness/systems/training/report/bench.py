@@ -44,7 +44,7 @@ _LONG_NS: Final = 3_600 * NS_PER_S
 _SLACK_NS: Final = 100_000_000
 
 
-class Link(msgspec.Struct, frozen=True, kw_only=True):
+class LinkAssumptions(msgspec.Struct, frozen=True, kw_only=True):
     """The assumptions about links and computing time."""
 
     alpha_ns: int = 100_000
@@ -66,7 +66,7 @@ class Link(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-def assumed_ns(layout: Layout, workers: int, parameters: int, link: Link) -> Fraction:
+def assumed_ns(layout: Layout, workers: int, parameters: int, link: LinkAssumptions) -> Fraction:
     """Return the textbook's step time."""
     n, a, m = workers, link.alpha_ns, link.wire_ns(parameters)
     if layout == "ring":
@@ -76,7 +76,7 @@ def assumed_ns(layout: Layout, workers: int, parameters: int, link: Link) -> Fra
     return link.compute_ns + 2 * a + 2 * m + 2 * n * m
 
 
-def explained_ns(layout: Layout, workers: int, parameters: int, link: Link) -> Fraction:
+def explained_ns(layout: Layout, workers: int, parameters: int, link: LinkAssumptions) -> Fraction:
     """Return the step time with what the textbook leaves out; see EXPLANATIONS."""
     if layout == "ring":
         return assumed_ns(layout, workers, parameters, link) + 2 * link.alpha_ns
@@ -96,7 +96,7 @@ EXPLANATIONS: Final[dict[Layout, str]] = {
 """Why the two differ, for a layout whose difference `explained_ns` accounts for."""
 
 
-def crossover_textbook(workers: int, link: Link) -> Fraction:
+def crossover_textbook(workers: int, link: LinkAssumptions) -> Fraction:
     """Return from how many parameters on the ring wins over a server behind a NIC, by the textbook's two forms."""
     n = workers
     return Fraction(2 * (n - 2) * link.alpha_ns * link.bandwidth_bps, 8 * NS_PER_S) / (
@@ -104,25 +104,25 @@ def crossover_textbook(workers: int, link: Link) -> Fraction:
     )
 
 
-def crossover_explained(workers: int, link: Link) -> Fraction:
+def crossover_explained(workers: int, link: LinkAssumptions) -> Fraction:
     """Return the same by the forms with commit and overlap: M* = 2 (N - 1) alpha B / (N + 3 - 2 (N - 1) / N)."""
     n = workers
     return Fraction(2 * (n - 1) * link.alpha_ns * link.bandwidth_bps, 8 * NS_PER_S) / (n + 3 - Fraction(2 * n - 2, n))
 
 
-def simulated_ns(layout: Layout, workers: int, parameters: int, link: Link, kinds: KindRegistry) -> Fraction:
+def simulated_ns(layout: Layout, workers: int, parameters: int, link: LinkAssumptions, kinds: KindRegistry) -> Fraction:
     """Return the step time of a run of the engine, from commit to commit."""
-    played = simulate(scenario_of(layout, workers, parameters, link), kinds)
+    run = simulate(scenario_of(layout, workers, parameters, link), kinds)
     commits = [
         record.virtual_time_ns
-        for record in played.records
+        for record in run.records
         if isinstance(record, EventRecord) and record.event["kind"] == "TrainCommit"
     ]
     assert len(commits) == _STEPS, "every step of an undisturbed run is committed"
     return Fraction(commits[-1] - commits[0], _STEPS - 1)
 
 
-def simulated_crossover(workers: int, link: Link, kinds: KindRegistry) -> int:
+def simulated_crossover(workers: int, link: LinkAssumptions, kinds: KindRegistry) -> int:
     """Return the smallest number of parameters at which the ring is at least as fast as the server behind a NIC, by bisection."""
     low = int(crossover_explained(workers, link)) // 2
     high = 4 * low
@@ -133,7 +133,7 @@ def simulated_crossover(workers: int, link: Link, kinds: KindRegistry) -> int:
     return high
 
 
-def scenario_of(layout: Layout, workers: int, parameters: int, link: Link) -> Scenario:
+def scenario_of(layout: Layout, workers: int, parameters: int, link: LinkAssumptions) -> Scenario:
     """Return a job of the payload model, which sends zeros of the right length. No timeout expires in it."""
     table = {
         "strategy": "ring" if layout == "ring" else "ps",
@@ -157,7 +157,7 @@ def scenario_of(layout: Layout, workers: int, parameters: int, link: Link) -> Sc
     return _behind_nic(job, link) if layout == "server_nic" else job
 
 
-def _behind_nic(job: Scenario, link: Link) -> Scenario:
+def _behind_nic(job: Scenario, link: LinkAssumptions) -> Scenario:
     """Put two relays in front of the hub: each route still costs the latency and the link once, and the NIC is shared."""
     nic, half, rest = link.bandwidth_bps, link.alpha_ns // 2, link.alpha_ns - link.alpha_ns // 2
     legs = [("nic_in", HUB, rest, _FREE_BPS), (HUB, "nic_out", half, _FREE_BPS)]
@@ -181,18 +181,18 @@ def _behind_nic(job: Scenario, link: Link) -> Scenario:
     )
 
 
-def bench(kinds: KindRegistry, *, quick: bool, told: Callable[[str], object]) -> Bench:
-    """Compute and simulate. `told` is called with what is done next.
+def bench(kinds: KindRegistry, *, quick: bool, progress: Callable[[str], object]) -> Bench:
+    """Compute and simulate. `progress` is called with what is done next.
 
     Raises:
         InputError: If two figures disagree by more than 1 % and nothing explains it.
     """
-    link = Link()
-    cells, disagreements = _steps(link, kinds, quick=quick, told=told)
+    link = LinkAssumptions()
+    cells, disagreements = _steps(link, kinds, quick=quick, progress=progress)
     speedups = _speedups(cells)
     crossovers = []
     for workers in _CROSSED[quick]:
-        told(f"crossover of {workers} workers")
+        progress(f"crossover of {workers} workers")
         crossovers.append(
             Crossover(
                 workers=workers,
@@ -201,15 +201,15 @@ def bench(kinds: KindRegistry, *, quick: bool, told: Callable[[str], object]) ->
                 simulated=simulated_crossover(workers, link, kinds),
             )
         )
-    found = Bench(
+    result = Bench(
         assumptions=link.described(),
         cells=tuple(cells),
         speedups=speedups,
         disagreements=tuple(disagreements),
         crossovers=tuple(crossovers),
     )
-    check_explained(found.disagreements)
-    return found
+    check_explained(result.disagreements)
+    return result
 
 
 def check_explained(disagreements: Sequence[Disagreement]) -> None:
@@ -228,14 +228,14 @@ def check_explained(disagreements: Sequence[Disagreement]) -> None:
 
 
 def _steps(
-    link: Link, kinds: KindRegistry, *, quick: bool, told: Callable[[str], object]
+    link: LinkAssumptions, kinds: KindRegistry, *, quick: bool, progress: Callable[[str], object]
 ) -> tuple[list[Cell], list[Disagreement]]:
     """Return step times of every layout and size, assumed and simulated, and where the two disagree."""
     cells: list[Cell] = []
     disagreements: list[Disagreement] = []
     for parameters, layout, workers in product(_SIZES[quick], LAYOUTS, _WORKERS[quick]):
         what = LAYOUT_NAMES[layout]
-        told(f"{what}, {workers} workers, {parameters} parameters")
+        progress(f"{what}, {workers} workers, {parameters} parameters")
         assumed = float(assumed_ns(layout, workers, parameters, link)) / _MS
         explained = float(explained_ns(layout, workers, parameters, link)) / _MS
         simulated = float(simulated_ns(layout, workers, parameters, link, kinds)) / _MS

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from simharness.model.units import NS_PER_MS
 from simharness.systems.training.report.first_failure import when_it_fails
-from simharness.systems.training.report.report_schema import Bench, Invisible, Pair, Run, Step, SweepRow
+from simharness.systems.training.report.report_schema import Bench, Invisible, Pair, ReportedRun, ReportedStep, SweepRow
 from simharness.view import plotting
 
 MARKS: Final = {
@@ -36,7 +36,7 @@ _LONGEST_LABEL: Final = 28
 _TICKS: Final = 5
 
 
-def run_figure(pair: Pair, run: Run, div_id: str, clean: Run | None = None) -> str:
+def run_figure(pair: Pair, run: ReportedRun, div_id: str, clean: ReportedRun | None = None) -> str:
     """Draw one strategy of a schedule: loss above, effective batch below, faults shaded. Both strategies have common axes.
 
     The loss of the run without faults, `clean`, is a grey line.
@@ -96,15 +96,15 @@ def _panels() -> Any:
     return figure
 
 
-def _branches(steps: Sequence[Step]) -> list[list[Step]]:
+def _branches(steps: Sequence[ReportedStep]) -> list[list[ReportedStep]]:
     """Return the steps of each generation: a rollback begins a new line."""
-    found: dict[int, list[Step]] = {}
+    branches: dict[int, list[ReportedStep]] = {}
     for step in steps:
-        found.setdefault(step.generation, []).append(step)
-    return list(found.values())
+        branches.setdefault(step.generation, []).append(step)
+    return list(branches.values())
 
 
-def _curve(figure: Any, steps: Sequence[Step], values: Sequence[float], **more: Any) -> None:
+def _curve(figure: Any, steps: Sequence[ReportedStep], values: Sequence[float], **more: Any) -> None:
     """Add a line with a point a step."""
     figure.add_scatter(
         x=[step.step for step in steps],
@@ -117,7 +117,7 @@ def _curve(figure: Any, steps: Sequence[Step], values: Sequence[float], **more: 
     )
 
 
-def _violation(figure: Any, run: Run, words: str, *, symbol: str = "circle", **more: Any) -> None:
+def _violation(figure: Any, run: ReportedRun, words: str, *, symbol: str = "circle", **more: Any) -> None:
     """Mark the step at which a run broke."""
     assert run.broken is not None
     figure.add_scatter(
@@ -131,7 +131,7 @@ def _violation(figure: Any, run: Run, words: str, *, symbol: str = "circle", **m
     )
 
 
-def _hover(step: Step) -> list[str | int]:
+def _hover(step: ReportedStep) -> list[str | int]:
     """Return what `_HOVER` asks for of a step."""
     return [
         f"{step.at_ns / NS_PER_MS:.1f}",
@@ -145,7 +145,7 @@ def _hover(step: Step) -> list[str | int]:
     ]
 
 
-def _marks(figure: Any, run: Run, at: float) -> None:
+def _marks(figure: Any, run: ReportedRun, at: float) -> None:
     for kind, (words, symbol, _, colour, row) in MARKS.items():
         marks = [mark for mark in run.marks if mark.kind == kind]
         if marks:
@@ -163,7 +163,7 @@ def _marks(figure: Any, run: Run, at: float) -> None:
             )
 
 
-def _broken(figure: Any, run: Run) -> None:
+def _broken(figure: Any, run: ReportedRun) -> None:
     assert run.broken is not None
     at = run.broken.step
     nearest = _nearest(run, at)
@@ -182,7 +182,7 @@ def _broken(figure: Any, run: Run) -> None:
     )
 
 
-def _nearest(run: Run, at: int) -> float:
+def _nearest(run: ReportedRun, at: int) -> float:
     """Return the loss after a step, or, if there is none of it, after the one next to it."""
     return min(reversed(run.steps), key=lambda step: abs(step.step - at)).loss if run.steps else 1.0
 
@@ -199,13 +199,13 @@ def _log_range(values: Iterable[float]) -> list[float]:
     return [floor(low * 4) / 4 - 0.05, ceil(high * 4) / 4 + 0.05]
 
 
-def invisible_figure(found: Invisible, div_id: str) -> str:
+def invisible_figure(invisible: Invisible, div_id: str) -> str:
     """Draw the loss of a clean run and of the unweighted mean on common axes, and where an invariant turns red, in either.
 
     Clean runs with other seeds lie in grey behind them: what one curve by itself could as well have been.
     """
     figure = plotting.figure(340)
-    for place, other in enumerate(found.others):
+    for index, other in enumerate(invisible.others):
         figure.add_scatter(
             x=list(range(len(other.losses))),
             y=list(other.losses),
@@ -214,27 +214,29 @@ def invisible_figure(found: Invisible, div_id: str) -> str:
             hovertemplate=f"clean, seed {other.seed}<extra></extra>",
             name="clean, other seeds",
             legendgroup="others",
-            showlegend=place == 0,
+            showlegend=index == 0,
             meta="other seed",
         )
     clean = (
-        "weighted by samples" if found.clean.outcome in ("Pass", "Inconclusive") else "clean run, which itself fails"
+        "weighted by samples"
+        if invisible.clean.outcome in ("Pass", "Inconclusive")
+        else "clean run, which itself fails"
     )
     sides = (
-        (clean, found.clean, plotting.BLUE, "solid"),
-        ("unweighted mean", found.wrong, plotting.ORANGE, "dot"),
+        (clean, invisible.clean, plotting.BLUE, "solid"),
+        ("unweighted mean", invisible.wrong, plotting.ORANGE, "dot"),
     )
     for name, run, colour, dash in sides:
         line = {"color": colour, "width": _LINE, "dash": dash}
         _curve(figure, run.steps, [step.loss for step in run.steps], name=name, line=line, meta="loss")
-    for whose, run, symbol in (("clean run: ", found.clean, "x"), ("", found.wrong, "circle")):
+    for whose, run, symbol in (("clean run: ", invisible.clean, "x"), ("", invisible.wrong, "circle")):
         if run.broken is None:
             continue
         words = f"{whose}{when_it_fails(run)}"
         _violation(figure, run, words, symbol=symbol, name=words)
         figure.add_vline(x=run.broken.step, line_color=plotting.RED, line_width=1, line_dash="dot")
     every = [step.loss for _, run, _, _ in sides for step in run.steps]
-    every += [loss for other in found.others for loss in other.losses]
+    every += [loss for other in invisible.others for loss in other.losses]
     figure.update_yaxes(type="log", range=_log_range(every), title="loss")
     figure.update_xaxes(title="step")
     return plotting.html(figure, div_id)
@@ -259,7 +261,7 @@ def sweep_figure(rows: Sequence[SweepRow], div_id: str) -> str:
         for policy, end, size in (("own", "", small), ("reshard", "-open", 2 * small)):
             some = [row for row in rows if (row.outcome, row.policy) == (outcome, policy)]
             name = f"{outcome}, {policy} ({len(some)})"
-            for place, (replay, alike) in enumerate(_by_replay(some).items()):
+            for index, (replay, alike) in enumerate(_by_replay(some).items()):
                 figure.add_scatter(
                     x=[row.seed for row in alike],
                     y=[row.workers for row in alike],
@@ -272,7 +274,7 @@ def sweep_figure(rows: Sequence[SweepRow], div_id: str) -> str:
                     ),
                     name=name,
                     legendgroup=name,
-                    showlegend=place == 0,
+                    showlegend=index == 0,
                 )
     figure.update_layout(showlegend=True)
     figure.update_xaxes(title="seed", dtick=max(1, ceil(apart / _TICKS)), tickformat="d")
@@ -282,10 +284,10 @@ def sweep_figure(rows: Sequence[SweepRow], div_id: str) -> str:
 
 def _by_replay(rows: Iterable[SweepRow]) -> dict[str, list[SweepRow]]:
     """Return the rows by the line that replays them, the seed left open: a drawing of thousands holds it once."""
-    found: dict[str, list[SweepRow]] = {}
+    groups: dict[str, list[SweepRow]] = {}
     for row in rows:
-        found.setdefault(row.replay.replace(f"--seed {row.seed} ", "--seed %{x} "), []).append(row)
-    return found
+        groups.setdefault(row.replay.replace(f"--seed {row.seed} ", "--seed %{x} "), []).append(row)
+    return groups
 
 
 def crossover_figure(bench: Bench, div_id: str) -> str:

@@ -25,8 +25,8 @@ from simharness.systems.training.kind import resolve
 from simharness.systems.training.messages import Contribution
 from simharness.systems.training.plan import Member
 from simharness.systems.training.reference.ieee import Vector, decode
-from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, Problem, problem_of
-from simharness.systems.training.reference.update import Oracle, State
+from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, TrainingProblem, problem_of
+from simharness.systems.training.reference.update import DecodedState, Oracle
 
 WORLD: Final = 2
 CASES: Final = ("mean", "sum", "join_initial", "join_active")
@@ -69,7 +69,7 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
     """Case -> step -> rank -> samples; a rank whose samples have run out has none."""
 
 
-class Seen(msgspec.Struct, frozen=True, kw_only=True):
+class RankValues(msgspec.Struct, frozen=True, kw_only=True):
     """The values of one rank after the backward pass of a step, and after the update."""
 
     case: str
@@ -90,13 +90,13 @@ def hexed(values: Sequence[float]) -> str:
     return struct.pack(f"<{len(values)}d", *values).hex()
 
 
-class Recorded(msgspec.Struct, frozen=True, kw_only=True):
+class TorchRecording(msgspec.Struct, frozen=True, kw_only=True):
     """The recorded results of a run of PyTorch."""
 
     torch: str
     command: str
     inputs: Inputs
-    outputs: tuple[Seen, ...]
+    outputs: tuple[RankValues, ...]
 
 
 class Check(NamedTuple):
@@ -137,7 +137,7 @@ def inputs() -> Inputs:
     )
 
 
-def checks(recorded: Recorded) -> tuple[Check, ...]:
+def checks(recorded: TorchRecording) -> tuple[Check, ...]:
     """Compare a run of PyTorch with our kernel and with the exact result.
 
     Raises:
@@ -146,32 +146,32 @@ def checks(recorded: Recorded) -> tuple[Check, ...]:
     if recorded.inputs != inputs():
         raise InputError(file="(recorded)", field="inputs", rule="are not those of this version; record them again")
     _check_outputs(recorded)
-    outputs: dict[tuple[str, int], list[Seen]] = {}
+    outputs: dict[tuple[str, int], list[RankValues]] = {}
     for each in recorded.outputs:
         outputs.setdefault((each.case, each.step), []).append(each)
-    found = []
+    results = []
     for case, steps in recorded.inputs.batches.items():
         config = _config(_BUGS[case])
         weights, weighting = recorded.inputs.weights, with_bugs(Weighting, config.bugs)(config)
         for step, batches in enumerate(steps):
             ranks = outputs[case, step]
-            found.append(_check(case, step, weights, batches, ranks, weighting))
+            results.append(_check(case, step, weights, batches, ranks, weighting))
             weights = ranks[0].weights
-    return tuple(found)
+    return tuple(results)
 
 
-def _check_outputs(recorded: Recorded) -> None:
+def _check_outputs(recorded: TorchRecording) -> None:
     """Check that every step is there, and that every vector is as many numbers as the weights.
 
     Raises:
         InputError: If one is not.
     """
     length = len(recorded.inputs.weights)
-    for place, each in enumerate(recorded.outputs):
+    for index, each in enumerate(recorded.outputs):
         for name, text in (("gradient", each.gradient), ("weights", each.weights)):
             if len(text) != length or decode(text) is None:
                 rule = f"is not the hex of {length // 16} finite numbers of 64 bits"
-                raise InputError(file="(recorded)", field=f"outputs[{place}].{name}", rule=rule)
+                raise InputError(file="(recorded)", field=f"outputs[{index}].{name}", rule=rule)
     there = [(each.case, each.step) for each in recorded.outputs]
     for case, steps in recorded.inputs.batches.items():
         for step in range(len(steps)):
@@ -184,7 +184,7 @@ def _check(
     step: int,
     weights: str,
     batches: Sequence[Sequence[int]],
-    ranks: Sequence[Seen],
+    ranks: Sequence[RankValues],
     weighting: Weighting,
 ) -> Check:
     theirs, ours = numbers(ranks[0].gradient), numbers(_ours(weights, batches, weighting).hex())
@@ -222,7 +222,7 @@ def _mean_of(weights: str, batches: Sequence[Sequence[int]], fine: int) -> tuple
     start = decode(weights)
     assert start is not None, "our own inputs, or what a run of PyTorch gave"
     still = Vector((0,) * len(start.values), 0)
-    reference = Oracle(_problem()).reference(State(start, still), [batch for batch in batches if batch], fine)
+    reference = Oracle(_problem()).reference(DecodedState(start, still), [batch for batch in batches if batch], fine)
     unit = reference.multiple << reference.bits
     exact = [Fraction(value, unit) for value in reference.momentum]
     bounds = [Fraction(value, unit) for value in reference.momentum_tolerance]
@@ -257,7 +257,7 @@ def _table(bugs: Sequence[str]) -> dict[str, object]:
     }
 
 
-def _problem() -> Problem:
+def _problem() -> TrainingProblem:
     return problem_of(_table(()), _SEED)
 
 
@@ -287,7 +287,7 @@ def require_torch() -> str:
     return str(torch.__version__).partition("+")[0]
 
 
-def record(store: str) -> Recorded:
+def record(store: str) -> TorchRecording:
     """Run every case in two processes that meet at the file `store`, which must not exist.
 
     Raises:
@@ -298,30 +298,30 @@ def record(store: str) -> Recorded:
 
     queue = multiprocessing.get_context("spawn").SimpleQueue()
     multiprocessing.spawn(_rank, args=(msgspec.json.encode(given), store, queue), nprocs=WORLD, join=True)
-    found: list[Seen] = []
+    values: list[RankValues] = []
     for _ in range(WORLD):
-        found += msgspec.json.decode(queue.get(), type=list[Seen])
-    outputs = sorted(found, key=lambda each: (CASES.index(each.case), each.step, each.rank))
-    return Recorded(torch=version, command=COMMAND, inputs=given, outputs=tuple(outputs))
+        values += msgspec.json.decode(queue.get(), type=list[RankValues])
+    outputs = sorted(values, key=lambda each: (CASES.index(each.case), each.step, each.rank))
+    return TorchRecording(torch=version, command=COMMAND, inputs=given, outputs=tuple(outputs))
 
 
 def _rank(rank: int, data: bytes, store: str, queue: Any) -> None:
     """Be one rank: all cases, one after another."""
     import torch  # noqa: PLC0415  # optional, and slow to import
-    from torch import distributed  # noqa: PLC0415
+    from torch import distributed  # noqa: PLC0415  # torch is optional
 
     inputs = msgspec.json.decode(data, type=Inputs)
     torch.set_num_threads(1)
     distributed.init_process_group("gloo", init_method=f"file://{store}", rank=rank, world_size=WORLD)
-    found = [each for case in CASES for each in _case(case, rank, inputs)]
+    values = [each for case in CASES for each in _case(case, rank, inputs)]
     distributed.barrier()
     distributed.destroy_process_group()
-    queue.put(msgspec.json.encode(found))
+    queue.put(msgspec.json.encode(values))
 
 
-def _case(case: str, rank: int, inputs: Inputs) -> list[Seen]:
+def _case(case: str, rank: int, inputs: Inputs) -> list[RankValues]:
     import torch  # noqa: PLC0415  # optional, and slow to import
-    from torch.nn.parallel import DistributedDataParallel  # noqa: PLC0415
+    from torch.nn.parallel import DistributedDataParallel  # noqa: PLC0415  # torch is optional
 
     rows = torch.tensor([numbers(row) for row in inputs.rows], dtype=torch.float64)
     targets = torch.tensor(numbers(inputs.targets), dtype=torch.float64)
@@ -334,7 +334,7 @@ def _case(case: str, rank: int, inputs: Inputs) -> list[Seen]:
     optimiser = torch.optim.SGD(model.parameters(), lr=numbers(inputs.learning_rate)[0])
     joined = case.startswith("join")
     divided = model.join(divide_by_initial_world_size=case == "join_initial") if joined else nullcontext()
-    found: list[Seen] = []
+    values: list[RankValues] = []
     with divided:
         for step, batches in enumerate(inputs.batches[case]):
             batch = list(batches[rank])
@@ -347,5 +347,5 @@ def _case(case: str, rank: int, inputs: Inputs) -> list[Seen]:
             gradient = [*linear.weight.grad[0].tolist(), *linear.bias.grad.tolist()]
             optimiser.step()
             weights = [*linear.weight[0].tolist(), *linear.bias.tolist()]
-            found.append(Seen(case=case, step=step, rank=rank, gradient=hexed(gradient), weights=hexed(weights)))
-    return found
+            values.append(RankValues(case=case, step=step, rank=rank, gradient=hexed(gradient), weights=hexed(weights)))
+    return values

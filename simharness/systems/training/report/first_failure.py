@@ -8,7 +8,7 @@ from simharness.model.assertions import Evidence, Verdict
 from simharness.model.records import EventRecord, Record
 from simharness.model.units import NS_PER_S
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
-from simharness.systems.training.report.report_schema import Abort, Break, Run
+from simharness.systems.training.report.report_schema import Break, ReportedRun, RunAbort
 
 GUARD: Final = "training-guard-"
 """The start of an abort's rule if a guard of production raised it (ruling G8)."""
@@ -23,18 +23,18 @@ _FAR: Final = 1 << 63
 
 def first_break(verdicts: Sequence[Verdict], events: Sequence[Record]) -> Break | None:
     """Return the earliest violation; of several that one record shows, that of the first invariant. Events are a bundle's lines."""
-    failed = [(found, verdict) for verdict in verdicts if (found := verdict.failing)]
+    failed = [(failing, verdict) for verdict in verdicts if (failing := verdict.failing)]
     if not failed:
         return None
-    found, first = min(failed, key=lambda pair: (pair[0].virtual_time_ns, _line(pair[0])))
-    record = events[_line(found)] if _line(found) < len(events) else None
+    failing, first = min(failed, key=lambda pair: (pair[0].virtual_time_ns, _line(pair[0])))
+    record = events[_line(failing)] if _line(failing) < len(events) else None
     return Break(
-        step=_step(record) if isinstance(record, EventRecord) else _due(events, found.virtual_time_ns),
-        at_ns=found.virtual_time_ns,
+        step=_step(record) if isinstance(record, EventRecord) else _due(events, failing.virtual_time_ns),
+        at_ns=failing.virtual_time_ns,
         worker=(None if record is None else record.host_id) or "-",
         invariant=first.kind,
         note=first.note or "",
-        reference=found.event_or_snapshot_ref,
+        reference=failing.event_or_snapshot_ref,
     )
 
 
@@ -60,21 +60,21 @@ def _due(events: Sequence[Record], at_ns: int) -> int:
     return int(commits[-1]) + 1 if commits else 0
 
 
-def stopped(played: sim.Run) -> Abort | None:
+def stopped(run: sim.Run) -> RunAbort | None:
     """Return what stopped a run, by the virtual time at which it did."""
-    abort = played.abort
+    abort = run.abort
     if abort is None:
         return None
-    return Abort(rule=abort.rule, host=abort.host_id, at_ns=played.termination.at_ns, detail=abort.detail)
+    return RunAbort(rule=abort.rule, host=abort.host_id, at_ns=run.termination.at_ns, detail=abort.detail)
 
 
-def aborted(abort: Abort) -> str:
+def aborted(abort: RunAbort) -> str:
     """Say when, where and why a run was stopped."""
     where = "" if abort.host is None else f", at {abort.host}"
     return f"aborted at {abort.at_ns / NS_PER_S:.6f} s virtual{where}: {abort.rule}, {abort.detail}"
 
 
-def when_it_fails(run: Run) -> str:
+def when_it_fails(run: ReportedRun) -> str:
     """Say which invariant fails at which step, or that a run was stopped."""
     if run.broken is None:
         return "invariant 1 stays silent" if run.aborted is None else aborted(run.aborted)

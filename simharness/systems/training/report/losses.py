@@ -10,7 +10,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, Problem
+from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, TrainingProblem
 
 _HALF: Final = 0.5
 
@@ -18,7 +18,7 @@ _HALF: Final = 0.5
 class Losses:
     """The loss of one problem."""
 
-    def __init__(self, problem: Problem) -> None:
+    def __init__(self, problem: TrainingProblem) -> None:
         self._problem = problem
         self._x = np.array(problem.rows, dtype=np.float64) / float(1 << FEATURE_BITS)
         self._y = np.array(problem.targets, dtype=np.float64) / float(1 << TARGET_BITS)

@@ -12,7 +12,14 @@ from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, si
 from simharness.systems.training.report.bench import SILENT
 from simharness.systems.training.report.first_failure import INVARIANTS, aborted, when_it_fails
 from simharness.systems.training.report.report import clean_fails, coverage_line, curve_words, outcome_of
-from simharness.systems.training.report.report_schema import STRATEGY_NAMES, Cell, Disagreement, Pair, Report, Run
+from simharness.systems.training.report.report_schema import (
+    STRATEGY_NAMES,
+    Cell,
+    Disagreement,
+    Pair,
+    Report,
+    ReportedRun,
+)
 from simharness.view import plotting
 from simharness.view.templating import render, template_beside
 
@@ -114,7 +121,7 @@ def _ident(name: str) -> str:
     return "".join([sign if sign in _PLAIN else f"~{ord(sign):x}~" for sign in name])
 
 
-def _run_id(pair: Pair, run: Run) -> str:
+def _run_id(pair: Pair, run: ReportedRun) -> str:
     return f"run-{_ident(pair.name)}-{run.strategy}"
 
 
@@ -122,7 +129,7 @@ def _seconds(at_ns: int, places: int = 3) -> str:
     return f"{at_ns / NS_PER_S:.{places}f} s"
 
 
-def _step_rows(run: Run) -> Iterator[Sequence[object]]:
+def _step_rows(run: ReportedRun) -> Iterator[Sequence[object]]:
     for step in run.steps:
         yield (
             step.step,
@@ -136,12 +143,12 @@ def _step_rows(run: Run) -> Iterator[Sequence[object]]:
         )
 
 
-def _verdict_rows(run: Run) -> Iterator[Sequence[object]]:
-    return ((one.kind, one.outcome, one.note) for one in run.verdicts)
+def _verdict_rows(run: ReportedRun) -> Iterator[Sequence[object]]:
+    return ((verdict.kind, verdict.outcome, verdict.note) for verdict in run.verdicts)
 
 
-def _fault_rows(run: Run) -> Iterator[Sequence[object]]:
-    return ((one.text, f"{_seconds(one.from_ns)} to {_seconds(one.until_ns)}") for one in run.windows)
+def _fault_rows(run: ReportedRun) -> Iterator[Sequence[object]]:
+    return ((window.text, f"{_seconds(window.from_ns)} to {_seconds(window.until_ns)}") for window in run.windows)
 
 
 def _sweep_rows(report: Report) -> Iterator[Sequence[object]]:
@@ -158,11 +165,11 @@ def _bug_rows(report: Report) -> Iterator[Sequence[object]]:
 
 def _effect_rows(report: Report) -> Iterator[Sequence[str]]:
     """Yield how often the sweep has reached each required effect, by strategy."""
-    found = {strategy: Counter[str]() for strategy in STRATEGY_NAMES}
+    counters = {strategy: Counter[str]() for strategy in STRATEGY_NAMES}
     for row in report.sweep:
-        found[row.strategy].update(row.counters)
+        counters[row.strategy].update(row.counters)
     for name, needed in REQUIRED.items():
-        yield name, *(f"{found[strategy][name]:,}" if strategy in needed else "" for strategy in STRATEGY_NAMES)
+        yield name, *(f"{counters[strategy][name]:,}" if strategy in needed else "" for strategy in STRATEGY_NAMES)
 
 
 def _invariant_rows(report: Report) -> Iterator[Sequence[object]]:
@@ -190,10 +197,10 @@ def _figure(value: float) -> str:
 
 def _by_explanation(others: Sequence[Disagreement]) -> list[list[Disagreement]]:
     """Return the disagreements in groups with one explanation, in each the largest first."""
-    found: dict[tuple[str, str], list[Disagreement]] = {}
+    groups: dict[tuple[str, str], list[Disagreement]] = {}
     for each in others:
-        found.setdefault((each.what, each.explanation), []).append(each)
-    return [sorted(some, key=lambda each: -abs(each.relative)) for some in found.values()]
+        groups.setdefault((each.what, each.explanation), []).append(each)
+    return [sorted(some, key=lambda each: -abs(each.relative)) for some in groups.values()]
 
 
 _FUNCTIONS: Final = (

@@ -20,7 +20,7 @@ from simharness.systems.training.report.report_schema import (
     Invisible,
     Pair,
     Report,
-    Run,
+    ReportedRun,
     SweepRow,
 )
 from simharness.systems.training.sweep import MIN_SEEDS, coverage_gaps, with_figures
@@ -53,7 +53,7 @@ def outcome_of(report: Report) -> str:
     return next(word for word in ("Fail", "Inconclusive", "Pass") if word in outcomes or word == "Pass")
 
 
-def _seen(run: Run) -> bool:
+def _seen(run: ReportedRun) -> bool:
     """Tell whether invariant 1 fails in a run."""
     return any(judged.outcome == "Fail" for judged in run.verdicts if judged.kind == INVARIANTS[0])
 
@@ -84,10 +84,10 @@ def decode(data: bytes, file: str) -> Report:
     return report
 
 
-def marks(run: Run) -> str:
+def marks(run: ReportedRun) -> str:
     """Return the six verdicts as six signs: + Pass, X Fail, ? Inconclusive."""
-    found = {judged.kind: judged.outcome for judged in run.verdicts}
-    return "".join(_SIGNS.get(found.get(kind, ""), "-") for kind in INVARIANTS)
+    outcomes = {judged.kind: judged.outcome for judged in run.verdicts}
+    return "".join(_SIGNS.get(outcomes.get(kind, ""), "-") for kind in INVARIANTS)
 
 
 def broke(broken: Break) -> str:
@@ -98,10 +98,10 @@ def broke(broken: Break) -> str:
     )
 
 
-def ends(run: Run) -> list[str]:
+def ends(run: ReportedRun) -> list[str]:
     """Say when a run broke, and what stopped it; nothing of one that did neither."""
-    said = [] if run.broken is None else [broke(run.broken)]
-    return said if run.aborted is None else [*said, aborted(run.aborted)]
+    sentences = [] if run.broken is None else [broke(run.broken)]
+    return sentences if run.aborted is None else [*sentences, aborted(run.aborted)]
 
 
 MARKS: Final = "1 to 6: the invariants, + Pass, X Fail, ? Inconclusive, - not asked"
@@ -122,30 +122,30 @@ def run_lines(pairs: Sequence[Pair]) -> list[str]:
     return lines
 
 
-def curve_words(found: Invisible) -> str:
+def curve_words(invisible: Invisible) -> str:
     """Say how far the wrong weighting moves a loss curve, and how far another seed does; of two wrong curves how they differ."""
-    if clean_fails(found):
-        return f"the two losses differ by at most {100 * found.largest_difference:.1f} %"
-    moved = f"the unweighted mean moves the loss by at most {100 * found.largest_difference:.1f} %"
-    if not found.others:
+    if clean_fails(invisible):
+        return f"the two losses differ by at most {100 * invisible.largest_difference:.1f} %"
+    moved = f"the unweighted mean moves the loss by at most {100 * invisible.largest_difference:.1f} %"
+    if not invisible.others:
         return moved
-    seeds = f"{len(found.others)} other seeds of the clean run (other samples, other orders) by up to "
-    seeds += f"{100 * found.largest_noise:.1f} %"
-    return f"{moved}, {seeds}{'' if found.passes_for_noise else ', which is less'}"
+    seeds = f"{len(invisible.others)} other seeds of the clean run (other samples, other orders) by up to "
+    seeds += f"{100 * invisible.largest_noise:.1f} %"
+    return f"{moved}, {seeds}{'' if invisible.passes_for_noise else ', which is less'}"
 
 
-def clean_fails(found: Invisible) -> str:
+def clean_fails(invisible: Invisible) -> str:
     """Say that the clean run itself fails; empty if it does not."""
-    if found.clean.outcome in ("Pass", "Inconclusive"):
+    if invisible.clean.outcome in ("Pass", "Inconclusive"):
         return ""
-    return f"the clean run itself fails ({when_it_fails(found.clean)}): neither loss is the right one"
+    return f"the clean run itself fails ({when_it_fails(invisible.clean)}): neither loss is the right one"
 
 
 def sweep_line(rows: Sequence[SweepRow]) -> str:
     """Return the totals of a sweep."""
     failing = [row for row in rows if row.failing]
-    said = f"{len(rows)} runs, {sum(row.steps for row in rows)} steps, {len(failing)} failing"
-    return f"{said}; first: {failing[0].replay}" if failing else f"{said}; {coverage_line(rows)}"
+    summary = f"{len(rows)} runs, {sum(row.steps for row in rows)} steps, {len(failing)} failing"
+    return f"{summary}; first: {failing[0].replay}" if failing else f"{summary}; {coverage_line(rows)}"
 
 
 def _uncovered(rows: Sequence[SweepRow]) -> list[str] | None:
@@ -190,38 +190,38 @@ def bench_lines(bench: Bench) -> list[str]:
 
 def lines(report: Report) -> list[str]:
     """Return the summary of a report for a terminal."""
-    found = run_lines(report.pairs)
+    output = run_lines(report.pairs)
     for each in report.invisible:
         words = [clean_fails(each), curve_words(each), f"with the unweighted mean {when_it_fails(each.wrong)}"]
-        found.append(f"loss curve   {each.model}: {'; '.join(filter(None, words))}")
+        output.append(f"loss curve   {each.model}: {'; '.join(filter(None, words))}")
     if report.sweep:
-        found.append(f"sweep        {sweep_line(report.sweep)}")
+        output.append(f"sweep        {sweep_line(report.sweep)}")
     if report.bugs:
-        found += bug_lines(report.bugs)
+        output += bug_lines(report.bugs)
     if report.bench is not None:
-        found += [f"benchmark    {line}" for line in bench_lines(report.bench)]
+        output += [f"benchmark    {line}" for line in bench_lines(report.bench)]
     if report.findings:
         wrong = sum(finding.confidently_wrong for finding in report.findings)
-        found.append(f"findings     {len(report.findings)}, {wrong} of them misleading")
-    return found
+        output.append(f"findings     {len(report.findings)}, {wrong} of them misleading")
+    return output
 
 
 def bench_table(bench: Bench) -> list[str]:
     """Return every figure of a benchmark, a table for each tag, then where they disagree."""
-    found = [f"assumed      {bench.assumptions}"]
+    output = [f"assumed      {bench.assumptions}"]
     for tag in TAGS:
-        found += ["", tag]
-        found += [
+        output += ["", tag]
+        output += [
             f"  {cell.what:40} N = {cell.workers:<3} P = {cell.parameters:<10,} {cell.value:12.4g} {cell.unit}"
             for cell in bench.cells
             if cell.tag == tag
         ]
-    found += ["", "from how many parameters on the ring wins"]
-    found += [
+    output += ["", "from how many parameters on the ring wins"]
+    output += [
         f"  N = {cross.workers:<3} assumed {cross.assumed:,.0f}, simulated {cross.simulated:,.0f}"
         for cross in bench.crossovers
     ]
-    return [*found, "", *bench_lines(bench)]
+    return [*output, "", *bench_lines(bench)]
 
 
 def check_line(check: "Check") -> str:

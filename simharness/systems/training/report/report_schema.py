@@ -41,7 +41,7 @@ class Seeded(Form, frozen=True, kw_only=True):
             raise ValueError(f"a seed is at most {U64_MAX}")
 
 
-class Step(Form, frozen=True, kw_only=True):
+class ReportedStep(Form, frozen=True, kw_only=True):
     """One committed step, as invariant 1 judged it."""
 
     step: Count
@@ -68,7 +68,7 @@ class Mark(Form, frozen=True, kw_only=True):
     text: str
 
 
-class Window(Form, frozen=True, kw_only=True):
+class FaultWindow(Form, frozen=True, kw_only=True):
     """A fault, and which part of the step axis it covers."""
 
     kind: str
@@ -100,7 +100,7 @@ class Break(Form, frozen=True, kw_only=True):
     reference: str
 
 
-class Abort(Form, frozen=True, kw_only=True):
+class RunAbort(Form, frozen=True, kw_only=True):
     """The reason why a run was aborted: the rule, and where, when and how it was broken."""
 
     rule: str
@@ -109,7 +109,7 @@ class Abort(Form, frozen=True, kw_only=True):
     detail: str
 
 
-class Run(Seeded, frozen=True, kw_only=True):
+class ReportedRun(Seeded, frozen=True, kw_only=True):
     """One scenario under one strategy."""
 
     file: str
@@ -123,15 +123,15 @@ class Run(Seeded, frozen=True, kw_only=True):
     bugs: tuple[str, ...]
     digest: str
     verdicts: tuple[Judged, ...]
-    steps: tuple[Step, ...]
+    steps: tuple[ReportedStep, ...]
     marks: tuple[Mark, ...]
-    windows: tuple[Window, ...]
+    windows: tuple[FaultWindow, ...]
     counters: dict[str, Count]
     """Counts by name: `TrainReject:old_view`, `TrainView`, `orphan` and so on."""
     last_weights: str
     """Digest of the weights that were applied last."""
     broken: Break | None = None
-    aborted: Abort | None = None
+    aborted: RunAbort | None = None
     """Then steps, marks and digest are those up to there."""
 
     @property
@@ -152,11 +152,11 @@ class Pair(Form, frozen=True, kw_only=True):
     """One fault schedule under both strategies."""
 
     name: str
-    ring: Run
-    ps: Run
+    ring: ReportedRun
+    ps: ReportedRun
 
     @property
-    def runs(self) -> tuple[Run, Run]:
+    def runs(self) -> tuple[ReportedRun, ReportedRun]:
         """Both, the ring first."""
         return self.ring, self.ps
 
@@ -172,8 +172,8 @@ class Invisible(Form, frozen=True, kw_only=True):
     """The clean run of a model beside that of the unweighted mean, same schedule, and beside clean runs with other seeds."""
 
     model: str
-    clean: Run
-    wrong: Run
+    clean: ReportedRun
+    wrong: ReportedRun
     largest_difference: float
     """The difference of the two losses at one step, relative to the clean one."""
     at_step: Count
@@ -300,6 +300,6 @@ class Report(Form, frozen=True, kw_only=True):
     findings: tuple[Finding, ...] = ()
 
     @property
-    def runs(self) -> tuple[Run, ...]:
+    def runs(self) -> tuple[ReportedRun, ...]:
         """Every run of the pairs, each file once."""
         return tuple({run.file: run for pair in self.pairs for run in pair.runs}.values())

@@ -20,7 +20,7 @@ from simharness.systems.training.checks.samples import orphans_in
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingBug
 from simharness.systems.training.report.allowed_events import counters
 from simharness.systems.training.report.first_failure import first_break, stopped
-from simharness.systems.training.report.report_schema import Curve, Invisible, Judged, Pair, Run
+from simharness.systems.training.report.report_schema import Curve, Invisible, Judged, Pair, ReportedRun
 from simharness.systems.training.report.step_table import marks_of, steps_of, windows_of
 
 SERVER: Final = "_ps"
@@ -60,7 +60,9 @@ def foreign_to(strategy: str, bugs: Sequence[str]) -> list[str]:
     return [name for name in bugs if STRATEGY_OF.get(name, strategy) != strategy]
 
 
-def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None = None, *, later_seed: int = 0) -> Run:
+def run_file(
+    file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None = None, *, later_seed: int = 0
+) -> ReportedRun:
     """Run a scenario file as far as it goes, under its own seed or one so much later.
 
     Raises:
@@ -70,16 +72,16 @@ def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None
     scenario = msgspec.structs.replace(loaded.scenario, seed=(loaded.scenario.seed + later_seed) % _SEEDS)
     facts = reference_job(file, scenario)
     header = _header(file)
-    played = simulate(scenario, kinds, catch_abort=True)
-    digest, abort = played.digest, stopped(played)
-    evaluation = evaluate(scenario, played.ordered, played.termination)
+    simulated = simulate(scenario, kinds, catch_abort=True)
+    digest, abort = simulated.digest, stopped(simulated)
+    evaluation = evaluate(scenario, simulated.ordered, simulated.termination)
     verdicts = [verdict for verdict in evaluation.verdicts() if verdict is not None]
-    events = played.ordered.events
+    events = simulated.ordered.events
     steps = steps_of(scenario, facts, events)
     marks = marks_of(events, steps)
     more = {"abort": sum(mark.kind == "abort" for mark in marks), "orphan": orphans_in(evaluation.checkers)}
     applied = [record.event["post"][0] for record in events if record.event["kind"] == "TrainApply"]
-    return Run(
+    return ReportedRun(
         file=loaded.scenario_path,
         name=file.name,
         reproduces="" if header is None else header.reproduces,
@@ -96,7 +98,7 @@ def run_file(file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None
         windows=windows_of(scenario, steps),
         counters=counters(facts, events) | {name: count for name, count in more.items() if count},
         last_weights=applied[-1] if applied else "",
-        broken=first_break(verdicts, played.ordered.events),
+        broken=first_break(verdicts, simulated.ordered.events),
         aborted=abort,
     )
 
@@ -164,14 +166,14 @@ def _ring_of(name: str, file: File, files: Mapping[str, File]) -> str:
     return base
 
 
-def run_pairs(files: Mapping[str, File], kinds: KindRegistry, *, told: Callable[[str], object]) -> tuple[Pair, ...]:
-    """Run every schedule under both strategies, each file once. `told` is called with the name of what runs next."""
-    done: dict[str, Run] = {}
+def run_pairs(files: Mapping[str, File], kinds: KindRegistry, *, progress: Callable[[str], object]) -> tuple[Pair, ...]:
+    """Run every schedule under both strategies, each file once. `progress` is called with the name of what runs next."""
+    done: dict[str, ReportedRun] = {}
     pairs = []
     for name, *both in sorted(pair_names(files)):
         for each in both:
             if each not in done:
-                told(each)
+                progress(each)
                 done[each] = run_file(files[each], kinds)
         ring, ps = both
         pairs.append(Pair(name=name, ring=done[ring], ps=done[ps]))
@@ -183,7 +185,7 @@ def invisible(file: File, model: str, kinds: KindRegistry, *, others: int) -> In
     settings = {"model": model, "hidden": 4}
     clean = run_file(file, kinds, settings)
     wrong = run_file(file, kinds, {**settings, **bug_settings(_WEIGHTING)})
-    found = [run_file(file, kinds, settings, later_seed=number) for number in range(1, others + 1)]
+    runs = [run_file(file, kinds, settings, later_seed=number) for number in range(1, others + 1)]
     difference, at_step = _apart(clean, wrong)
     return Invisible(
         model=model,
@@ -191,18 +193,18 @@ def invisible(file: File, model: str, kinds: KindRegistry, *, others: int) -> In
         wrong=wrong,
         largest_difference=difference,
         at_step=at_step,
-        others=tuple([Curve(seed=run.seed, losses=tuple([step.loss for step in run.steps])) for run in found]),
-        largest_noise=max([_apart(clean, run)[0] for run in found], default=0.0),
+        others=tuple([Curve(seed=run.seed, losses=tuple([step.loss for step in run.steps])) for run in runs]),
+        largest_noise=max([_apart(clean, run)[0] for run in runs], default=0.0),
     )
 
 
-def _apart(clean: Run, other: Run) -> tuple[float, int]:
+def _apart(clean: ReportedRun, other: ReportedRun) -> tuple[float, int]:
     """Return the largest difference of two losses at one step, relative to the clean one, and the step."""
     return max(
         [
-            (abs(one.loss - two.loss) / one.loss, one.step)
-            for one, two in zip(clean.steps, other.steps, strict=False)
-            if one.loss
+            (abs(first.loss - two.loss) / first.loss, first.step)
+            for first, two in zip(clean.steps, other.steps, strict=False)
+            if first.loss
         ],
         default=(0.0, 0),
     )

@@ -11,7 +11,7 @@ from simharness.model.scenario import Scenario
 from simharness.systems.training.checks.job_facts import TrainingFacts
 from simharness.systems.training.checks.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.report.allowed_events import Line
-from simharness.systems.training.report.report_schema import Mark, Step, Window
+from simharness.systems.training.report.report_schema import FaultWindow, Mark, ReportedStep
 
 _PPM: Final = 1_000_000
 _MAX_PPM: Final = _PPM * int(float_info.max)
@@ -21,14 +21,14 @@ _MARKED: Final = {"TrainRollback": "rollback", "TrainPause": "pause", "TrainEvic
 _ENDED_BY: Final = {"partition": "heal", "peer_kill": "peer_resurrect"}
 
 
-def steps_of(scenario: Scenario, facts: TrainingFacts, events: Iterable[Line]) -> tuple[Step, ...]:
+def steps_of(scenario: Scenario, facts: TrainingFacts, events: Iterable[Line]) -> tuple[ReportedStep, ...]:
     """Return the committed steps of a job whose model has a reference. Records come in the order of a bundle."""
     from simharness.systems.training.report.losses import Losses  # noqa: PLC0415  # a report is rendered without numpy
 
     losses = Losses(facts.problem)
     checker = TrainUpdateMatchesReferenceChecker(scenario)
     handlers = {each.kind: each.handler for each in checker.subscriptions()}
-    made: dict[tuple[int, int], bytes] = {}
+    committed: dict[tuple[int, int], bytes] = {}
     for line, record in enumerate(events):
         event = record.event
         kind = event["kind"]
@@ -36,12 +36,14 @@ def steps_of(scenario: Scenario, facts: TrainingFacts, events: Iterable[Line]) -
             handlers[kind](record.virtual_time_ns, record.host_id, event, line)
         if kind == "TrainApply" and event["weights"] is not None:
             made.setdefault((event["generation"], event["step"]), bytes.fromhex(event["weights"]))
-    return tuple([step_of(judged, losses.at(made[judged.generation, judged.step + 1])) for judged in checker.steps])
+    return tuple(
+        [step_of(judged, losses.at(committed[judged.generation, judged.step + 1])) for judged in checker.steps]
+    )
 
 
-def step_of(judged: JudgedStep, loss: float) -> Step:
+def step_of(judged: JudgedStep, loss: float) -> ReportedStep:
     """Return a step as a part of the document, with the loss after it."""
-    return Step(
+    return ReportedStep(
         step=judged.step,
         at_ns=judged.at_ns,
         generation=judged.generation,
@@ -55,7 +57,7 @@ def step_of(judged: JudgedStep, loss: float) -> Step:
     )
 
 
-def marks_of(events: Iterable[Line], steps: Sequence[Step]) -> tuple[Mark, ...]:
+def marks_of(events: Iterable[Line], steps: Sequence[ReportedStep]) -> tuple[Mark, ...]:
     """Return views after the first, steps that were begun anew, rollbacks, pauses, evictions and ends of epochs."""
     marks = [
         Mark(kind="epoch_end", at_ns=last.at_ns, step=last.step, text=f"epoch {last.epoch} ends")
@@ -90,19 +92,19 @@ def _text(event: dict[str, Any]) -> str:
     return f"{_MARKED[event['kind']]}: {peer}{event['why']}"
 
 
-def windows_of(scenario: Scenario, steps: Sequence[Step]) -> tuple[Window, ...]:
+def windows_of(scenario: Scenario, steps: Sequence[ReportedStep]) -> tuple[FaultWindow, ...]:
     """Return each fault with the time at which it ends: its own, that of what undoes it, or the end of the run."""
-    found = []
+    windows = []
     mutations = scenario.mutations
-    for place, mutation in enumerate(mutations):
+    for index, mutation in enumerate(mutations):
         table = as_table(mutation)
         kind = kind_of(mutation)
         if kind in ("heal", "peer_resurrect", "worker_exit") or (kind.startswith("clock_") and not _clock(table)):
             continue
         until = mutation.at_ns + table["duration_ns"] if "duration_ns" in table else scenario.duration_ns
-        until = min([until, scenario.duration_ns, *_undone(mutation, mutations[place + 1 :])])
-        found.append(
-            Window(
+        until = min([until, scenario.duration_ns, *_undone(mutation, mutations[index + 1 :])])
+        windows.append(
+            FaultWindow(
                 kind=kind,
                 text=_words(table),
                 from_ns=mutation.at_ns,
@@ -111,7 +113,7 @@ def windows_of(scenario: Scenario, steps: Sequence[Step]) -> tuple[Window, ...]:
                 until_step=_on_axis(until, steps),
             )
         )
-    return tuple(found)
+    return tuple(windows)
 
 
 def _clock(table: dict[str, Any]) -> int:
@@ -143,15 +145,15 @@ def _words(table: dict[str, Any]) -> str:
     return " ".join(parts)
 
 
-def _on_axis(at_ns: int, steps: Sequence[Step]) -> float:
+def _on_axis(at_ns: int, steps: Sequence[ReportedStep]) -> float:
     """Return where a time lies on the axis of steps, between the steps before and after it."""
     times = [step.at_ns for step in steps]
-    place = bisect_left(times, at_ns)
+    index = bisect_left(times, at_ns)
     if not steps:
         return 0.0
-    if place in (0, len(steps)):
-        return float(steps[place - 1].step if place else steps[0].step)
-    before, after = steps[place - 1], steps[place]
+    if index in (0, len(steps)):
+        return float(steps[index - 1].step if index else steps[0].step)
+    before, after = steps[index - 1], steps[index]
     if after.step <= before.step:
         return float(before.step)
     return round(before.step + (at_ns - before.at_ns) / (after.at_ns - before.at_ns), 3)

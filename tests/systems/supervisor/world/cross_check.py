@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 import tomli_w
 
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.records import EventRecord
 from simharness.registry import Kinds
 from simharness.run import Run, simulate

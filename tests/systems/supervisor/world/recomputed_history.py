@@ -92,7 +92,7 @@ class Said:
         self.versions = 0
         self.retry_bound = 0
         self.manual = self.abandoned = False
-        """Whether only a person may give up a Start, and whether any Start was given up."""
+        """Whether only an operator may give up a Start, and whether any Start was given up."""
         self.submission = 0
         self.attempts: dict[tuple[int, int], int] = {}
         self.known: dict[str, int] = {}

@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Assertion, Verdict
 from simharness.model.execution import Termination
 from simharness.model.records import EventRecord, Record
@@ -13,8 +13,7 @@ from simharness.model.scenario import PeerDecl
 from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.params import SHAPES, Shape
-from simharness.systems.supervisor.world.runner import Run as DirectRun
-from simharness.systems.supervisor.world.runner import run
+from simharness.systems.supervisor.world.runner import WorldRun, run
 from simharness.systems.supervisor.world.trace import Recorded
 from tests.checks.support import Judgement, Run, afterwards, live, scenario
 from tests.systems.supervisor.world.recomputed_invariants import RecomputedInvariants
@@ -36,7 +35,7 @@ def _recomputed(monkeypatch: pytest.MonkeyPatch) -> None:
 class Judged(NamedTuple):
     """One run, judged three ways."""
 
-    direct: DirectRun
+    direct: WorldRun
     invariants: Verdict
     settles: Verdict
     records: Sequence[Record]

@@ -13,9 +13,8 @@ from simharness.systems.supervisor.world import coverage, settling_phase
 from simharness.systems.supervisor.world.calls import Calls
 from simharness.systems.supervisor.world.files import Files
 from simharness.systems.supervisor.world.invariants import Checks
-from simharness.systems.supervisor.world.lock_table import LockTable
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
-from simharness.systems.supervisor.world.processes import SimProcess
+from simharness.systems.supervisor.world.processes import LockTable, SimProcess
 from simharness.systems.supervisor.world.record import Ledger
 from simharness.systems.supervisor.world.runner import run
 from simharness.systems.supervisor.world.scheduler_model import SchedulerModel

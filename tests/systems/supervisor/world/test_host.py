@@ -9,7 +9,7 @@ from simharness import PeerFacts, resolve_config
 from simharness.model.errors import ScenarioError
 from simharness.systems.supervisor.host import KIND
 from simharness.systems.supervisor.world.fault_modes import CLASSES, KINDS, call_faults
-from simharness.systems.supervisor.world.params import FIELDS, SHAPES, Profile, draw, table
+from simharness.systems.supervisor.world.params import FIELDS, SHAPES, WorldProfile, draw, table
 from simharness.systems.supervisor.world.schedule_source import Draws
 from tests.systems.supervisor.world.scenarios import events_of, played, scenario
 
@@ -112,7 +112,7 @@ def test_profiles_are_drawn_whole_and_fields_are_independent() -> None:
 
 def test_shares_of_the_profile() -> None:
     """Over 3000 seeds the shares of §11.2 of the design hold within a few standard deviations."""
-    profiles: list[Profile] = [draw(Draws.of_seed(seed), "slurm") for seed in range(3000)]
+    profiles: list[WorldProfile] = [draw(Draws.of_seed(seed), "slurm") for seed in range(3000)]
 
     def share(count: int) -> int:
         return 100 * count // len(profiles)

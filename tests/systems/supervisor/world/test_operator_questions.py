@@ -5,7 +5,7 @@ import pytest
 
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.backend_object import BackendObject
+from simharness.systems.supervisor.backend import BackendObject
 from simharness.systems.supervisor.config import SECOND
 from simharness.systems.supervisor.state import State
 from simharness.systems.supervisor.world.invariants import Checks, Violation
@@ -93,7 +93,7 @@ def test_an_absence_that_a_crash_has_hidden() -> None:
 
 
 def test_an_open_question_is_not_due_again() -> None:
-    """The person may take some time to answer."""
+    """The operator may take some time to answer."""
     judge = waits()
     look(judge, 10)
     for at_s in range(2 * MAX_ROUNDS):

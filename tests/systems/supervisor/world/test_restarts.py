@@ -89,7 +89,7 @@ def missing() -> Driver:
 
 
 def held() -> Driver:
-    """A person holds the job."""
+    """An operator holds the job."""
     driver = running()
     driver.play("0 person hold")
     return driver

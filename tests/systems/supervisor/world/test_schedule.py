@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.systems.supervisor.world.lock_table import LockTable
-from simharness.systems.supervisor.world.schedule import Entry, parse, read, stands_in_for, written
+from simharness.systems.supervisor.world.processes import LockTable
+from simharness.systems.supervisor.world.schedule import ScheduleEntry, parse, read, stands_in_for, written
 from simharness.systems.supervisor.world.schedule_source import (
     Draws,
     HypothesisSchedule,
@@ -77,7 +77,7 @@ def test_own_forms_stand_in_for_their_process() -> None:
 
 def test_a_cut_move_goes_on_after_the_bound() -> None:
     """An entry is not used up while part of its clock move is still to come, and a landing at its bound uses its own up."""
-    schedule_source = ReplayedSchedule([Entry(10, "late", "hold:1/1/1", "land"), Entry(7, "idle")])
+    schedule_source = ReplayedSchedule([ScheduleEntry(10, "late", "hold:1/1/1", "land"), ScheduleEntry(7, "idle")])
     schedule_source.moved(4)
     assert (schedule_source.move_ns(), schedule_source.entry([], []), schedule_source.bound("hold:1/1/1")) == (
         6,
@@ -88,7 +88,7 @@ def test_a_cut_move_goes_on_after_the_bound() -> None:
     assert (schedule_source.bound("open:1/1/1"), schedule_source.bound("hold:1/1/1")) == (None, "land")
     assert (schedule_source.move_ns(), schedule_source.over) == (7, False)
     schedule_source.moved(7)
-    assert schedule_source.entry([], []) == Entry(7, "idle")
+    assert schedule_source.entry([], []) == ScheduleEntry(7, "idle")
     assert schedule_source.over
 
 

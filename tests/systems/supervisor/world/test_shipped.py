@@ -14,7 +14,7 @@ from simharness.registry import Kinds
 from simharness.run import simulate
 from simharness.scenario.loader import loads
 from simharness.systems.supervisor.planted_bugs import BUGS
-from simharness.systems.supervisor.world.runner import Run, run
+from simharness.systems.supervisor.world.runner import WorldRun, run
 from simharness.systems.supervisor.world.schedule import read
 from tests.lint.check import ROOT
 
@@ -66,14 +66,14 @@ def config_of(name: str) -> tuple[int, dict[str, Any]]:
     return document["seed"], peer["kind_config"]
 
 
-def replayed(name: str) -> Run:
+def replayed(name: str) -> WorldRun:
     """Replay it by the direct driver."""
     seed, config = config_of(name)
     schedule = read(config.pop("schedule"))
     return run(seed, config["shape"], given=config, schedule=schedule, keep=True)
 
 
-def lines(found: Run, *words: str) -> list[str]:
+def lines(found: WorldRun, *words: str) -> list[str]:
     """Return the steps whose line holds all of these words."""
     return [line for line in found.lines if all(word in line for word in words)]
 

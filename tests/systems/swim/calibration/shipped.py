@@ -9,7 +9,7 @@ from simharness.registry import Kinds
 from simharness.scenario.loader import load
 from simharness.systems.swim.calibration import corpus
 from simharness.systems.swim.calibration.corpus import Reference, Tolerances, read_reference, read_tolerances
-from simharness.systems.swim.calibration.pairs import Outcome, calibrate, paired_run
+from simharness.systems.swim.calibration.pairs import PairResult, calibrate, paired_run
 from tests.lint.check import ROOT
 
 PLACE: Final = ROOT / "scenarios" / "calibration"
@@ -39,7 +39,7 @@ def file_of(pair: str) -> Path:
 
 
 @cache
-def outcome(pair: str) -> Outcome:
+def outcome(pair: str) -> PairResult:
     """A shipped pair, run and compared."""
     run = paired_run(file_of(pair).read_text("utf-8"))
     assert run is not None

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from simharness.systems.swim.calibration.compare import MIN_JUDGED, Comparison, against_figures
+from simharness.systems.swim.calibration.compare import MIN_JUDGED, PairComparison, against_figures
 from simharness.systems.swim.calibration.corpus import Figure, Reference, Tolerance
 from simharness.systems.swim.calibration.distances import distribution
 from simharness.systems.swim.calibration.metrics import Metrics
@@ -68,7 +68,7 @@ def test_another_metric_may_stand_for_the_figure() -> None:
     assert judged(1, 5, "ratio", 2, of="other") == "fail"
 
 
-def rows_of(*verdicts: bool) -> Comparison:
+def rows_of(*verdicts: bool) -> PairComparison:
     """A comparison with one metric for each verdict."""
     names = [f"m{index}" for index in range(len(verdicts))]
     figures = {name: Figure(value=1, role="output", grade="E", sources=("DR",)) for name in names}

@@ -3,7 +3,7 @@
 import pytest
 
 from simharness.bundle.reader import EventLine
-from simharness.systems.swim.calibration.event_counts import Tally
+from simharness.systems.swim.calibration.event_counts import EventTotals
 
 
 @pytest.mark.parametrize(
@@ -12,4 +12,4 @@ from simharness.systems.swim.calibration.event_counts import Tally
 def test_a_write_to_a_full_relay_counts(reason: str, later_ns: int, count: int) -> None:
     sent = EventLine(0, 0, "a", "swim", {"kind": "MessageSent", "peer": "b", "message_kind": "Ping", "size": 9})
     refused = EventLine(1, later_ns, "a", "engine", {"kind": "DropOnSend", "from": "a", "to": "b", "reason": reason})
-    assert Tally([sent, refused]).sent.total() == count
+    assert EventTotals([sent, refused]).sent.total() == count

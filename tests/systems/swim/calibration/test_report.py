@@ -9,7 +9,7 @@ import pytest
 
 from simharness.model.errors import InputError
 from simharness.systems.swim.calibration.live import against_live
-from simharness.systems.swim.calibration.report import Part, page, plain, table
+from simharness.systems.swim.calibration.report import ReportPart, page, plain, table
 from simharness.view import plotting
 from tests.systems.swim.calibration.shipped import outcome, reference, tolerances
 from tests.systems.swim.calibration.test_live import scenario, tolerance
@@ -17,10 +17,10 @@ from tests.systems.swim.calibration.test_live import scenario, tolerance
 PAIR = "n3_own_relay_stub"
 
 
-def part() -> Part:
+def part() -> ReportPart:
     found = outcome(PAIR)
     run = reference(found.comparison.reference)
-    return Part(
+    return ReportPart(
         comparison=found.comparison,
         ours=(found.metrics,),
         reference=run,
@@ -29,10 +29,10 @@ def part() -> Part:
     )
 
 
-def sets() -> Part:
+def sets() -> ReportPart:
     one, other = outcome(PAIR).metrics, outcome("n3_1779733878").metrics
     compared = against_live("sets", [one], [other, one], scenario(), tolerance())
-    return Part(comparison=compared, ours=(one,), theirs=(other, one))
+    return ReportPart(comparison=compared, ours=(one,), theirs=(other, one))
 
 
 @cache

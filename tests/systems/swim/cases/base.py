@@ -12,7 +12,7 @@ import msgspec
 import orjson
 import tomli_w
 
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Verdict
 from simharness.model.host import KindRegistry
 from simharness.model.records import Record, SnapshotRecord

@@ -8,13 +8,13 @@ from hypothesis import given, settings
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.production_format.event_translation import Emitter, from_production, tag_of, to_production
 from simharness.systems.swim.production_format.event_types import record_fault
-from simharness.systems.swim.production_format.node_names import ENGINE_ID, Names, Node
+from simharness.systems.swim.production_format.node_names import ENGINE_ID, Node, NodeNames
 from simharness.systems.swim.production_format.reachability import Reachability
 from tests.systems.swim.production_format.production_support import MS
 from tests.systems.swim.production_format.test_round_trip import events, strict
 
 HOSTS: Final = ("a", "stage-0", "stage-1", "r")
-NAMES: Final = Names(
+NAMES: Final = NodeNames(
     [Node(host, node_id(host), host, None) for host in HOSTS] + [Node("engine", ENGINE_ID, "", None, synthetic=True)]
 )
 ENVELOPE: Final[dict[str, Any]] = {"node_id": [0] * 32, "monotonic_seq": 1, "wall_ms": 1}

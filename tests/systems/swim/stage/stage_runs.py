@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import tomli_w
 
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.engine.engine import Engine
 from simharness.model import canonical_json
 from simharness.model.records import EventRecord, MutationRecord, SnapshotRecord

@@ -5,15 +5,15 @@ from fractions import Fraction
 from typing import Final
 
 from simharness.systems.training.reference.gradients import FINER
-from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, Problem
-from simharness.systems.training.reference.update import Oracle, State
+from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, TrainingProblem
+from simharness.systems.training.reference.update import DecodedState, Oracle
 
 STEP: Final = Fraction(1, 1 << 90)
 BOUND: Final = Fraction(1, 1 << 160)
 """The quotient of the layered model is off by the third derivative times 2**-180; those of the others not at all."""
 
 
-def loss(problem: Problem, parameters: Sequence[Fraction], batch: Sequence[int]) -> Fraction:
+def loss(problem: TrainingProblem, parameters: Sequence[Fraction], batch: Sequence[int]) -> Fraction:
     """Return the summed loss of a batch."""
     d, h = problem.features, problem.hidden
     total = Fraction(0)
@@ -36,7 +36,9 @@ def _inverse(value: Fraction) -> Fraction:
     return Fraction(value.denominator, value.numerator)
 
 
-def difference_quotient(problem: Problem, parameters: Sequence[Fraction], batch: Sequence[int], at: int) -> Fraction:
+def difference_quotient(
+    problem: TrainingProblem, parameters: Sequence[Fraction], batch: Sequence[int], at: int
+) -> Fraction:
     """Return the central quotient of the summed loss in one coordinate, at a step of 2**-90 both ways."""
     ends = []
     for step in (STEP, -STEP):
@@ -46,7 +48,7 @@ def difference_quotient(problem: Problem, parameters: Sequence[Fraction], batch:
     return (ends[0] - ends[1]) * _inverse(2 * STEP)
 
 
-def largest_difference(oracle: Oracle, state: State, batch: Sequence[int]) -> Fraction:
+def largest_difference(oracle: Oracle, state: DecodedState, batch: Sequence[int]) -> Fraction:
     """Return how far the reference's gradient sum of a batch is from the quotient, in the coordinate where that is most."""
     problem = oracle.problem
     bits = max(state.weights.bits, oracle._gradients.least_bits)

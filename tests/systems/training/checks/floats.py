@@ -4,8 +4,8 @@ import struct
 from collections.abc import Sequence
 
 from simharness.systems.training.reference.ieee import decode
-from simharness.systems.training.reference.problem import Problem
-from simharness.systems.training.reference.update import State
+from simharness.systems.training.reference.problem import TrainingProblem
+from simharness.systems.training.reference.update import DecodedState
 
 Numbers = list[float]
 
@@ -18,14 +18,14 @@ def numbers(data: bytes) -> Numbers:
     return list(struct.unpack(f"<{len(data) // 8}d", data))
 
 
-def state(weights: Sequence[float], momentum: Sequence[float]) -> State:
+def state(weights: Sequence[float], momentum: Sequence[float]) -> DecodedState:
     decoded = decode(hexed(weights)), decode(hexed(momentum))
     assert decoded[0] is not None
     assert decoded[1] is not None
-    return State(*decoded)
+    return DecodedState(*decoded)
 
 
-def gradient(problem: Problem, weights: Numbers, sample: int) -> Numbers:
+def gradient(problem: TrainingProblem, weights: Numbers, sample: int) -> Numbers:
     d, h = problem.features, problem.hidden
     x = [feature / 1024 for feature in problem.rows[sample]]
     y = problem.targets[sample] / 65536
@@ -55,7 +55,7 @@ def gradient(problem: Problem, weights: Numbers, sample: int) -> Numbers:
     return [*inner, *biases, *(r * s for _, s in units), r]
 
 
-def batch_sum(problem: Problem, weights: Numbers, batch: Sequence[int]) -> Numbers:
+def batch_sum(problem: TrainingProblem, weights: Numbers, batch: Sequence[int]) -> Numbers:
     """The gradient sum of one worker, with the sums of x and x squared if statistics are tracked."""
     d = problem.features
     total = [0.0] * len(problem.start)
@@ -70,7 +70,12 @@ def batch_sum(problem: Problem, weights: Numbers, batch: Sequence[int]) -> Numbe
 
 
 def step(
-    problem: Problem, weights: Numbers, momentum: Numbers, batches: Sequence[Sequence[int]], *, weighted: bool = True
+    problem: TrainingProblem,
+    weights: Numbers,
+    momentum: Numbers,
+    batches: Sequence[Sequence[int]],
+    *,
+    weighted: bool = True,
 ) -> tuple[Numbers, Numbers]:
     """One update; `weighted = False` takes the mean of the workers' means."""
     sums = [batch_sum(problem, weights, batch) for batch in batches]

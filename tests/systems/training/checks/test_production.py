@@ -14,7 +14,7 @@ from simharness.systems.training.checks.samples import TrainSampleAccountingChec
 from simharness.systems.training.checks.step_order import TrainStepOrderChecker
 from simharness.systems.training.job import Job
 from simharness.systems.training.reference.problem import problem_of, shards
-from simharness.systems.training.reference.update import Judgement, Oracle, State, _Scale
+from simharness.systems.training.reference.update import DecodedState, Oracle, StepJudgement, _Scale
 from tests.systems.training.checks.floats import numbers, state, step
 from tests.systems.training.checks.test_invariants import held_up, ring, server, steps
 from tests.systems.training.checks.training_history import Job as History
@@ -254,8 +254,12 @@ def test_a_reference_fed_with_productions_mean_loses_a_kill(monkeypatch: pytest.
     assert caught("UNWEIGHTED_MEAN", "ring") == [I1]
 
     def fed(
-        oracle: Oracle, before: State, after: State, batches: Sequence[Sequence[int]], _divisors: Sequence[int] = ()
-    ) -> Judgement:
+        oracle: Oracle,
+        before: DecodedState,
+        after: DecodedState,
+        batches: Sequence[Sequence[int]],
+        _divisors: Sequence[int] = (),
+    ) -> StepJudgement:
         exact = oracle.reference(before, batches, max(after.weights.bits, after.momentum.bits))
         made = [value * exact.multiple for value in after.momentum.over(exact.bits)]
         down, over = oracle.problem.learning_rate
@@ -263,7 +267,7 @@ def test_a_reference_fed_with_productions_mean_loses_a_kill(monkeypatch: pytest.
             w * exact.multiple - down * v // over for w, v in zip(before.weights.over(exact.bits), made, strict=True)
         ]
         own = exact._replace(momentum=tuple(made), weights=tuple(weights))
-        return Judgement(own.judge(after), exact.discriminates)
+        return StepJudgement(own.judge(after), exact.discriminates)
 
     monkeypatch.setattr(Oracle, "judge", fed)
     assert caught("UNWEIGHTED_MEAN", "ring") == []

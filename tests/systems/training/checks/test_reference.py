@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from simharness.systems.training import reference as training_oracle
 from simharness.systems.training.reference.gradients import FINER
 from simharness.systems.training.reference.ieee import Vector, decode, encode
-from simharness.systems.training.reference.problem import Problem, problem_of, shards
-from simharness.systems.training.reference.update import Oracle, State, Worst
+from simharness.systems.training.reference.problem import TrainingProblem, problem_of, shards
+from simharness.systems.training.reference.update import DecodedState, Oracle, Worst
 from tests.systems.training.checks.difference_quotient import BOUND, largest_difference
 from tests.systems.training.checks.floats import hexed, numbers, state, step
 
@@ -21,7 +21,7 @@ MODELS = ("linear", "sqhinge", "mlp")
 SAMPLES = 40
 
 
-def problem(model: str, seed: int = 1, features: int = 3, **more: object) -> Problem:
+def problem(model: str, seed: int = 1, features: int = 3, **more: object) -> TrainingProblem:
     config = {
         "model": model,
         "features": features,
@@ -205,7 +205,7 @@ def test_momentum_decays_below_the_normal_numbers() -> None:
 # --- known answers -------------------------------------------------------------------------------------------------
 
 
-def bias_problem(targets: list[int], **more: object) -> Problem:
+def bias_problem(targets: list[int], **more: object) -> TrainingProblem:
     """One feature that is always 0: the bias is the scalar w, and a sample's gradient is w - y."""
     data = {"features": [[0]] * len(targets), "targets": [target << 16 for target in targets]}
     return problem_of(
@@ -213,10 +213,10 @@ def bias_problem(targets: list[int], **more: object) -> Problem:
     )
 
 
-def mean(posed: Problem, batches: list[list[int]]) -> Fraction:
+def mean(posed: TrainingProblem, batches: list[list[int]]) -> Fraction:
     """The mean gradient of the bias at the start: the momentum after one step without momentum."""
     oracle = Oracle(posed)
-    reference = oracle.reference(State(Vector(posed.start, 16), Vector((0, 0), 0)), batches)
+    reference = oracle.reference(DecodedState(Vector(posed.start, 16), Vector((0, 0), 0)), batches)
     return Fraction(reference.momentum[1], reference.multiple << reference.bits)
 
 
@@ -248,7 +248,7 @@ def test_c05_a_late_gradient_is_taken_anew(
         scale = start.denominator
         moved = posed._replace(start=(0, start.numerator), targets=tuple(t * scale for t in posed.targets))
         oracle = Oracle(moved)
-        reference = oracle.reference(State(Vector(moved.start, 0), Vector((0, 0), 0)), batches)
+        reference = oracle.reference(DecodedState(Vector(moved.start, 0), Vector((0, 0), 0)), batches)
         return Fraction(reference.weights[1], reference.multiple << reference.bits) / scale
 
     assert stepped(Fraction(10), [[0], [1]]) == together

@@ -18,7 +18,7 @@ from simharness.systems.training.assertions import (
     TrainUpdateMatchesReference,
     TrainWeights,
 )
-from simharness.systems.training.reference.problem import Problem, problem_of, shards
+from simharness.systems.training.reference.problem import TrainingProblem, problem_of, shards
 from tests.checks.support import InMemory, Judgement, Run, cited
 from tests.systems.training.checks.floats import Numbers, batch_sum, hexed
 
@@ -132,7 +132,7 @@ class Job:
         self.config = config(**({"shard_sizes": sizes} | more))
         self.names = [f"w{place}" for place in range(1, workers + 1)]
         self.ring = self.config["strategy"] == "ring"
-        self.problem: Problem = problem_of(self.config | {"samples": sum(self.config["shard_sizes"])}, 11)
+        self.problem: TrainingProblem = problem_of(self.config | {"samples": sum(self.config["shard_sizes"])}, 11)
         self.shards = dict(zip(self.names, shards(self.config["shard_sizes"]), strict=True))
         self.samples = len(self.problem.rows)
         start = [value / 65536 for value in self.problem.start]
@@ -395,7 +395,7 @@ class Job:
 def verdicts(job: Job, assertions: Sequence[Assertion] = SIX) -> dict[str, tuple[Judgement, str]]:
     """Judge after the fact and while running; both must say the same. By kind: the judgement and its note."""
     from simharness.checks import post_run
-    from simharness.checks.streaming import StreamingEvaluator
+    from simharness.checks.evaluation import StreamingEvaluator
 
     made = scenario(job.config, job.names, assertions)
     evaluator = StreamingEvaluator(made)

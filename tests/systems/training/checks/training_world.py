@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from simharness.checks.streaming import StreamingEvaluator
+from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Assertion, Verdict
 from simharness.model.links import LinkPolicy
 from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect

@@ -127,7 +127,7 @@ def state_zero(kinds: KindRegistry, on: bool) -> Shown:
 
 def textbook_costs(kinds: KindRegistry, on: bool) -> Shown:
     """Compare the virtual clock with the textbook's forms, or with those that have the commit and the overlap."""
-    link, apart = bench.Link(), []
+    link, apart = bench.LinkAssumptions(), []
     for layout in ("ring", "server_nic"):
         form = bench.assumed_ns if on else bench.explained_ns
         run = bench.simulated_ns(layout, 8, 100_000, link, kinds)

@@ -16,7 +16,7 @@ from simharness.systems.training.report.report_schema import (
     Finding,
     Pair,
     Report,
-    Run,
+    ReportedRun,
     SweepRow,
 )
 from simharness.systems.training.report.runner import File, bug_settings, invisible, run_file
@@ -34,7 +34,7 @@ def file(name: str) -> File:
 
 
 @cache
-def run(name: str, *bugs: str) -> Run:
+def run(name: str, *bugs: str) -> ReportedRun:
     return run_file(file(name), KINDS, bug_settings(*bugs) if bugs else None)
 
 

@@ -14,8 +14,8 @@ SMALL = 1e-15
 
 
 @cache
-def recorded() -> crosscheck.Recorded:
-    return msgspec.json.decode(FILE.read_bytes(), type=crosscheck.Recorded)
+def recorded() -> crosscheck.TorchRecording:
+    return msgspec.json.decode(FILE.read_bytes(), type=crosscheck.TorchRecording)
 
 
 def test_every_case_comes_out() -> None:

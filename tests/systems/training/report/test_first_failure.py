@@ -21,7 +21,7 @@ from simharness.systems.training.events import TrainView
 from simharness.systems.training.parameter_server import ServerHub
 from simharness.systems.training.planted_bugs import BUGS, PlantedTrainingBug
 from simharness.systems.training.report.first_failure import WAY_ON, aborted, first_break, stopped, way_on
-from simharness.systems.training.report.report_schema import Abort
+from simharness.systems.training.report.report_schema import RunAbort
 from simharness.systems.training.report.runner import run_file
 from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
 from simharness.systems.training.sweep import Jobs, judged, timeline
@@ -181,7 +181,7 @@ def test_the_time_is_virtual_whatever_the_clock_of_the_host_shows() -> None:
 
 def test_in_words() -> None:
     """Without a host as well; how to go on only from a guard of production."""
-    said = aborted(Abort(rule="dispatch-budget", host=None, at_ns=1_500_000_000, detail="5 dispatches used up"))
+    said = aborted(RunAbort(rule="dispatch-budget", host=None, at_ns=1_500_000_000, detail="5 dispatches used up"))
     assert said == "aborted at 1.500000 s virtual: dispatch-budget, 5 dispatches used up"
     assert way_on(["dispatch-budget", "train_weights"]) == ""
     assert way_on(["host-raised", "training-guard-ready"]) == WAY_ON

@@ -16,7 +16,7 @@ from simharness.model.errors import InputError
 from simharness.systems.training.report import report as reports
 from simharness.systems.training.report.charts import invisible_figure, sweep_figure
 from simharness.systems.training.report.page import page
-from simharness.systems.training.report.report_schema import Abort, Crossover, Report
+from simharness.systems.training.report.report_schema import Crossover, Report, RunAbort
 from simharness.view import plotting
 from tests.systems.training.report.reports import bench, run, small
 
@@ -164,7 +164,7 @@ def test_a_clean_run_that_fails_is_said_first() -> None:
 def test_a_run_that_was_stopped_is_no_green_report() -> None:
     """When, where and why stand beside its figure and under its line; the report counts it as a failure."""
     first, *others = small().pairs[:2]
-    abort = Abort(rule="training-guard-hole", host="w1", at_ns=1_250_000_000, detail="a <hole>")
+    abort = RunAbort(rule="training-guard-hole", host="w1", at_ns=1_250_000_000, detail="a <hole>")
     stopped = msgspec.structs.replace(first.ring, aborted=abort)
     good = msgspec.structs.replace(small(), pairs=small().pairs[:2], sweep=(), bugs=())
     made = msgspec.structs.replace(good, pairs=(msgspec.structs.replace(first, ring=stopped), *others))

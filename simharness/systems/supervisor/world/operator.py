@@ -1,4 +1,4 @@
-"""The person: commands at random moments, and answers to what the supervisors ask."""
+"""The operator: commands at random moments, and answers to what the supervisors ask."""
 
 from typing import TYPE_CHECKING, Final, cast
 
@@ -102,10 +102,12 @@ class Operator:
             yield effects.Sleep(until_ns=self._world.now + NS_PER_S)
 
     def _wish(self, state: State, stream: Stream, *, quiet: bool) -> ev.Batch:
-        """Return what the person commits now; empty for nothing."""
+        """Return what the operator commits now; empty for nothing."""
         if state.settled:
             return ()
-        question = next((one for one in state.escalations.values() if one.answered_at is None), None)
+        question = next(
+            (escalation for escalation in state.escalations.values() if escalation.answered_at is None), None
+        )
         if question is not None and (quiet or happens(stream, _ANSWER_PPM)):
             if self._class.first_answer_moot and not quiet and question.id.endswith("/1"):
                 return (ev.EscalationAnswered(id=question.id, answer="moot", at=self._world.now),)
@@ -129,7 +131,7 @@ class Operator:
         return self._possible
 
     def _answer(self, state: State, question: Escalation, *, resubmit: bool) -> ev.Batch:
-        """Answer a question as a person would who looks at what it is about."""
+        """Answer a question as an operator would who looks at what it is about."""
         world, subject = self._world, question.subject
         wanted: ev.Answer
         match question.kind:

@@ -1,1 +1,0 @@
-"""The simulated processes around the supervisors, one generator function each."""
