@@ -35,7 +35,7 @@ def steps_of(scenario: Scenario, facts: TrainingFacts, events: Iterable[Line]) -
         if kind in handlers:
             handlers[kind](record.virtual_time_ns, record.host_id, event, line)
         if kind == "TrainApply" and event["weights"] is not None:
-            made.setdefault((event["generation"], event["step"]), bytes.fromhex(event["weights"]))
+            committed.setdefault((event["generation"], event["step"]), bytes.fromhex(event["weights"]))
     return tuple(
         [step_of(judged, losses.at(committed[judged.generation, judged.step + 1])) for judged in checker.steps]
     )
