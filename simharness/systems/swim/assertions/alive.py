@@ -1,6 +1,6 @@
 """`all_alive_at` and `all_alive_throughout`: the states that the named peers hold for each other.
 
-Both read membership views that are exact at the end of each instant (`membership_view`). A named peer that is dead or halted has no
+Both read membership views that are exact at the end of each instant (`cluster.py`). A named peer that is dead or halted has no
 view. A rebuilt peer has none until its first snapshot. If a view is missing and nothing else fails, the outcome is Inconclusive.
 """
 
