@@ -78,13 +78,13 @@ class SnapshotReport(msgspec.Struct, frozen=True, tag=True):
 class ActivityReport(msgspec.Struct, frozen=True, tag=True):
     """One input of a host, or one frame that it sent. Inputs other than frames are only reported if the run has a `tap`.
 
-    `what` is `tick`, `timer`, `slow`, `received`, `failed`, or `sent`. `other` is the peer at the other end of a frame or of a
+    `kind` is `tick`, `timer`, `slow`, `received`, `failed`, or `sent`. `other` is the peer at the other end of a frame or of a
     failed send.
     """
 
     at_ns: int
     host_id: str
-    what: str
+    kind: str
     other: str = ""
     frame: bytes = b""
     """The bytes after the envelope. For other inputs: the reason of a failed send, the token of a timer, or the slowdown factor."""

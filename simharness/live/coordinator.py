@@ -168,9 +168,9 @@ class Traffic:
 
     def add(self, activity: ActivityReport) -> None:
         """Note a frame. Other inputs of hosts are ignored."""
-        if activity.what == "sent":
+        if activity.kind == "sent":
             self._sent.append(activity)
-        elif activity.what == "received":
+        elif activity.kind == "received":
             self._received[activity.other, activity.host_id, activity.sent_at_ns].append(activity.at_ns)
 
     @property

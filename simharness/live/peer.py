@@ -225,9 +225,9 @@ class PeerProcess(NodeProcess):
             self._report_activity(now_ns, "failed", to, reason.encode())
         self.deliver(SendFailed(to, reason), now_ns)
 
-    def _report_activity(self, now_ns: int, what: str, other: str = "", data: bytes = b"", sent_at_ns: int = 0) -> None:
-        if self._tap or what in ("sent", "received"):
-            self.report(ActivityReport(now_ns, self.id, what, other, data, sent_at_ns))
+    def _report_activity(self, now_ns: int, kind: str, other: str = "", data: bytes = b"", sent_at_ns: int = 0) -> None:
+        if self._tap or kind in ("sent", "received"):
+            self.report(ActivityReport(now_ns, self.id, kind, other, data, sent_at_ns))
 
     # --- snapshots -------------------------------------------------------------------------------------------------
 

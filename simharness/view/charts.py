@@ -8,7 +8,7 @@ from simharness.checks.histories.operations import EVENT, read_operations
 from simharness.model.units import NS_PER_MS
 from simharness.view.run_view import RunView, seconds
 from simharness.view.states import StateRow, StateSpan
-from simharness.view.timeline import Window
+from simharness.view.timeline import TimeWindow
 
 RIGHT_MARGIN: Final = 40
 _COLOURS: Final = ("#e3eef9", "#ffd27f", "#e8915b", "#a9c7a0", "#9b8fc4", "#7b8794")
@@ -142,7 +142,7 @@ def state_chart(run: RunView, rows: Sequence[StateRow], palette: Palette, *, wid
     )
 
 
-def operation_chart(run: RunView, window: Window, *, width: int) -> BarChart | None:
+def operation_chart(run: RunView, window: TimeWindow, *, width: int) -> BarChart | None:
     """Return a chart of the operations around the first contradiction, or else in the window; None without operations.
 
     Operations that have no valid order are marked. Those without an end are dashed: their client does not know the outcome.

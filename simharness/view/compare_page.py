@@ -14,7 +14,7 @@ from simharness.view.run_page import picture_width, summarise
 from simharness.view.run_view import FaultSpan, RunView, describe_event, describe_message, faults_of, seconds
 from simharness.view.states import sample_states, states_of
 from simharness.view.templating import render
-from simharness.view.timeline import Timeline, Window
+from simharness.view.timeline import Timeline, TimeWindow
 
 
 class _ComparedRecord(NamedTuple):
@@ -88,7 +88,7 @@ def _records(run: RunView) -> list[_ComparedRecord]:
 
 
 def _table(
-    runs: Sequence[RunView], difference: _Difference | None, windows: Sequence[Window]
+    runs: Sequence[RunView], difference: _Difference | None, windows: Sequence[TimeWindow]
 ) -> Iterator[tuple[str, Sequence[str]]]:
     """Yield the rows of the table: a heading, and a text for each run."""
     yield "run", [summarise(run) for run in runs]
@@ -107,7 +107,7 @@ def _describe_fault(fault: FaultSpan) -> str:
     return f"{fault.peer or 'network'}: {fault.label}, {seconds(fault.start_ns)} to {seconds(fault.end_ns)}"
 
 
-def _describe_side(side: _ComparedRecord | None, window: Window) -> str:
+def _describe_side(side: _ComparedRecord | None, window: TimeWindow) -> str:
     if side is None:
         return "nothing more happens"
     if isinstance(side.record, Message):

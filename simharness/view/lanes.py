@@ -27,7 +27,7 @@ from simharness.view.run_view import (
 )
 from simharness.view.states import StateSpan
 from simharness.view.templating import render
-from simharness.view.timeline import UNRANKED, Timeline, Window
+from simharness.view.timeline import UNRANKED, Timeline, TimeWindow
 
 _LANE_HEIGHT: Final = 112
 _FAULT_ROW_HEIGHT: Final = 22
@@ -147,7 +147,7 @@ class Picture(NamedTuple):
 
 
 def window_picture(
-    window: Window,
+    window: TimeWindow,
     states: Mapping[str, Sequence[StateSpan]],
     palette: Palette,
     failure: FailedCheck | None,
@@ -164,7 +164,7 @@ def window_picture(
 
 
 def zoomable_picture(
-    timeline: Timeline, opening: Window, states: Mapping[str, Sequence[StateSpan]], palette: Palette, *, width: int
+    timeline: Timeline, opening: TimeWindow, states: Mapping[str, Sequence[StateSpan]], palette: Palette, *, width: int
 ) -> Picture:
     """Return the picture of the whole run, in compressed parts.
 
@@ -193,7 +193,7 @@ def zoomable_picture(
     axis = TimeAxis(start_ns, end_ns, 0, max(width, full_width))
     shortest_ns = max(1, min(until_ns - from_ns for from_ns, until_ns in spans))
 
-    def pack(window: Window) -> str:
+    def pack(window: TimeWindow) -> str:
         markup = render("records.svg", records=_draw_records(layout, window, width))
         return b64encode(zlib.compress(markup.encode())).decode()
 
@@ -279,7 +279,7 @@ class _LabelPlacer:
         )
 
 
-def _draw_records(layout: LaneLayout, window: Window, width: int) -> DrawnRecords:
+def _draw_records(layout: LaneLayout, window: TimeWindow, width: int) -> DrawnRecords:
     """Lay out the messages and events of a window. Their labels do not overlap if the window is `width` pixels wide."""
     axis = TimeAxis(window.start_ns, window.end_ns, 0, width)
     labels = _LabelPlacer(axis)
@@ -290,12 +290,12 @@ def _draw_records(layout: LaneLayout, window: Window, width: int) -> DrawnRecord
     return DrawnRecords(list(_arrows(layout, window, axis, labels)), dots)
 
 
-def _rank_text(window: Window, record: Event | Message) -> str:
+def _rank_text(window: TimeWindow, record: Event | Message) -> str:
     rank = window.rank(record)
     return "" if rank == UNRANKED else str(rank)
 
 
-def _dots(layout: LaneLayout, window: Window, axis: TimeAxis, labels: _LabelPlacer) -> Iterator[Dot]:
+def _dots(layout: LaneLayout, window: TimeWindow, axis: TimeAxis, labels: _LabelPlacer) -> Iterator[Dot]:
     """Lay out the events of hosts. The first labels go to the evidence, then to what led to it, then to rare kinds."""
     evidence = layout.failure.evidence if layout.failure else ()
     evidence_numbers, evidence_kinds = {event.number for event in evidence}, {event.kind for event in evidence}
@@ -326,7 +326,7 @@ def _dots(layout: LaneLayout, window: Window, axis: TimeAxis, labels: _LabelPlac
         )
 
 
-def _arrows(layout: LaneLayout, window: Window, axis: TimeAxis, labels: _LabelPlacer) -> Iterator[Arrow]:
+def _arrows(layout: LaneLayout, window: TimeWindow, axis: TimeAxis, labels: _LabelPlacer) -> Iterator[Arrow]:
     messages = sorted(window.messages, key=window.rank)
     has_several_tags = len({tag_of(message) for message in messages}) > 1
     paths = [_path(layout, message) for message in messages]

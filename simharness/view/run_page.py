@@ -13,7 +13,7 @@ from simharness.view.lanes import window_picture, zoomable_picture
 from simharness.view.run_view import RunView, describe_event, faults_of, seconds
 from simharness.view.states import SampledStates, StateSpan, sample_states, states_of
 from simharness.view.templating import render
-from simharness.view.timeline import Timeline, Window
+from simharness.view.timeline import Timeline, TimeWindow
 
 _WIDTH: Final = 1_050
 _SVG_FILE_WIDTH: Final = 900
@@ -60,7 +60,7 @@ def draw_run(
 
 def render_page(
     timeline: Timeline,
-    window: Window,
+    window: TimeWindow,
     samples: SampledStates,
     states: Mapping[str, Sequence[StateSpan]],
     fields: Sequence[str] = (),
@@ -104,7 +104,7 @@ def render_page(
     )
 
 
-def picture_width(window: Window) -> int:
+def picture_width(window: TimeWindow) -> int:
     """Return the width in pixels at which the messages of a window can be told apart."""
     return max(_WIDTH, 16 * len(window.messages))
 

@@ -99,9 +99,8 @@ def record_run(scenario: Scenario, kinds: KindRegistry, replay: str, limits: Lim
     if run.abort is not None:
         failures.insert(0, FailedCheck("aborted", str(run.abort), end_ns, ()))
     messages = read_messages(calls.messages, scenario)
-    return RunView(
-        Trace(run.scenario, run.events), calls.calls, messages, call_of, failures, end_ns, replay
-    ), run.digest
+    trace = Trace(run.scenario, run.events)
+    return RunView(trace, calls.calls, messages, call_of, failures, end_ns, replay), run.digest
 
 
 def calls_before(run: RunView) -> set[int]:

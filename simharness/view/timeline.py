@@ -96,7 +96,7 @@ def _is_minor(message: Message) -> bool:
     return message.reading is not None and message.reading.is_minor
 
 
-class Window(NamedTuple):
+class TimeWindow(NamedTuple):
     """The content of a picture: the records between two times, and the peers and relays that have a lane."""
 
     start_ns: int
@@ -167,7 +167,7 @@ class Timeline:
         relays = (relay.id for relay in self.run.trace.scenario.relays)
         return [lane for lane in (*self.members, *relays) if lane in active]
 
-    def between(self, start_ns: int, end_ns: int) -> Window:
+    def between(self, start_ns: int, end_ns: int) -> TimeWindow:
         """Return the records between two times."""
         messages = self.messages[bisect_left(self._sent, start_ns) : bisect_right(self._sent, end_ns)][:_MAX_RECORDS]
         if len(messages) == _MAX_RECORDS:
@@ -178,7 +178,7 @@ class Timeline:
         if len(events) == _MAX_RECORDS:
             end_ns = events[-1].at_ns
         faults = [fault for fault in self.faults if fault.start_ns <= end_ns and fault.end_ns >= start_ns]
-        return Window(
+        return TimeWindow(
             start_ns,
             end_ns,
             self._active_lanes(messages, events, faults),
@@ -189,7 +189,7 @@ class Timeline:
             self._ranks,
         )
 
-    def around(self, start_ns: int | None, end_ns: int | None, *, focus_ns: int | None = None) -> Window:
+    def around(self, start_ns: int | None, end_ns: int | None, *, focus_ns: int | None = None) -> TimeWindow:
         """Return the records between two times. A time that is None is chosen so that there are about 60 messages.
 
         They are around `focus_ns`, or else around the first failure.

@@ -108,7 +108,7 @@ def test_a_partition_drops(run: Run) -> None:
     heard = [
         seen.at_ns
         for seen in run.seen
-        if seen.what == "received"
+        if seen.kind == "received"
         and {seen.host_id, seen.other} == {"a", "b"}
         and CUT_MS * MS <= seen.at_ns < HEALED_MS * MS
     ]

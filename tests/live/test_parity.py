@@ -32,9 +32,9 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Run:
     )
 
 
-def frames(run: Run, what: str) -> list[bytes]:
+def frames(run: Run, kind: str) -> list[bytes]:
     """Return every frame that was sent, or received."""
-    return [seen.frame for seen in run.seen if seen.what == what]
+    return [seen.frame for seen in run.seen if seen.kind == kind]
 
 
 def test_every_kind_was_on_the_wire(run: Run) -> None:
@@ -54,8 +54,8 @@ def test_bytes_off_the_sockets_are_the_simulator_s(run: Run) -> None:
 
 def test_what_arrives_was_sent(run: Run) -> None:
     """Sockets and shaper change no byte."""
-    sent = {(seen.host_id, seen.other, seen.frame) for seen in run.seen if seen.what == "sent"}
-    arrived = {(seen.other, seen.host_id, seen.frame) for seen in run.seen if seen.what == "received"}
+    sent = {(seen.host_id, seen.other, seen.frame) for seen in run.seen if seen.kind == "sent"}
+    arrived = {(seen.other, seen.host_id, seen.frame) for seen in run.seen if seen.kind == "received"}
     assert arrived
     assert arrived <= sent
 
@@ -78,12 +78,12 @@ def test_the_same_inputs_give_the_same_bytes(run: Run) -> None:
         )
         expected: list[tuple[str, bytes]] = []
         for seen in [item for item in run.seen if item.host_id == decl.id]:
-            if seen.what == "sent":
+            if seen.kind == "sent":
                 assert (seen.other, seen.frame) == expected.pop(0), seen
                 compared += 1
                 continue
             assert expected == [], seen
-            actions = host.tick(seen.at_ns) if seen.what == "tick" else host.recv(envelope(seen), seen.at_ns)
+            actions = host.tick(seen.at_ns) if seen.kind == "tick" else host.recv(envelope(seen), seen.at_ns)
             expected = [
                 (action.to, frame(*action.wire)) for action in actions if isinstance(action, Send) and action.wire
             ]
@@ -92,24 +92,24 @@ def test_the_same_inputs_give_the_same_bytes(run: Run) -> None:
 
 def envelope(seen: ActivityReport) -> HostMessage:
     """Return what a host of the simulator would have received."""
-    if seen.what == "failed":
+    if seen.kind == "failed":
         return SendFailed(seen.other, seen.frame.decode())
-    if seen.what == "slow":
+    if seen.kind == "slow":
         return SlowedDown(int(seen.frame))
-    if seen.what == "timer":
+    if seen.kind == "timer":
         return TimerFired(int(seen.frame))
     return Received(KIND.codec.decode(Wire(*unframe(seen.frame))))
 
 
 def test_a_slow_peer_serves_slowly(run: Run) -> None:
     """While it is slow, what it receives waits for its turn: 40 ms a message, as in a simulated run (rulings K2, M5)."""
-    told = [(int(seen.frame), seen.at_ns) for seen in run.seen if seen.what == "slow"]
+    told = [(int(seen.frame), seen.at_ns) for seen in run.seen if seen.kind == "slow"]
     assert [factor for factor, _ in told] == [500, 100]
     (_, from_ns), (_, until_ns) = told
     arrived = [
         seen.at_ns
         for seen in run.seen
-        if (seen.what, seen.host_id) == ("received", "c") and from_ns < seen.at_ns < until_ns
+        if (seen.kind, seen.host_id) == ("received", "c") and from_ns < seen.at_ns < until_ns
     ]
     served = [at_ns for at_ns, _ in run.events("MessageReceived", "c") if at_ns > from_ns]
     assert arrived
