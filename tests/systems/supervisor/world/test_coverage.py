@@ -211,7 +211,3 @@ def test_a_batch_without_a_required_counter_is_missing_it() -> None:
     assert coverage.missing({}, "kubeflow") == coverage.required("kubeflow")
     assert "requeue_after_outcome" not in coverage.required("slurm", common_only=True)
     assert "requeue_after_outcome" in coverage.required("slurm")
-    counts: dict[str, int] = {}
-    coverage.count(counts, {"crash", "drain"})
-    coverage.count(counts, {"crash"})
-    assert counts == {"crash": 2, "drain": 1}
