@@ -21,10 +21,10 @@ from simharness.sweep.process_pool import ordered
 _MARK: Final = "# Planted bug "
 
 
-class _Result(NamedTuple):
+class _TimedSearch(NamedTuple):
     """The result of a search, and how long it took."""
 
-    found: SearchResult
+    search: SearchResult
     seconds: int
 
 
@@ -35,7 +35,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--system", default="all", metavar="NAME", help="only the bugs of this system (all)")
     parser.add_argument("--bug", metavar="NAME", action="append", default=[], help="only this bug, repeatable")
     parser.add_argument("--list", action="store_true", help="only list the bugs")
-    parser.add_argument("--jobs", type=arguments.small_count, metavar="N", help="processes (one a core)")
+    parser.add_argument("--jobs", type=arguments.small_count, metavar="N", help="processes (one for each core)")
     parser.add_argument("--out", metavar="DIR", help="where scenario files go (.simharness/bugs)")
 
 
@@ -48,15 +48,15 @@ def run(args: argparse.Namespace) -> int:
         return _print_list(chosen, as_json=args.json)
     for _, bug in chosen:
         bug.target()
-        check_output_file(_place(args, bug), lambda data: data.startswith(_MARK.encode()), by="simharness bugs")
+        check_output_file(_path(args, bug), lambda data: data.startswith(_MARK.encode()), by="simharness bugs")
     rows, problems = list[BugRow](), list[str]()
     width = max(len(bug.title) for _, bug in chosen)
     if not args.json:
         print(f"{'system':<10}  {'bug':<{width}}  {'runs':>6}  {'budget':>6}  seconds  without bug   found by")
-    for (system, bug), result in zip(chosen, _searched(args, [bug for _, bug in chosen]), strict=True):
+    for (system, bug), result in zip(chosen, _search_all(args, [bug for _, bug in chosen]), strict=True):
         row = _row(system, bug, result)
         rows.append(row)
-        problems += bug.problems(result.found)
+        problems += bug.problems(result.search)
         if not args.json:
             by = row.by or ("nothing (exempt)" if row.exempt else "NOTHING")
             figures = f"{row.runs:>6}  {bug.budget:>6}  {row.seconds:>7}  {row.without_bug or '':<12}"
@@ -84,40 +84,40 @@ def _chosen(args: argparse.Namespace) -> list[tuple[str, PlantedBug]]:
     return [(system, bug) for system, bug in bugs if not wanted or bug.name in wanted]
 
 
-def _searched(args: argparse.Namespace, bugs: Sequence[PlantedBug]) -> Iterator[_Result]:
+def _search_all(args: argparse.Namespace, bugs: Sequence[PlantedBug]) -> Iterator[_TimedSearch]:
     """Search for each bug, one in each process, and write the scenario files."""
     jobs = min(args.jobs or os.cpu_count() or 1, len(bugs))
     results = map(_search, bugs) if jobs == 1 else ordered(_search, iter(bugs), jobs)
     for bug, result in zip(bugs, results, strict=True):
-        if result.found.scenario:
-            text = f"{_MARK}{bug.name}, found by {result.found.by}.\n{result.found.scenario}"
-            write_file(_place(args, bug), text.encode())
+        if result.search.scenario:
+            text = f"{_MARK}{bug.name}, found by {result.search.by}.\n{result.search.scenario}"
+            write_file(_path(args, bug), text.encode())
         yield result
 
 
-def _search(bug: PlantedBug) -> _Result:
+def _search(bug: PlantedBug) -> _TimedSearch:
     started = time.monotonic_ns()
-    found = bug.search(bug.budget)
-    return _Result(found, (time.monotonic_ns() - started + NS_PER_S // 2) // NS_PER_S)
+    search = bug.search(bug.budget)
+    return _TimedSearch(search, (time.monotonic_ns() - started + NS_PER_S // 2) // NS_PER_S)
 
 
-def _row(system: str, bug: PlantedBug, result: _Result) -> BugRow:
-    found = result.found
+def _row(system: str, bug: PlantedBug, result: _TimedSearch) -> BugRow:
+    search = result.search
     return BugRow(
         system=system,
         bug=bug.name,
         variant=bug.variant,
-        found=found.by is not None,
+        found=search.by is not None,
         exempt=bool(bug.exempt),
-        by=found.by,
-        runs=found.runs,
-        size=found.size,
-        without_bug=found.without_bug,
+        by=search.by,
+        runs=search.runs,
+        size=search.size,
+        without_bug=search.without_bug,
         seconds=result.seconds,
     )
 
 
-def _place(args: argparse.Namespace, bug: PlantedBug) -> Path:
+def _path(args: argparse.Namespace, bug: PlantedBug) -> Path:
     """Return the scenario file of a bug."""
     return Path(args.out or ".simharness/bugs", "-".join([bug.name, *bug.variant.replace(",", "").split()]) + ".toml")
 

@@ -24,7 +24,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--out", metavar="FILE", help="page to write (.simharness/views/...)")
     parser.add_argument("--seed", type=arguments.unsigned, help="use this seed instead of the file's")
     parser.add_argument(
-        "--runs", type=arguments.small_count, default=400, metavar="N", help="most runs with fewer faults (400)"
+        "--runs",
+        type=arguments.small_count,
+        default=400,
+        metavar="N",
+        help="maximum number of runs with fewer faults (400)",
     )
 
 
@@ -34,35 +38,35 @@ def run(args: argparse.Namespace) -> int:
     scenario = load(args.file, kinds, seed=args.seed).scenario
     out = page_path(args.out, args.file)
     try:
-        found = explain(scenario, kinds, args.runs, Pulse().tell)
+        explanation = explain(scenario, kinds, args.runs, Pulse().tell)
         tell("")
     except InputError as error:  # the error names the scenario, not its file
         raise InputError(file=printable(args.file), field=error.problem.field, rule=error.problem.rule) from None
     seed = () if args.seed is None else ("--seed", str(args.seed))
-    story, _ = record_run(scenario, kinds, shlex.join(("simharness", "run", args.file, *seed)))
-    write_file(out, draw_run(story, kinds, explanation=found).encode())
+    view, _ = record_run(scenario, kinds, shlex.join(("simharness", "run", args.file, *seed)))
+    write_file(out, draw_run(view, kinds, explanation=explanation).encode())
     if args.json:
         formatting.print_json(
             {
-                "failure": str(found.failure.signature),
-                "needed": [{"faults": needed, "instead": instead} for needed, instead in needed_faults(found)],
-                "others": unneeded_faults(found),
-                "complete": found.is_complete,
-                "failing": found.failing,
-                "certain_ns": found.certain_ns,
-                "over_time": [{"at_ns": at_ns, "failing": failing} for at_ns, failing in found.over_time],
+                "failure": str(explanation.failure.signature),
+                "needed": [{"faults": needed, "instead": instead} for needed, instead in needed_faults(explanation)],
+                "others": unneeded_faults(explanation),
+                "complete": explanation.is_complete,
+                "failing": explanation.failing,
+                "certain_ns": explanation.certain_ns,
+                "over_time": [{"at_ns": at_ns, "failing": failing} for at_ns, failing in explanation.over_time],
                 "view": printable(str(out)),
             }
         )
         return PASSED
-    print(f"failure      {found.failure.signature}")
-    for needed, instead in needed_faults(found):
+    print(f"failure      {explanation.failure.signature}")
+    for needed, instead in needed_faults(explanation):
         print(f"needed       {printable(needed)}")
         for other in instead:
             print(f"  or         {printable(other)}")
-    for other in unneeded_faults(found):
+    for other in unneeded_faults(explanation):
         print(f"not needed   {printable(other)}")
-    print(f"seeds        {seeds_of(found)}")
-    print(f"certainty    {certainty_of(found)}")
+    print(f"seeds        {seeds_of(explanation)}")
+    print(f"certainty    {certainty_of(explanation)}")
     print(f"view         {printable(str(out))}")
     return PASSED

@@ -38,12 +38,12 @@ def run(args: argparse.Namespace) -> int:
     """Shrink one file; exit 0 at a local minimum, 3 if the limit of runs was reached first."""
     kinds = Kinds()
     scenario = load(args.file, kinds, seed=args.seed).scenario
-    place = Path(args.out) if args.out is not None else _SHRUNK.joinpath(f"{default_name(args.file)}.toml")
-    check_output_file(place, lambda data: data.startswith(_MARK.encode()), by="shrink")
+    path = Path(args.out) if args.out is not None else _SHRUNK.joinpath(f"{default_name(args.file)}.toml")
+    check_output_file(path, lambda data: data.startswith(_MARK.encode()), by="shrink")
     try:
         with progress.bar("shrinking", hidden=args.json) as show:
             shrinker = Shrinker(
-                scenario, kinds, max_runs=args.max_runs, progress=lambda now: show(now.runs, _describe(now))
+                scenario, kinds, max_runs=args.max_runs, progress=lambda state: show(state.runs, _describe(state))
             )
             interrupted = None
             try:
@@ -52,11 +52,11 @@ def run(args: argparse.Namespace) -> int:
                 shrunk, interrupted = shrinker.so_far(), signal
     except InputError as error:  # the error names the scenario, not its file
         raise InputError(file=printable(args.file), field=error.problem.field, rule=error.problem.rule) from None
-    write_file(place, (_header(args.file, shrunk) + emit(shrunk.scenario, brief=True)).encode())
+    write_file(path, (_header(args.file, shrunk) + emit(shrunk.scenario, brief=True)).encode())
     before, after = _sizes(scenario), _sizes(shrunk.scenario)
     if args.json:
         report = {
-            "file": printable(str(place)),
+            "file": printable(str(path)),
             "failure": shrunk.failure.signature._asdict(),
             "failed_at_ns": shrunk.failure.at_ns,
         }
@@ -69,12 +69,12 @@ def run(args: argparse.Namespace) -> int:
         print(f"{'minimum' if shrunk.complete else 'stopped'}      after {formatting.count(shrunk.runs, 'run')}")
         for note in _notes(scenario, shrunk.scenario):
             print(f"note         {note}")
-        again = shlex.join(("simharness", "run", printable(str(place))))
-        print(f"replay       {again}")
+        replay = shlex.join(("simharness", "run", printable(str(path))))
+        print(f"replay       {replay}")
         if not shrunk.complete:
-            print(f"go on        {shlex.join(('simharness', 'shrink', printable(str(place))))}")
+            print(f"go on        {shlex.join(('simharness', 'shrink', printable(str(path))))}")
         page = write_failure_page(
-            place.with_suffix(".html"), lambda: record_run(shrunk.scenario, kinds, again)[0], kinds
+            path.with_suffix(".html"), lambda: record_run(shrunk.scenario, kinds, replay)[0], kinds
         )
         print(f"view         {page}")
     if interrupted is not None:
@@ -108,5 +108,5 @@ def _sizes(scenario: Scenario) -> dict[str, int]:
     }
 
 
-def _describe(now: Progress) -> str:
-    return f"{now.runs} runs, {formatting.describe_size(now.best)}"
+def _describe(state: Progress) -> str:
+    return f"{state.runs} runs, {formatting.describe_size(state.best)}"

@@ -100,10 +100,10 @@ class _Subsets:
         kept = frozenset(causes)
         return sum(self._fail(kept, seed) for seed in self._seeds)
 
-    def can_fail(self, causes: Iterable[Cause], most: int) -> bool:
-        """Tell whether one of the first `most` seeds fails with these faults alone. The next call tries that seed first."""
+    def can_fail(self, causes: Iterable[Cause], max_seeds: int) -> bool:
+        """Tell whether one of the first `max_seeds` seeds fails with these faults alone. The next call tries that seed first."""
         kept = frozenset(causes)
-        tried = () if self.is_spent else self._seeds[:most]
+        tried = () if self.is_spent else self._seeds[:max_seeds]
         failing = next((seed for seed in tried if self._fail(kept, seed)), None)
         if failing is not None:
             self._seeds.remove(failing)
@@ -112,11 +112,11 @@ class _Subsets:
 
     def smallest(self, causes: tuple[Cause, ...]) -> tuple[Cause, ...]:
         """Remove faults as long as a seed still fails."""
-        for most in (*_FEW_SEEDS, SEEDS):
+        for max_seeds in (*_FEW_SEEDS, SEEDS):
             smaller: tuple[Cause, ...] | None = causes
             while smaller is not None:
                 causes = smaller
-                smaller = next((part for part in sublists(causes) if self.can_fail(part, most)), None)
+                smaller = next((part for part in sublists(causes) if self.can_fail(part, max_seeds)), None)
         return causes
 
 
@@ -128,7 +128,7 @@ def explain(
     Args:
         scenario: A scenario that fails.
         kinds: The host kinds.
-        max_runs: The most runs with fewer faults.
+        max_runs: The maximum number of runs with fewer faults.
         progress: Takes a description of the next run.
 
     Raises:
@@ -157,8 +157,8 @@ def explain(
     seeds = max(1, SEEDS // max(1, len(others)))  # all others together take about as many runs as one of them would
     needed = []
     for cause in smallest:
-        rest = [one for one in smallest if one != cause]
-        needed.append(Needed(cause, [one for one in others if subsets.can_fail((*rest, one), seeds)]))
+        rest = [other for other in smallest if other != cause]
+        needed.append(Needed(cause, [other for other in others if subsets.can_fail((*rest, other), seeds)]))
     over_time = {at_ns: count_from(at_ns) for at_ns in (failure.at_ns * part // _TIMES for part in range(_TIMES))}
     for _ in range(_HALVINGS):
         uncertain_ns = max((at_ns for at_ns, fails in over_time.items() if fails < REDRAWN_RUNS), default=None)
@@ -187,7 +187,7 @@ def _is_same(failure: Reproduction | None, signature: FailureSignature) -> bool:
 
 def causes_of(scenario: Scenario) -> Iterator[Cause]:
     """Yield the faults of a scenario, and the names of the impairments of its links."""
-    yield from (one for one in faults_of(scenario) if not is_end(mutation_of(one), scenario))
+    yield from (entry for entry in faults_of(scenario) if not is_end(mutation_of(entry), scenario))
     yield from (name for name in (*_IMPAIRMENTS, *_CAPACITIES) if _without_impairment(scenario, name) != scenario)
 
 
@@ -197,9 +197,9 @@ def with_only(scenario: Scenario, causes: frozenset[Cause]) -> Scenario:
         if name not in causes:
             scenario = _without_impairment(scenario, name)
     injected = faults_of(scenario)
-    kept = {place for fault in faults_with_ends(scenario) if injected[fault[0]] in causes for place in fault}
-    kept |= {place for place, one in enumerate(injected) if is_end(mutation_of(one), scenario)}
-    return with_mutations(scenario, [injected[place] for place in sorted(kept)])
+    kept = {index for fault in faults_with_ends(scenario) if injected[fault[0]] in causes for index in fault}
+    kept |= {index for index, entry in enumerate(injected) if is_end(mutation_of(entry), scenario)}
+    return with_mutations(scenario, [injected[index] for index in sorted(kept)])
 
 
 def _without_impairment(scenario: Scenario, name: str) -> Scenario:

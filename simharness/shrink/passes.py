@@ -20,7 +20,7 @@ Fault = tuple[int, ...]
 """The index of a fault in `faults_of`, then those of the mutations that end it."""
 
 _MAX_ALIKE: Final = 4
-"""The most faults of one kind that are tried together."""
+"""The maximum number of faults of one kind that are tried together."""
 
 
 # --- faults and their ends -----------------------------------------------------------------------------------------

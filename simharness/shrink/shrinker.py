@@ -139,9 +139,7 @@ class Shrinker:
         if failure is None:
             rule = "no assertion fails on this scenario"
             if not scenario.assertions:
-                rule = (
-                    "no assertion is declared and the run comes to its end; what a law finds is shrunk by its property"
-                )
+                rule = "nothing to shrink: the scenario has no assertions and does not abort"
             raise InputError(file=scenario.name, field="assertions", rule=rule)
         self.failure = failure
         if not self._accept(self.best, self.best.scenario.assertions):

@@ -25,15 +25,15 @@ if TYPE_CHECKING:
     from distributed import Client
 
 Item = TypeVar("Item")
-Found = TypeVar("Found")
+Result = TypeVar("Result")
 
 _AHEAD: Final = 4
-"""The most tasks for each thread of the cluster that are submitted before the oldest one is finished."""
+"""The maximum number of tasks for each thread of the cluster that are submitted before the oldest one is finished."""
 _TASK_NS: Final = 200_000_000
 """A task has as many items as take about so long, because Dask itself needs several milliseconds for each task."""
 _RETRIES: Final = 2
 """How often a task is repeated after its process has ended."""
-_PATIENCE_S: Final = 5
+_CHECK_WORKERS_AFTER_S: Final = 5
 """After so long without a result, the command looks whether the cluster has workers."""
 _IDLE_S: Final = 5
 """A process that gets no item for so long ends. A Dask worker does not learn when a sweep is over."""
@@ -50,7 +50,7 @@ _IDLE: Final[list[tuple[str, WorkerProcess, threading.Timer]]] = []
 _IDLE_LOCK: Final = threading.Lock()
 
 
-def ordered(function: Callable[[Item], Found], items: Iterator[Item], address: str, jobs: int) -> Iterator[Found]:
+def ordered(function: Callable[[Item], Result], items: Iterator[Item], address: str, jobs: int) -> Iterator[Result]:
     """Yield the result of a function for each item, in order. The scheduler repeats the items of a worker that is lost.
 
     Args:
@@ -92,9 +92,9 @@ def _answers(client: "Client", setup: WorkerSetup, items: Iterator[object]) -> I
         raise UsageError("--dask", rule) from None
 
 
-def _batches(items: list[object], most: int) -> list[list[object]]:
+def _batches(items: list[object], max_count: int) -> list[list[object]]:
     """Split items evenly into at most so many lists. All threads should get some of the last ones."""
-    size = max(1, -(-len(items) // max(most, 1)))
+    size = max(1, -(-len(items) // max(max_count, 1)))
     return [items[first : first + size] for first in range(0, len(items), size)]
 
 
@@ -117,17 +117,17 @@ def _result(client: "Client", batch: list[object], future: Any) -> tuple[list[by
     """Wait for a task. Say so if the cluster has no workers: it may still get some."""
     from distributed import KilledWorker  # noqa: PLC0415  # an extra
 
-    is_told = False
+    has_warned = False
     while True:
         try:
-            return future.result(_PATIENCE_S)  # type: ignore[no-any-return]  # the result of `_call`
+            return future.result(_CHECK_WORKERS_AFTER_S)  # type: ignore[no-any-return]  # the result of `_call`
         except TimeoutError:
-            if not is_told and not client.nthreads():
+            if not has_warned and not client.nthreads():
                 sys.stderr.write("waiting: the cluster has no workers\n")
-                is_told = True
+                has_warned = True
         except WorkerEndedError as ended:
-            code, place = ended.args
-            raise lost_worker_error(batch[place], f"exit code {code}") from None
+            code, index = ended.args
+            raise lost_worker_error(batch[index], f"exit code {code}") from None
         except KilledWorker:
             raise lost_worker_error(batch[0], "several times") from None
 
@@ -164,11 +164,11 @@ def _idle_process(sweep: str) -> WorkerProcess | None:
     """Take a waiting process of a sweep, if one is still alive."""
     with _IDLE_LOCK:
         _IDLE[:] = [entry for entry in _IDLE if entry[1].is_alive]
-        found = next((entry for entry in _IDLE if entry[0] == sweep), None)
-        if found is None:
+        waiting = next((entry for entry in _IDLE if entry[0] == sweep), None)
+        if waiting is None:
             return None
-        _IDLE.remove(found)
-    _, process, timer = found
+        _IDLE.remove(waiting)
+    _, process, timer = waiting
     timer.cancel()
     timer.join()  # it may be ending the process now
     return process if process.is_alive else None

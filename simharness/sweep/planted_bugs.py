@@ -62,7 +62,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
     searched_with: str
     """The property or target that must find it, as `simharness sweep` names it."""
     found_by: tuple[str, ...]
-    """The assertions or invariants of which one must fail. Empty if none can."""
+    """The checks of which one must fail. It may also name `abort` and `nondeterminism`. Empty if none can fail."""
     budget: int
     """The number of seeds within which it must be found."""
     variant: str = ""
@@ -70,9 +70,9 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
     exempt: str = ""
     """Why nothing can find the bug. Then it must not be found."""
     max_faults: int | None = None
-    """The most faults that the shrunk scenario may have."""
+    """The maximum number of faults in the shrunk scenario."""
     max_peers: int | None = None
-    """The most peers that the shrunk scenario may have."""
+    """The maximum number of peers in the shrunk scenario."""
 
     @property
     def title(self) -> str:

@@ -27,7 +27,7 @@ from simharness.sweep.worker_process import HASH_SEED, WorkerProcess, WorkerSetu
 
 _ROUNDS: Final = tuple(range(first, first + 4) for first in range(1, 17, 4))
 """The hash seeds that run at the same time. They are fixed, so that the result is always the same."""
-_PATIENCE_S: Final = 30
+_TIMEOUT_S: Final = 30
 """If a process needs longer, nothing is compared."""
 _SET_ORDER: Final = (
     f"a host depends on the order of a set, or on hash(). Sort the set, or set {HASH_SEED} for each command"
@@ -86,7 +86,7 @@ def compare_processes(
         [lines] = _in_new_processes(partial(shared_state, *arguments), [0])
         return Comparison(lines, shares_state=bool(lines))
     except TimeoutError:
-        return Comparison(left_out=f"{_LEFT_OUT}: a new process gave no result within {_PATIENCE_S} s")
+        return Comparison(left_out=f"{_LEFT_OUT}: a new process gave no result within {_TIMEOUT_S} s")
     except Exception as error:  # noqa: BLE001  # it must not hide the result of the test; a plugin may forbid sockets, for example
         return Comparison(left_out=f"{_LEFT_OUT}: {describe_exception(error)}")
 
@@ -123,7 +123,7 @@ def _in_new_processes(function: Callable[[], Any], hash_seeds: Iterable[int]) ->
             with signals_blocked():
                 workers.append(WorkerProcess(setup._replace(hash_seed=str(seed))))
             workers[-1].send(pickle.dumps(function))
-        if not all(worker.pipe.poll(_PATIENCE_S) for worker in workers):
+        if not all(worker.pipe.poll(_TIMEOUT_S) for worker in workers):
             raise TimeoutError
         return [result_of(worker.answer()) for worker in workers]
     finally:

@@ -29,7 +29,7 @@ COMMANDS = (
     "swim render x --out out",
     "swim export --to production x --out out",
     "swim calibrate good.toml=x",
-    "supervisor batch --merge x",
+    "sweep supervisor --seed 0 --merge x",
     "training crosscheck x",
     "training report --from x --out out",
     "training report --sweep x --out out",

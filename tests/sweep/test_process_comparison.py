@@ -113,7 +113,7 @@ def test_another_cause_is_not_blamed_on_the_hash_seed(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("pick", ["time.sleep(999)", "os.kill(os.getpid(), 9)"])
 def test_a_process_without_an_answer_is_named(tmp_path, monkeypatch, pick):
-    monkeypatch.setattr(process_comparison, "_PATIENCE_S", 2)
+    monkeypatch.setattr(process_comparison, "_TIMEOUT_S", 2)
     comparison = compared(write(tmp_path, pick), monkeypatch)
     assert (comparison.lines, comparison.left_out.startswith("no example was compared")) == ((), True)
 

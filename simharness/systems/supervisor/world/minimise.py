@@ -44,7 +44,7 @@ _TICK_NS: Final = 100_000_000_000
 class Minimised(msgspec.Struct, frozen=True, kw_only=True):
     """A violation, with the smallest schedule that was found for it."""
 
-    found: WorldRun
+    run: WorldRun
     """The run of the minimised schedule."""
     before: int
     """Entries of the drawn schedule."""
@@ -54,7 +54,7 @@ class Minimised(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def size(self) -> int:
         """Lines of the schedule that is left."""
-        return len(written(self.found.schedule))
+        return len(written(self.run.schedule))
 
 
 class _Search:
@@ -186,7 +186,7 @@ def minimise(failure: WorldRun, *, bugs: Bugs = NO_BUGS, skip: tuple[str, ...] =
     search.stop_clock()
     search.shorten()
     small = msgspec.structs.replace(search.best, schedule=tuple(search.entries))
-    return Minimised(found=small, before=len(failure.schedule), runs=search.runs)
+    return Minimised(run=small, before=len(failure.schedule), runs=search.runs)
 
 
 def engine_document(name: str, failure: WorldRun, config: Mapping[str, Any]) -> dict[str, Any]:
@@ -222,7 +222,7 @@ def regression(small: Minimised, *, found_with: Iterable[str] = ()) -> tuple[str
 
     `found_with`: the bugs that were on. The header names them, for they are what the scenario must notice.
     """
-    failure = small.found
+    failure = small.run
     name = f"{failure.violated}-{failure.seed}"
     config: dict[str, Any] = {**table(failure.profile), "schedule": written(failure.schedule)}
     document = engine_document(f"supervisor_{name}", failure, config)

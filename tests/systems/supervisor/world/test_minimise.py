@@ -16,15 +16,15 @@ def small(seed: int, shape: Shape, bug: SupervisorBug) -> Minimised:
 def test_the_schedule_names_what_the_environment_does() -> None:
     """The node of the object is lost, and nothing else is needed; no process of the environment runs."""
     found = small(0, "kubeflow", SupervisorBug.STOP_BEFORE_FENCE)
-    lines = written(found.found.schedule)
+    lines = written(found.run.schedule)
     assert found.before > 100
     assert len(lines) <= 10
     assert any(line.endswith(" env 1/1/1 lose") for line in lines)
-    assert {entry.target for entry in found.found.schedule if entry.verb == "run"} == {"sup0"}
+    assert {entry.target for entry in found.run.schedule if entry.verb == "run"} == {"sup0"}
 
 
 def test_the_world_becomes_simple() -> None:
     """A reply is lost in a world with many fault kinds; the schedule then says which, and needs none of them."""
-    found = small(40, "slurm", SupervisorBug.UNKNOWN_MEANS_REFUSED).found
+    found = small(40, "slurm", SupervisorBug.UNKNOWN_MEANS_REFUSED).run
     assert (found.profile.kinds, found.profile.store) == ((), "memory")
     assert any(entry.arg in ("late", "reply_lost") for entry in found.schedule)
