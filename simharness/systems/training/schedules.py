@@ -1,6 +1,9 @@
 """Jobs and fault schedules by the seed (training design, 17): all that a sweep draws, and a pure function of the seed.
 
 A seed gives one job and one schedule; under the other strategy or data policy it is the same job and the same schedule.
+
+The fault rules of properties cannot replace these schedules. Some effects need several faults in a fixed order, such as a worker
+that restarts within its lease while its messages are late. 100 examples of the ring's property missed four required counters.
 """
 
 from collections.abc import Callable, Mapping, Sequence
