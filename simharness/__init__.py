@@ -39,7 +39,9 @@ if TYPE_CHECKING:
     from simharness.model.errors import EngineAbort as EngineAbort
     from simharness.model.errors import InputError as InputError
     from simharness.model.host import Action as Action
+    from simharness.model.host import Answer as Answer
     from simharness.model.host import Codec as Codec
+    from simharness.model.host import Command as Command
     from simharness.model.host import ConfigError as ConfigError
     from simharness.model.host import GroupConfigError as GroupConfigError
     from simharness.model.host import Halt as Halt
@@ -109,6 +111,7 @@ if TYPE_CHECKING:
     from simharness.properties.faults import after_events as after_events
     from simharness.properties.faults import faults as faults
     from simharness.properties.machine import SimulationMachine as SimulationMachine
+    from simharness.properties.machine import peers as peers
     from simharness.properties.seeded_examples import scenarios as scenarios
     from simharness.properties.strategies import Number as Number
     from simharness.properties.strategies import chains as chains
@@ -130,8 +133,8 @@ if TYPE_CHECKING:
     from simharness.scenario.kind_config import resolve_config as resolve_config
     from simharness.sweep.planted_bugs import PlantedBug as PlantedBug
     from simharness.sweep.target import SweepTarget as SweepTarget
-    from simharness.system import Command as Command
     from simharness.system import Option as Option
+    from simharness.system import Subcommand as Subcommand
     from simharness.system import System as System
 else:  # hidden from type checkers, which accept every name of a module that has `__getattr__`
     from functools import cache as _cache

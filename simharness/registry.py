@@ -31,6 +31,7 @@ _NAMED_CHECK: Final = "simharness.checks.named_check:NamedCheck"
 GENERIC_ASSERTIONS: Final = {
     "message_size_bounded": "simharness.checks.bounds:MessageSizeBounded",
     "event_count": "simharness.checks.counts:EventCount",
+    "rules_hold": "simharness.properties.steps:RulesHold",
     "event_rate": "simharness.checks.counts:EventRate",
     "relay_queue_depth_bounded": "simharness.checks.bounds:RelayQueueDepthBounded",
 }

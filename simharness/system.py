@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 
-class Command(NamedTuple):
+class Subcommand(NamedTuple):
     """A command of the command line.
 
     Attributes:
@@ -63,4 +63,4 @@ class System(NamedTuple):
     targets: Mapping[str, str] = MappingProxyType({})
     bugs: str | None = None
     options: Mapping[str, Option] = MappingProxyType({})
-    commands: Mapping[str, Command] = MappingProxyType({})
+    commands: Mapping[str, Subcommand] = MappingProxyType({})

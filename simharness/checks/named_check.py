@@ -24,6 +24,10 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
     kind: str
     parameters: dict[str, Any] = msgspec.field(default_factory=dict)
 
+    def code_references(self) -> tuple[str, ...]:
+        """Return the check."""
+        return (self.kind,)
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return the checker of a function, or that of the subclass of `Assertion` that the reference names.
 

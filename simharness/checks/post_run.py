@@ -6,7 +6,6 @@ from simharness.bundle.manifest import EVENTS, SCENARIO
 from simharness.bundle.reader import Bundle
 from simharness.checks.checker import CheckerError
 from simharness.checks.evaluation import Evaluation
-from simharness.checks.named_check import NamedCheck
 from simharness.model.assertions import Verdict
 from simharness.model.canonical_json import pretty
 from simharness.model.code_reference import may_run_code_in
@@ -68,7 +67,7 @@ def _scenario(bundle: Bundle) -> Scenario:
     try:
         scenario = read_resolved(bundle.scenario_text)
         for index, assertion in enumerate(scenario.assertions):
-            if isinstance(assertion, NamedCheck) and may_run_code_in(str(bundle.root), assertion.kind):
+            if any(may_run_code_in(str(bundle.root), reference) for reference in assertion.code_references()):
                 rule = "names code in this bundle, or the working directory lies in it; a bundle brings no code"
                 raise bundle.malformed(SCENARIO, f"assertions[{index}].kind", rule)
     except ValueError as error:

@@ -13,50 +13,50 @@ from simharness.model.process import ended_by_signals
 from simharness.model.safe_repr import describe_exception, printable, responsible_frame
 from simharness.model.version import VERSION
 from simharness.registry import names, system_with
-from simharness.system import Command
+from simharness.system import Subcommand
 
 COMMANDS: Final = {
-    "new": Command("simharness.cli.new_command", "create an example project with a planted bug", WRITTEN),
-    "run": Command(
+    "new": Subcommand("simharness.cli.new_command", "create an example project with a planted bug", WRITTEN),
+    "run": Subcommand(
         "simharness.cli.run_command", "run scenarios, write their bundles, print verdicts", f"{JUDGED}, 4 engine abort"
     ),
-    "live": Command(
+    "live": Subcommand(
         "simharness.cli.live_command",
         "run a scenario in real time, with processes and UDP sockets",
         f"{JUDGED}, or ticks were too late, 4 a process failed",
     ),
-    "check": Command("simharness.cli.check_command", "validate scenario files", "0 valid, 2 bad input"),
-    "eval": Command("simharness.cli.eval_command", "evaluate the assertions of a bundle again", JUDGED),
-    "replay": Command(
+    "check": Subcommand("simharness.cli.check_command", "validate scenario files", "0 valid, 2 bad input"),
+    "eval": Subcommand("simharness.cli.eval_command", "evaluate the assertions of a bundle again", JUDGED),
+    "replay": Subcommand(
         "simharness.cli.replay_command",
         "rerun the scenario of a bundle and compare the digests",
         "0 equal, 1 different, 2 bad input, 4 engine abort",
     ),
-    "diff": Command(
+    "diff": Subcommand(
         "simharness.cli.diff_command", "show the first difference of two bundles", "0 equal, 1 different, 2 bad input"
     ),
-    "shrink": Command(
+    "shrink": Subcommand(
         "simharness.cli.shrink_command",
         "minimise a failing scenario",
         "0 minimal, 2 bad input, or nothing fails, 3 out of runs",
     ),
-    "explain": Command(
+    "explain": Subcommand(
         "simharness.cli.explain_command",
         "show which faults cause a failure, and from when",
         "0 explained, 2 bad input, or nothing fails",
     ),
-    "sweep": Command(
+    "sweep": Subcommand(
         "simharness.cli.sweep_command",
         "run many seeds in parallel",
         "0 clean, 1 a violation, or lost determinism, 2 bad input, 3 something Inconclusive, or never met, 4 a run aborted",
     ),
-    "bugs": Command(
+    "bugs": Subcommand(
         "simharness.cli.bugs_command",
         "check that tests find each planted bug or patch",
         "0 all found or exempt, 1 a bug was not found as expected, 2 bad input",
     ),
-    "view": Command("simharness.cli.view_command", "write an HTML page of a run", WRITTEN),
-    "watch": Command(
+    "view": Subcommand("simharness.cli.view_command", "write an HTML page of a run", WRITTEN),
+    "watch": Subcommand(
         "simharness.cli.watch_command",
         "rerun a scenario or a property when a source file changes",
         "2 bad input, 130 interrupted",
@@ -109,7 +109,7 @@ def build_parser(argv: Sequence[str]) -> ArgumentParser:
     return root
 
 
-def _find_command(name: str) -> Command | None:
+def _find_command(name: str) -> Subcommand | None:
     """Return the command of a name. A system cannot replace one of the harness."""
     if name in COMMANDS:
         return COMMANDS[name]

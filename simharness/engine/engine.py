@@ -35,6 +35,7 @@ from simharness.model.disk import CrashableDisk, DiskFullError, PowerLostError
 from simharness.model.errors import EngineAbort, SimharnessError
 from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
 from simharness.model.host import (
+    Host,
     HostMessage,
     Kind,
     ProcessExited,
@@ -48,6 +49,7 @@ from simharness.model.mutations import (
     ClockOffset,
     DiskCrash,
     DiskFull,
+    GiveCommand,
     Mutation,
     PeerKill,
     PeerPause,
@@ -170,6 +172,15 @@ class Engine(HostRuntime):
     def termination(self) -> Termination | None:
         """How the run ended, or None while it is running."""
         return self._termination
+
+    @property
+    def next_ns(self) -> int:
+        """The time of the next entry, which may turn out to be cancelled."""
+        return min(self._heap[0][0] if self._heap else NEVER, self._ticks[0].at_ns if self._ticks else NEVER)
+
+    def running_hosts(self) -> dict[str, Host]:
+        """Return the hosts of the peers that are not killed, by id, as their kinds have built them."""
+        return {peer.id: peer.bare_host for peer in self._peers.values() if not peer.dead}
 
     def dead_peers(self) -> tuple[str, ...]:
         """Return the killed peers that have not restarted, in id order."""
@@ -466,7 +477,7 @@ class Engine(HostRuntime):
             self._relay_bytes[effect.relay_emptied] = 0
         self._take_notices(effect.notices, -1)
         if isinstance(mutation, AimedMutation):
-            self._apply_to_peer(self._peers[mutation.peer], mutation)
+            self._apply_to_peer(self._peers[mutation.peer], mutation, index)
 
     def _check_aim(self, mutation: Mutation, index: int, peer: PeerState) -> None:
         """Abort on a mutation that the scenario loader would refuse (rulings E15, M1, M3)."""
@@ -476,7 +487,7 @@ class Engine(HostRuntime):
         if isinstance(mutation, ClockOffset) and self._now_ns + mutation.offset_ns < 0:
             self._abort("clock-before-zero", f"mutation {index} sets a clock to before 0", peer)
 
-    def _apply_to_peer(self, peer: PeerState, mutation: AimedMutation) -> None:
+    def _apply_to_peer(self, peer: PeerState, mutation: AimedMutation, index: int) -> None:  # noqa: C901  # one case for each kind
         """Apply a mutation to a peer."""
         now_ns = self._now_ns
         match mutation:
@@ -503,6 +514,8 @@ class Engine(HostRuntime):
                 peer.set_clock(peer.clock.drifting(now_ns, drift_ppm))
             case DiskCrash() | DiskFull():
                 self._disk_faults(peer).add(mutation)
+            case GiveCommand():
+                self._give_command(peer, mutation, index)
             case _:
                 assert_never(mutation)
 

@@ -33,6 +33,8 @@ from simharness.model.errors import EngineAbort, SimharnessError
 from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink
 from simharness.model.host import (
     Action,
+    Answer,
+    Command,
     Halt,
     HostMessage,
     Kind,
@@ -45,7 +47,7 @@ from simharness.model.host import (
     TimerFired,
     Wire,
 )
-from simharness.model.mutations import Mutation, PeerResurrect, Triggered, aimed
+from simharness.model.mutations import GiveCommand, Mutation, PeerResurrect, Triggered, aimed, from_file
 from simharness.model.network import Arrive, Drop, Notice, SendOutcome
 from simharness.model.process import side_effects_limited
 from simharness.model.records import EventRecord, Record, delivered_event, sent_event
@@ -198,6 +200,10 @@ class HostRuntime:
         """Mutations whose event occurred, and that hit no peer or link."""
         self._aimed: list[tuple[Triggered, Mutation]] = []
         """Mutations whose event occurred, with the mutations of the queue that they became."""
+        self.answers: dict[int, Answer] = {}
+        """The first answer to each command, by its id."""
+        self._commanded: dict[int, str] = {}
+        """The peer of each command that has been given."""
         self._triggered_seq, self._consequence_seq = band(TRIGGERED), band(CONSEQUENCES)
         self.triggered_until_ns = 0
         """The time of the last mutation that an event has triggered so far."""
@@ -380,8 +386,37 @@ class HostRuntime:
                 self._schedule(peer, action)  # type: ignore[arg-type]  # as above
             elif kind is Halt:
                 self._halt(peer, recv_halted=in_recv and peer.ticked)
+            elif kind is Answer:
+                self._answer(peer, action)  # type: ignore[arg-type]  # as above
             else:
                 self._abort("unknown-action", f"{shown(action)} is not an action of §4.6", peer)
+
+    def _give_command(self, peer: PeerState, given: GiveCommand, number: int) -> None:
+        """Record the start of an operation and deliver it. A peer that is down loses it, so its outcome stays unknown."""
+        self._commanded[number] = peer.id
+        fields = {"call": given.call, "key": from_file(given.key), "argument": from_file(given.argument)}
+        self._record_operation(peer, number, "invoke", fields)
+        command = Command(number, given.call, from_file(given.key), from_file(given.argument))
+        self._deliver_envelope(peer, command, (self._now_ns, 0, MUTATE, peer, peer.instance, command))
+
+    def _answer(self, peer: PeerState, answer: Answer) -> None:
+        if type(answer.id) is not int or self._commanded.get(answer.id) != peer.id:
+            self._abort("unknown-command", f"answers the command {shown(answer.id)}, which it was not given", peer)
+        if answer.outcome not in ("ok", "fail", "unknown"):
+            self._abort(
+                "unknown-action", f"the outcome of an answer is {shown(answer.outcome)}, not ok, fail or unknown", peer
+            )
+        if answer.id not in self.answers:
+            try:  # two copies: the rule that gets the answer may change it
+                recorded, returned = (canonical_json.copy({"result": answer.result}) for _ in range(2))
+            except ValueError as error:
+                self._abort("unwritable-event", str(error), peer)
+            self.answers[answer.id] = Answer(answer.id, returned["result"], answer.outcome)
+            self._record_operation(peer, answer.id, answer.outcome, recorded)
+
+    def _record_operation(self, peer: PeerState, number: int, phase: str, fields: dict[str, Any]) -> None:
+        """Record one end of a command as a client records an operation. The id is text, so it differs from a host's own ids."""
+        self._engine_event(peer.id, {"kind": "Operation", "type": phase, "id": f"command {number}", **fields})
 
     def _halt(self, peer: PeerState, *, recv_halted: bool) -> None:
         peer.halt(recv_halted=recv_halted)

@@ -126,7 +126,7 @@ class PeerState:
         self._root = root
         self.disk = disk
         self.disk_faults: DiskFaults | None = None
-        self.host = self._bare = self._build(0)
+        self.host = self.bare_host = self._build(0)
         self.idle_ticks = _idle_ticks_of(self.host)
         self.may_skip = False  # whether the host had a tick since the last pause, restart or change of its clock
 
@@ -163,7 +163,7 @@ class PeerState:
     @property
     def starts(self) -> bool:
         """Whether the host has a `start` method."""
-        return hasattr(self._bare, "start")
+        return hasattr(self.bare_host, "start")
 
     def first_tick_ns(self) -> int:
         """Return the seed-derived offset of the first tick, in [0, period) (§4.3)."""
@@ -171,9 +171,9 @@ class PeerState:
 
     def close(self) -> None:
         """Call the host's `close`, if it has one, exactly once."""
-        if not self.closed and hasattr(self._bare, "close"):
+        if not self.closed and hasattr(self.bare_host, "close"):
             self.closed = True
-            self._bare.close()
+            self.bare_host.close()
 
     def kill(self) -> None:
         """Stop the machine: queued ticks become invalid, a pause ends (ruling K2), and unsynced data is lost (K3)."""
@@ -211,7 +211,7 @@ class PeerState:
             self.close()
             self.instance += 1
             self.notified_x100 = FULL_SPEED
-            self._bare = self._build(now_ns)
+            self.bare_host = self._build(now_ns)
             self.set_clock(self.clock)
         return rebuilt
 
@@ -233,7 +233,7 @@ class PeerState:
         """Set the machine's wall clock. It outlives the process (ruling M3)."""
         self.clock = clock
         skewed = self.kind.uses_wall_clock and not clock.is_true
-        self.host = WallClockHost(self._bare, clock, self._observer) if skewed else self._bare
+        self.host = WallClockHost(self.bare_host, clock, self._observer) if skewed else self.bare_host
         self.idle_ticks, self.may_skip = _idle_ticks_of(self.host), False
 
 

@@ -40,6 +40,10 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
         del values, complete
         return iter(())
 
+    def code_references(self) -> tuple[str, ...]:
+        """Return the code that judging imports, as `module:name`. A bundle must not bring such code."""
+        return ()
+
     def presumed_peer(self) -> str | None:
         """Return the peer whose faults shrinking must keep, because correct code fails the assertion without them."""
         return None

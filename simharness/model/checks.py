@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 
 from simharness.model.fault_ends import active_after, over_ns
-from simharness.model.mutations import Mutation
+from simharness.model.mutations import GiveCommand, Mutation
 from simharness.model.scenario import Scenario
 
 MARK: Final = "simharness_check"
@@ -41,6 +41,8 @@ class Trace(NamedTuple):
         end_ns = 0
         for event in self.of_kind("Mutation"):
             mutation = msgspec.convert(event.event["mutation"], Mutation)
+            if isinstance(mutation, GiveCommand):
+                continue
             lasting = active_after(lasting, mutation, self.scenario)
             end_ns = max(end_ns, over_ns(mutation))
         return self.scenario.duration_ns if lasting else end_ns

@@ -5,6 +5,7 @@ from typing import Final
 from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
+    GiveCommand,
     Heal,
     Mutation,
     OneWayCut,
@@ -35,7 +36,7 @@ def over_ns(fault: Mutation) -> int:
 
 
 def is_fault(mutation: Mutation) -> bool:
-    """Tell whether a mutation lasts or has a duration. The others only end faults."""
+    """Tell whether a mutation lasts or has a duration. The others only end faults, or are commands."""
     return isinstance(mutation, (*LASTING, Restart)) or hasattr(mutation, "duration_ns")
 
 
@@ -44,6 +45,8 @@ def is_end(mutation: Mutation, scenario: Scenario) -> bool:
     if isinstance(mutation, RelayCapacityChange):
         (end,) = end_of(mutation, mutation.at_ns, scenario)
         return all(getattr(mutation, field) in (None, getattr(end, field)) for field in mutation.__struct_fields__)
+    if isinstance(mutation, GiveCommand):
+        return False
     return not is_fault(mutation) or mutation in end_of(mutation, mutation.at_ns, scenario)
 
 

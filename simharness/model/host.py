@@ -4,7 +4,7 @@ import json
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from inspect import iscoroutinefunction
-from typing import Any, NamedTuple, NoReturn, Protocol
+from typing import Any, Literal, NamedTuple, NoReturn, Protocol
 
 import msgspec
 
@@ -61,7 +61,24 @@ class TerminationRequested(msgspec.Struct, frozen=True, gc=False):
     """SIGTERM reached the process of this host (ruling M8)."""
 
 
-HostMessage = Received | TimerFired | SendFailed | WorkerExited | SlowedDown | ProcessExited | TerminationRequested
+class Command(msgspec.Struct, frozen=True):
+    """A command of a rule or a scenario file. The host answers it with an `Answer`, at once or later (ruling M12).
+
+    Example:
+        >>> if isinstance(message, sim.Command) and message.call == "get":
+        ...     return [sim.Answer(message.id, self.data.get(message.key))]
+    """
+
+    id: int
+    """Its number, which is unique in the run."""
+    call: str
+    key: Any = None
+    argument: Any = None
+
+
+HostMessage = (
+    Received | Command | TimerFired | SendFailed | WorkerExited | SlowedDown | ProcessExited | TerminationRequested
+)
 
 
 # --- what a host returns -------------------------------------------------------------------------------------------
@@ -109,7 +126,22 @@ class Halt(msgspec.Struct, frozen=True, gc=False):
     """
 
 
-Action = Send | RecordEvent | ScheduleTimer | Halt
+class Answer(msgspec.Struct, frozen=True):
+    """End the command with this `id`. Only the first answer counts, so a client need not filter repeated replies."""
+
+    id: int
+    result: Any = None
+    """A JSON value without floats."""
+    outcome: Literal["ok", "fail", "unknown"] = "ok"
+    """`fail` if the command has certainly had no effect; `unknown` if it may have had one, or still may."""
+
+    @property
+    def ok(self) -> bool:
+        """Whether the command has taken effect, so that `result` is its result."""
+        return self.outcome == "ok"
+
+
+Action = Send | RecordEvent | Answer | ScheduleTimer | Halt
 
 
 class Host(Protocol):
@@ -305,7 +337,7 @@ class Kind(ABC):
     """The mutation kinds that may be aimed at its peers.
 
     The default has all that need no support by the host. The others reach `recv` as a message: `peer_slow`, `worker_exit`,
-    `process_exit` and `process_signal`.
+    `process_exit`, `process_signal` and `command`.
     """
     table: str | None = None
     """A top-level TOML table of defaults for the `kind_config` of its peers. Kinds with the same table are one group."""
@@ -413,6 +445,8 @@ class JsonKind(Kind):
         build: The function or class that makes a host.
         event_kinds: The kinds of events that the hosts record. If they are given, misspelt names in assertions are reported.
     """
+
+    accepts = (*Kind.accepts, "command")
 
     def __init__(
         self, kind_tag: str, build: Callable[[HostContext], Any], *, event_kinds: Sequence[str] | None = None

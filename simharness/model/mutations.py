@@ -245,6 +245,42 @@ class MessageDelay(_Mutation, frozen=True, kw_only=True, tag="message_delay"):
     duration_ns: int
 
 
+class GiveCommand(_Mutation, frozen=True, kw_only=True, tag="command"):
+    """Give a peer a command, as its user would. It is the workload, and no fault (ruling M12).
+
+    `key` and `argument` are JSON values as a scenario file has them; see `in_file`.
+    """
+
+    peer: str
+    call: str
+    key: Any = None
+    argument: Any = None
+
+    def __hash__(self) -> int:
+        return self.at_ns  # `key` and `argument` may be lists
+
+
+_NULL: Final = "$null"
+
+
+def in_file(value: Any) -> Any:
+    """Return a JSON value as TOML keeps it: with sorted keys, and with `{ "$null" = true }` for a null in an array or object."""
+
+    def inner(item: Any) -> Any:
+        return {_NULL: True} if item is None else in_file(item)
+
+    if isinstance(value, Mapping):
+        return {name: inner(value[name]) for name in sorted(value)}
+    return [inner(item) for item in value] if isinstance(value, list | tuple) else value
+
+
+def from_file(value: Any) -> Any:
+    """Return a new copy of the JSON value that `in_file` was given."""
+    if isinstance(value, dict):
+        return None if value == {_NULL: True} else {name: from_file(item) for name, item in value.items()}
+    return [from_file(item) for item in value] if isinstance(value, list) else value
+
+
 Mutation = (
     Partition
     | Heal
@@ -272,6 +308,7 @@ Mutation = (
     | DiskFull
     | MessageLoss
     | MessageDelay
+    | GiveCommand
 )
 
 MUTATION_TYPES: Final[tuple[type[Mutation], ...]] = get_args(Mutation)
@@ -294,13 +331,18 @@ AimedMutation = (
     | ClockDrift
     | DiskCrash
     | DiskFull
+    | GiveCommand
 )
 """A mutation that is aimed at one peer."""
 
 AIMED_KINDS: Final = tuple(
-    [str(cls.__struct_config__.tag) for cls in get_args(AimedMutation) if cls not in (ProcessExit, ProcessSignal)]
+    [
+        str(cls.__struct_config__.tag)
+        for cls in get_args(AimedMutation)
+        if cls not in (ProcessExit, ProcessSignal, GiveCommand)
+    ]
 )
-"""The kinds of `AimedMutation`, without `process_exit` and `process_signal`: only a kind that runs processes accepts those."""
+"""The kinds of `AimedMutation`, without those that only some host kinds accept: `process_exit`, `process_signal`, `command`."""
 
 
 def kind_of(value: msgspec.Struct) -> str:

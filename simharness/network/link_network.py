@@ -13,6 +13,7 @@ from simharness.model.mutations import (
     DiskCrash,
     DiskFull,
     DuplicateBurst,
+    GiveCommand,
     Heal,
     LinkMutation,
     MessageDelay,
@@ -358,7 +359,7 @@ class LinkNetwork:
                 PeerResurrect() | WorkerExit() | PeerPause() | PeerSlow() | ProcessExit() | ProcessSignal() | Restart()
             ):
                 pass  # handled by the engine only
-            case ClockOffset() | ClockDrift() | DiskCrash() | DiskFull():
+            case ClockOffset() | ClockDrift() | DiskCrash() | DiskFull() | GiveCommand():
                 pass  # handled by the engine only
             case _:
                 assert_never(mutation)

@@ -1,19 +1,39 @@
 """Every use of Hypothesis' private API. A new version of Hypothesis can break this module and no other."""
 
+from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from hashlib import shake_256
 from inspect import getattr_static, signature
-from typing import Any, Final, TypeVar
+from random import Random
+from typing import Any, Final, NamedTuple, TypeVar
 
-from hypothesis import HealthCheck, Verbosity, given, settings
+import hypothesis
+from hypothesis import HealthCheck, Phase, Verbosity, given, settings
 from hypothesis import strategies as st
+from hypothesis._settings import local_settings
 from hypothesis.control import BuildContext, current_build_context
-from hypothesis.errors import StopTest
+from hypothesis.core import encode_failure
+from hypothesis.database import choices_from_bytes, choices_to_bytes
+from hypothesis.errors import StopTest, UnsatisfiedAssumption
 from hypothesis.internal.conjecture.data import ConjectureData
+from hypothesis.internal.conjecture.engine import ConjectureRunner
 from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS, HypothesisProvider
-from hypothesis.stateful import RULE_MARKER, RuleBasedStateMachine, get_state_machine_test
+from hypothesis.internal.conjecture.shrinker import sort_key
+from hypothesis.reporting import with_reporter
+from hypothesis.stateful import (
+    INITIALIZE_RULE_MARKER,
+    INVARIANT_MARKER,
+    RULE_MARKER,
+    MultipleResults,
+    RuleBasedStateMachine,
+    VarReference,
+    get_state_machine_test,
+    multiple,
+)
 
+from simharness.properties.session_options import ANY_SPEED
 from simharness.shrink.origin import Choices
 
 _T = TypeVar("_T")
@@ -40,42 +60,203 @@ class IndependentExamples(HypothesisProvider):
 AVAILABLE_PROVIDERS[BACKEND] = f"{__name__}.{IndependentExamples.__name__}"
 
 
-class _EveryRule:
-    def is_enabled(self, name: str) -> bool:
-        del name
-        return True
+class Draws:
+    """Draws values from the choices of one example, and tells which choices they took."""
+
+    def __init__(self, data: ConjectureData, *, can_aim: bool = False) -> None:
+        self._data, self._can_aim = data, can_aim
+
+    def __call__(self, strategy: st.SearchStrategy[_T]) -> _T:
+        return self._data.draw(strategy)
+
+    @property
+    def choices(self) -> Choices:
+        """The choices so far."""
+        return tuple(self._data.choices)
+
+    def with_choices(self, strategy: st.SearchStrategy[_T]) -> tuple[_T, Choices]:
+        """Draw a value; return it with the choices from which it was built."""
+        first = len(self.choices)
+        return self(strategy), self.choices[first:]
+
+    def aim(self, choices: Choices) -> None:
+        """Take these choices next, unless Hypothesis gives them. So a step that draws more now shifts no other."""
+        if self._can_aim:
+            self._data.prefix = (*self.choices, *choices, *_PADDING)
+            self._data.max_choices = len(self._data.prefix)
+
+    def serve(self, machine: RuleBasedStateMachine) -> None:
+        """Make `st.runner()` and bundles draw from a machine."""
+        self._data.hypothesis_runner = machine
 
 
-def enable_every_rule(machine: RuleBasedStateMachine) -> None:
-    """Switch off Hypothesis' own swarm testing, whose draws depend on imported modules. `Faults.subsets` replaces it."""
-    machine._rules_strategy.enabled_rules_strategy = st.just(_EveryRule())  # type: ignore[arg-type]  # noqa: SLF001  # duck-typed
+def current_draws() -> Draws:
+    """Return the draws of the example that Hypothesis is running."""
+    return Draws(current_build_context().data)
 
 
-def rule_names(machine: type[RuleBasedStateMachine]) -> set[str]:
-    """Return the names of the rules of a machine, without those of `@initialize`."""
-    return {name for name in dir(machine) if hasattr(getattr_static(machine, name), RULE_MARKER)}
+@contextmanager
+def aimed_draws(notes: list[str] | None = None) -> Iterator[Draws]:
+    """Give a block draws without a search; see `Draws.aim`. `notes` collects what it passes to `hypothesis.note`."""
+    data = ConjectureData.for_choices(_PADDING)
+    verbosity = Verbosity.quiet if notes is None else Verbosity.normal
+    with (
+        local_settings(settings(verbosity=verbosity)),
+        with_reporter(lambda note: None if notes is None else notes.append(str(note))),
+        BuildContext(data, is_final=notes is not None, **_CONTEXT),
+    ):
+        yield Draws(data, can_aim=True)
 
 
-def draw_with_choices(draw: st.DrawFn, strategy: st.SearchStrategy[_T]) -> tuple[_T, Choices]:
-    """Draw a value; return it with the choices from which it was built."""
-    data = current_build_context().data
-    first = len(data.choices)
-    return draw(strategy), tuple(data.choices[first:])
+def encode_choices(choices: Choices) -> str:
+    """Return choices as one word, in the format of Hypothesis' database."""
+    return b64encode(choices_to_bytes(choices)).decode()
+
+
+def decode_choices(word: str) -> Choices | None:
+    """Return the choices of `encode_choices`; None if the word is damaged."""
+    try:
+        return choices_from_bytes(b64decode(word, validate=True))
+    except ValueError:
+        return None
+
+
+def reproduce_failure_line() -> str:
+    """Return the decorator that repeats the example which Hypothesis is running."""
+    return f"@reproduce_failure({hypothesis.__version__!r}, {encode_failure(current_draws().choices)!r})"
+
+
+def shrink_choices(first: Choices, test: Callable[[Draws, Callable[[], bool]], bool]) -> None:
+    """Run Hypothesis' shrinker on choices. Its search is the same every time. An exception of `test` ends it.
+
+    Args:
+        first: The choices of a failing example.
+        test: Draws an example and tells whether it fails. Its second argument tells whether the draws so far are simpler than
+            those of the last failure. If they are not, the example need not run.
+    """
+    best: list[Any] = []
+
+    def run(data: ConjectureData) -> None:
+        def is_simpler() -> bool:
+            return not best or sort_key(data.nodes) < best[0]
+
+        with BuildContext(data, **_CONTEXT), suppress(UnsatisfiedAssumption):
+            if test(Draws(data), is_simpler):
+                best[:] = [sort_key(data.nodes)]
+
+    quiet = settings(database=None, backend="hypothesis", phases=[Phase.shrink], verbosity=Verbosity.quiet, **ANY_SPEED)
+    with local_settings(quiet):
+        runner = ConjectureRunner(run, settings=quiet, random=Random(0), ignore_limits=True)  # noqa: S311  # seeded
+        start: Any = runner.cached_test_function((*first, *_PADDING))
+        if best:
+            runner.new_shrinker(start, lambda data: sort_key(data.nodes) == best[0]).shrink()  # type: ignore[union-attr]  # valid
+
+
+class Rules(NamedTuple):
+    """The parts of a machine, as Hypothesis has collected them. Each has a `function` and `preconditions`."""
+
+    rules: list[Any]
+    initializers: list[Any]
+    invariants: list[Any]
+
+
+class _Chooser(st.SearchStrategy[Any]):
+    def __init__(self, choose: Callable[[Draws], Any]) -> None:
+        super().__init__()
+        self._choose = choose
+
+    def do_draw(self, data: ConjectureData) -> Any:
+        return self._choose(Draws(data))
+
+
+def choose_rules_with(machine: RuleBasedStateMachine, choose: Callable[[Draws], tuple[Any, dict[str, Any]]]) -> None:
+    """Let a function choose each rule and its arguments, also those of `@initialize`.
+
+    Hypothesis' own choice switches rules off by draws that depend on imported modules, and does not tell which choices a step took.
+    """
+    machine._initialize_rules_to_run = []  # noqa: SLF001  # private API
+    machine._rules_strategy = _Chooser(choose)  # type: ignore[assignment]  # noqa: SLF001  # private API
+
+
+def rules_of(machine: type[RuleBasedStateMachine]) -> Rules:
+    """Return the parts of a machine, by name. This does not fill Hypothesis' cache, so the class may still change."""
+    members = [getattr_static(machine, name) for name in dir(machine)]
+    markers = RULE_MARKER, INITIALIZE_RULE_MARKER, INVARIANT_MARKER
+    return Rules(*([getattr(member, marker) for member in members if hasattr(member, marker)] for marker in markers))
+
+
+def is_possible(machine: RuleBasedStateMachine, rule: Any) -> bool:
+    """Tell whether the bundles of a rule or invariant have values, and its preconditions hold."""
+    has_values = all(machine.bundle(bundle.name) for bundle in getattr(rule, "bundles", ()))
+    return has_values and all(condition(machine) for condition in rule.preconditions)
+
+
+def draw_arguments(draws: Draws, rule: Any) -> dict[str, Any]:
+    """Draw the arguments of a rule. A value of a bundle is a reference."""
+    return {name: draws(strategy) for name, strategy in rule.arguments_strategies.items()}
+
+
+def run_rule(machine: Any, rule: Any, arguments: dict[str, Any], code: list[str]) -> None:
+    """Run a rule as Hypothesis' loop does. Append the step as Python to `code`, also if the rule raises an exception."""
+
+    def resolved(value: Any) -> Any:
+        if isinstance(value, list) and all(isinstance(item, VarReference) for item in value):
+            return list(map(resolved, value))
+        return machine.names_to_values[value.name] if isinstance(value, VarReference) else value
+
+    printed = {name: machine._pretty_print(value) for name, value in arguments.items()}  # noqa: SLF001  # private API
+    result: Any = multiple()
+    try:
+        result = rule.function(machine, **{name: resolved(value) for name, value in arguments.items()})
+        values = result.values if isinstance(result, MultipleResults) else [result]
+        if hasattr(machine, "_add_results_to_targets"):
+            machine._add_results_to_targets(rule.targets, values)  # noqa: SLF001  # private API
+        else:  # older versions of Hypothesis
+            for value in values if rule.targets else ():
+                machine._add_result_to_targets(rule.targets, value)  # noqa: SLF001  # private API
+    finally:
+        code.append(machine._repr_step(rule, printed, result))  # noqa: SLF001  # private API
+
+
+def plain_test_case(machine: type[RuleBasedStateMachine]) -> Any:
+    """Return the `TestCase` that Hypothesis makes for a machine, also if a base class has replaced that attribute."""
+    return machine._to_test_case()  # noqa: SLF001  # private API
+
+
+class SessionSeed:
+    """Gives a machine a seed that is read when its test runs. `@seed` on a class replaces it."""
+
+    ATTRIBUTE: Final = "_hypothesis_internal_use_seed"
+
+    def __init__(self, read: Callable[[Any], object]) -> None:
+        self._read = read
+
+    def __get__(self, instance: object, owner: type) -> object:
+        return self._read(owner)
+
+
+def has_own_seed(machine: type[RuleBasedStateMachine]) -> bool:
+    """Tell whether `@seed` or `@reproduce_failure` determines the examples of a machine."""
+    is_seeded = not isinstance(getattr_static(machine, SessionSeed.ATTRIBUTE), SessionSeed)
+    return is_seeded or getattr(machine, "_hypothesis_internal_use_reproduce_failure", None) is not None
 
 
 def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tuple[_T, Choices]]:
     """Yield what a strategy draws with some choices, and the choices that it used. Yield nothing if it rejects them."""
-    data = ConjectureData.for_choices((*choices, *_PADDING))
     try:
-        with BuildContext(data, **_CONTEXT):
-            value = data.draw(strategy)
+        with aimed_draws() as draws:
+            draws.aim(choices)
+            value = draws(strategy)
     except (StopTest, Exception):  # noqa: BLE001  # `assume` and filters raise, and so may the code of the strategy
         return
-    yield value, tuple(data.choices)
+    yield value, draws.choices
 
 
-def example_runner(machine: type[RuleBasedStateMachine], chosen: settings) -> Callable[[st.DataObject], object]:
-    """Return Hypothesis' loop of rules and invariants as a function. It runs one example inside another test."""
+def example_runner(machine: Any, chosen: settings) -> Callable[[st.DataObject], object]:
+    """Return Hypothesis' loop of rules and invariants as a function. It runs one example inside another test.
+
+    `machine` is a class or a function that builds one.
+    """
     test: Any = get_state_machine_test(machine, settings=chosen)
     takes_class = bool(signature(test).parameters)  # in older versions of Hypothesis
     return partial(test.hypothesis.inner_test, *([machine] if takes_class else []))

@@ -50,7 +50,7 @@ def check_counter(name: str, *, file: str, field: str) -> None:
 
 def needs_observer(kinds: Iterable[str]) -> bool:
     """Tell whether any of these fault kinds has an effect that only a `DeliveryObserver` sees."""
-    return any(FAULTS[kind].in_delays for kind in kinds)
+    return any(FAULTS[kind].in_delays for kind in kinds if kind in FAULTS)
 
 
 def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verdict], effects: Effects) -> Counter[str]:
@@ -77,7 +77,8 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
     later = [record.mutation for record in records if isinstance(record, MutationRecord) and record.index < 0]
     steps = [step for fault in (*scenario.mutations, *later) if isinstance(fault, Restart) for step in fault.steps()]
     waited = {kind_of(one.mutation) for one in scenario.triggered}
-    mutations = (*scenario.mutations, *(one for one in later if kind_of(one) in waited and one not in steps))
+    timed = [mutation for mutation in scenario.mutations if kind_of(mutation) in FAULTS]  # a command is no fault
+    mutations = (*timed, *(one for one in later if kind_of(one) in waited and one not in steps))
     effects.complete(events, mutations)
     for mutation in mutations:
         counts[kind_of(mutation)] += FAULTS[kind_of(mutation)].effect(mutation, effects) > 0

@@ -3,28 +3,41 @@
 import shlex
 from collections.abc import Sequence
 from functools import cache
+from textwrap import shorten
 from typing import Any, Final
 
 import msgspec
+from hypothesis.errors import FailedHealthCheck
 
 from simharness.bundle.event_encoding import encode_line
 from simharness.checks.claims import claim_of, milliseconds
 from simharness.model.assertions import Evidence, Verdict
 from simharness.model.disk import interrupted_call_note
 from simharness.model.execution import RUNAWAY, Limits
+from simharness.model.host import PeerFacts
+from simharness.model.mutations import GiveCommand, as_table
 from simharness.model.program_events import PROGRAM_FAILED, program_report
 from simharness.model.records import CALL_INTERRUPTED, EventRecord, Record
-from simharness.model.safe_repr import printable, without_controls
-from simharness.model.scenario import Scenario, faults_of
+from simharness.model.safe_repr import file_and_line, printable, responsible_frame, without_controls
+from simharness.model.scenario import PeerDecl, Scenario, faults_of
 from simharness.properties.session_options import Session, short
+from simharness.properties.steps import Replayed, RulesHold, example_code
 from simharness.registry import GROUP, KINDS, Kinds
 from simharness.run import in_bundle_order
 from simharness.scenario.emit import emit
+from simharness.scenario.kind_config import resolve_config
 
 VIEW: Final = "view.html"
 """The name of the page in the folder of a failure."""
 _MAX_LINES: Final = 6
 """The most evidence lines in the text of a failure."""
+_MAX_ERROR_LINES: Final = 16
+_MAX_STEPS: Final = 30
+_MAX_GROUPS: Final = 4
+_MAX_COMMENT: Final = 150
+_LINK: Final = ("latency_ns", "jitter_stddev_ns", "loss_prob_ppm", "reorder_prob_ppm")
+"""The settings of links that a report shows."""
+_RULES_HOLD: Final = "rules_hold"
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped at its limit; `simharness shrink` on this file continues it"
 _KNOWN: Final = "known:    found earlier; it runs first until it passes. To forget it, remove {}"
 SHARED_STATE: Final = "shared_state"
@@ -55,6 +68,12 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     """Whether shrinking stopped at its limit."""
     differs: tuple[str, ...] = ()
     """Lines that say how an example of the property differs between processes; empty if none is known to."""
+    machine: str = ""
+    """The name of its property's class; empty for a scenario file."""
+    replayed: Replayed | None = None
+    """The steps that have given its commands, if they are known."""
+    blob: str = ""
+    """Its `@reproduce_failure`, if the property has asked for it."""
     hash_seeds: tuple[int, ...] = ()
     """Two values of `PYTHONHASHSEED` with which its scenario gives different events, or none. Its replay has the first."""
 
@@ -88,44 +107,90 @@ class PropertyFailedError(AssertionError):
 
 
 @cache
-def failed_class(kind: str) -> type[PropertyFailedError]:
-    """Return the exception type of a failure kind.
+def failed_class(kind: str, *, ends_search: bool = False) -> type[PropertyFailedError]:
+    """Return the exception type of a failure kind, so that pytest's summary names the kind.
 
-    Each kind has its own type, because Hypothesis distinguishes failures by type and place. Else it could shrink one failure into
-    another.
+    With `ends_search`, Hypothesis passes it on at once, as it does a failed health check. It would otherwise shrink a failure that
+    is small already, and we would shrink each of its attempts. Settings that a test passes to it directly ask for that.
     """
     name = "".join(part.capitalize() for part in kind.rpartition(":")[2].split("_")) + "Failed"
-    return type(name, (PropertyFailedError,), {"__doc__": f"The failure kind `{kind}`.", "__module__": __name__})
+    bases = (PropertyFailedError, FailedHealthCheck) if ends_search else (PropertyFailedError,)
+    return type(name, bases, {"__doc__": f"The failure kind `{kind}`.", "__module__": __name__})
 
 
-def raised(failure: Failure, session: Session) -> PropertyFailedError:
+def raised(failure: Failure, session: Session, *, ends_search: bool = False) -> PropertyFailedError:
     """Return the exception that reports a failure."""
-    return failed_class(failure.kind)(failure, describe(failure, session))
+    return failed_class(failure.kind, ends_search=ends_search)(failure, describe(failure, session))
 
 
 def describe(failure: Failure, session: Session) -> str:
-    """Return the text of a failure: the claim, the evidence, the path of its file, how to replay it, the scenario."""
-    scenario = failure.scenario
-    numbers = {"peer": len(scenario.peers), "mutation": len(faults_of(scenario))}
+    """Return the text of a failure: the claim, the evidence, the steps as Python, the path of its file, how to replay it."""
+    scenario, file = failure.scenario, f"{folder(failure, session)}/scenario.toml"
+    commands = sum(isinstance(mutation, GiveCommand) for mutation in scenario.mutations)
+    numbers = {"peer": len(scenario.peers), "mutation": len(faults_of(scenario)) - commands}
+    numbers |= {"command": commands} if commands else {}
     counted = [f"{number} {noun}{'' if number == 1 else 's'}" for noun, number in numbers.items()]
     size = ", ".join([*counted, milliseconds(scenario.duration_ns)])
+    replayed = failure.replayed
+    if replayed is None and failure.kind == _RULES_HOLD:
+        replayed = next(claim.replayed(scenario) for claim in scenario.assertions if isinstance(claim, RulesHold))
     lines = [
         failure.headline,
         *([f"  claim: {failure.claim}"] if failure.claim else []),
-        *(f"  {line}" for line in failure.evidence),
-        f"scenario: {folder(failure, session)}/scenario.toml  ({size}, seed {scenario.seed})",
+        *(f"  {line}" for line in (*_error_lines(replayed), *failure.evidence)),
+        *(("", *_as_python(failure, replayed, file), "") if failure.machine and failure.kind != SHARED_STATE else ()),
+        f"scenario: {file}  ({size}, seed {scenario.seed})",
         *([_KNOWN.format(failure.known_from)] if failure.known_from else []),
         *([_CAN_SHRINK_MORE] if failure.can_shrink_more else []),
-        *(f"{'' if place else 'warning:':<10}{line}" for place, line in enumerate(failure.differs)),
-        *(f"replay:   {line}" for line in replay_lines(failure, session)),
+        *(f"{'' if index else 'warning:':<10}{line}" for index, line in enumerate(failure.differs)),
+        *(f"replay:   {line}" for line in (*replay_lines(failure, session), failure.blob) if line),
         *(f"look at:  {line}" for line in look_lines(failure, session)),
-        *(
-            ("", failure.toml())
-            if failure.kind != SHARED_STATE and (failure.shown_by_file or not failure.hash_seeds)
-            else ()
-        ),  # else it is not shrunk
     ]
     return without_controls("\n".join(lines))
+
+
+def _error_lines(replayed: Replayed | None) -> list[str]:
+    """Return the line of a user's code that has failed, and its error. Under pytest that has the values of an `assert`."""
+    if replayed is None or replayed.error is None:
+        return []
+    error = replayed.error.error
+    frame, text = responsible_frame(error), f"{type(error).__name__}: {error}".removesuffix(": ").splitlines()
+    return [*([] if frame is None else [f"{file_and_line(error)}: {frame.line}"]), *text[:_MAX_ERROR_LINES]]
+
+
+def _as_python(failure: Failure, replayed: Replayed | None, file: str) -> list[str]:
+    """Return code that repeats a failure. Comments name what the example has drawn for its peers and links."""
+    scenario, code = failure.scenario, example_code(failure.scenario, replayed)
+    if len(code) > _MAX_STEPS:
+        half = _MAX_STEPS // 2
+        code = [
+            *code[:half],
+            f"...  # {len(code) - 2 * half} more steps; the scenario file has them all",
+            *code[-half:],
+        ]
+    groups: dict[str, list[str]] = {}
+    for peer in scenario.peers:
+        groups.setdefault(" ".join(filter(None, (peer.kind, _config_text(scenario, peer)))), []).append(peer.id)
+    link = ", ".join(
+        f"{name}={value}" for name, value in as_table(scenario.default_link).items() if value and name in _LINK
+    )
+    comments = [*(f"{', '.join(ids)}: {what}" for what, ids in list(groups.items())[:_MAX_GROUPS]), f"links: {link}"]
+    lines = [
+        *(f"# {shorten(text, _MAX_COMMENT)}" for text in comments),
+        f"state = {failure.machine}.from_file({file!r})",
+        *code,
+    ]
+    return [f"  {line}" for line in lines]
+
+
+def _config_text(scenario: Scenario, peer: PeerDecl) -> str:
+    """Return the settings of a peer that are not the defaults of its kind."""
+    kind, ids = KINDS.get(peer.kind), tuple([other.id for other in scenario.peers])
+    facts = PeerFacts(
+        id=peer.id, initial_state=peer.initial_state, tick_period_ns=scenario.tick_period_ns(peer), peer_ids=ids
+    )
+    defaults = {} if kind is None or not peer.kind_config else resolve_config(kind, {}, facts).config
+    return ", ".join(f"{name}={value!r}" for name, value in peer.kind_config.items() if defaults.get(name) != value)
 
 
 def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
@@ -153,6 +218,8 @@ def look_lines(failure: Failure, session: Session) -> tuple[str, ...]:
 def _run_line(failure: Failure, session: Session, option: str = "") -> str:
     run = run_command(f"{folder(failure, session)}/scenario.toml", failure.limits) + option
     run = with_hash_seed(run, failure.hash_seeds)
+    if any("<" in reference for claim in failure.scenario.assertions for reference in claim.code_references()):
+        return f"{run}  # once `machine` in it names a class at the top level of a module"
     local = kinds_only_this_process_knows(failure.scenario)
     return f"{run}  # once {', '.join(local)} is a kind of a system in {GROUP}" if local else run
 
@@ -203,6 +270,10 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
     failed = next((verdict for verdict in verdicts if verdict.outcome == "Fail"), None)
     if failed is None:
         return None
+    if failed.kind == _RULES_HOLD:  # its parameters are the steps, which `describe` shows
+        function = str(failed.note).partition(" ")[0]
+        headline = f"{function} fails at {milliseconds(failed.failed_at_ns)} in {fields['property_name']}"
+        return Failure(kind=failed.kind, headline=headline, **fields)
     about = ", ".join(f"{key}={value}" for key, value in failed.parameters.items() if key != "kind")
     headline = f"{failed.kind}({about}) is Fail at {milliseconds(failed.failed_at_ns)} in {fields['property_name']}"
     shown = failed.evidence_near_failure(_MAX_LINES)

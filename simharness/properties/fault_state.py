@@ -98,6 +98,10 @@ class FaultState:
         """Tell whether a fault of this kind may be aimed at any peer that faults may hit."""
         return all(kind in self._accepted[peer] for peer in self.exposed)
 
+    def accepts(self, kind: str, peer: str) -> bool:
+        """Tell whether the host kind of a peer accepts a kind of mutation."""
+        return kind in self._accepted[peer]
+
     def takes(self, kind: str, peer: str) -> bool:
         """Tell whether a fault of this kind may be aimed at a peer now: its host kind accepts it, and the peer is up."""
         accepts = peer in self.exposed and kind in self._accepted[peer]

@@ -34,6 +34,8 @@ class Example(NamedTuple):
     limits: Limits = RUNAWAY
     goals: Mapping[str, bool] = MappingProxyType({})
     """The goals of its property; see `vacuity`."""
+    step_error: str = ""
+    """The exception of a rule or an invariant that has ended it. Its assertion `rules_hold` must then fail."""
 
 
 class ExampleResult(msgspec.Struct, frozen=True):
@@ -75,7 +77,12 @@ def judge_example(example: Example, kinds: KindRegistry, *, twice: bool, test_id
     failure = of_verdicts(run.verdicts, run.records, property_name=scenario.name, scenario=scenario, test_id=test_id)
     if failure is not None:
         failure = msgspec.structs.replace(failure, digest=run.digest)
-    if twice or failure is not None:
+    if example.step_error and failure is None:
+        advice = "a rule must depend only on its arguments and on the run, not on global state, the clock or `random`"
+        failure = diverged(
+            scenario, (example.step_error, f"the same steps passed when they ran again; {advice}"), test_id=test_id
+        )
+    elif twice or failure is not None:
         difference = first_difference_again(run, kinds)
         if difference is not None:
             failure = diverged(scenario, tuple(difference.splitlines()), test_id=test_id)
@@ -134,5 +141,6 @@ def add_to_stats(stats: PropertyStats, seed: int, result: ExampleResult) -> None
     stats.counters.update(result.counters)
     add_goals(stats.goals, result.goals)
     if result.failure is not None:
+        stats.outcomes["Fail"] += result.outcome in ("Abort", "Diverged")  # no verdict shows these
         stats.failures[result.failure.kind] = result.failure
         stats.diverged |= result.failure.kind == "nondeterminism"

@@ -1,46 +1,66 @@
-"""The state machine: its rules inject faults and advance time, its invariants judge the run. A failure becomes a scenario file.
+"""The state machine: its rules inject faults, give commands and advance time; its invariants judge the run.
 
-Rules act at the current time of the machine; only `advance` changes it. The run advances step by step. It gives the same records as
-an uninterrupted run of the emitted scenario file.
+Rules act at the current time of the machine. The run advances step by step, and gives the same records as an uninterrupted run of
+its scenario file. Hypothesis draws the steps. `teardown` ends each example, and turns any failure into a small scenario file.
 """
 
 import re
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from operator import itemgetter
-from typing import Any, ClassVar, Final
+from pathlib import Path
+from typing import Any, ClassVar, Final, Self
 
-from hypothesis import Phase, Verbosity, event, settings
+from hypothesis import Phase, event, settings
 from hypothesis import strategies as st
+from hypothesis.errors import StopTest, UnsatisfiedAssumption
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from msgspec.structs import replace
 
 from simharness import registry
 from simharness.checks.typo_hint import bounded_kind, recordable
+from simharness.model.canonical_json import unwritable
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import EngineAbort, InputError, choose
 from simharness.model.execution import Limits
-from simharness.model.fault_ends import LASTING, end_of, is_end
-from simharness.model.mutations import Mutation, Triggered, kind_of, mutation_of
+from simharness.model.fault_ends import LASTING, end_of
+from simharness.model.host import Answer, Kind
+from simharness.model.mutations import GiveCommand, Mutation, Triggered, in_file, kind_of, mutation_of
+from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS
-from simharness.properties import session_options
-from simharness.properties._hypothesis import BACKEND, draw_with_choices, enable_every_rule, rule_names
+from simharness.properties import _hypothesis, session_options
+from simharness.properties._hypothesis import Draws, Rules, SessionSeed, is_possible, rules_of
 from simharness.properties.coverage import needs_observer
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
-from simharness.properties.failures import Failure, raised
+from simharness.properties.failures import Failure, of_verdicts, raised
 from simharness.properties.faults import FAULTS, Faults, faults
 from simharness.properties.faults_after_events import aimable, triggered
-from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example
+from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example, run_example
+from simharness.properties.read_only import Hosts
 from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
+from simharness.properties.settings import MIN_STEPS, OwnSettings, test_case_of
 from simharness.properties.shrinking import MachineOrigin, shrink_failure
 from simharness.properties.simulation import Simulation
-from simharness.properties.vacuity import EFFECT, Goals, goals_of_faults
+from simharness.properties.steps import (
+    CHECK,
+    TEARDOWN,
+    Replayed,
+    RulesHold,
+    Step,
+    StepError,
+    is_step_error,
+    one_line,
+    reference_to,
+)
+from simharness.properties.strategies import pick
+from simharness.properties.vacuity import CLAIM, EFFECT, Goals, can_fail, goals_of_faults
 from simharness.properties.validate_property import first_error
-from simharness.run import Run
+from simharness.run import load
 from simharness.scenario.emit import emit
-from simharness.shrink.origin import Choices, Origin
 
 _FAULTS_AT_ONCE: Final = 2
 """Faults between two steps of time: enough to make them overlap, and few enough that time advances."""
@@ -51,9 +71,6 @@ _MAX_AIMED: Final = 2
 _SPACINGS: Final = st.sampled_from((2, 4, 8, 16, 1_000))
 """`max_duration_ms` divided by the shortest time between faults. After few faults a system still works, and many overlap."""
 
-_MIN_STEPS: Final = 8
-"""The fewest steps of time in one example. Faults come between them."""
-
 _UNTIL_OTHERS: Final = st.just(0)
 """A fault that lasts until another rule ends it, or until the quiet phase."""
 
@@ -63,24 +80,8 @@ _LASTING: Final = {str(fault.__struct_config__.tag) for fault in LASTING}
 _ONE_IN_TWENTY: Final = st.sampled_from((False,) * 19 + (True,))
 
 
-class Base:
-    """A base scenario with a short repr, for the printed steps of a failing example."""
-
-    def __init__(self, scenario: Scenario, choices: Choices = ()) -> None:
-        self.scenario = scenario
-        self.choices = choices
-        """The choices from which the strategy drew it."""
-
-    def __repr__(self) -> str:
-        """Return a short description of its size."""
-        kinds = "/".join(dict.fromkeys(peer.kind for peer in self.scenario.peers))
-        return f"<{len(self.scenario.peers)} {kinds} peers, seed {self.scenario.seed}>"
-
-
-@st.composite
-def bases(draw: st.DrawFn, scenarios: st.SearchStrategy[Scenario]) -> Base:
-    """Return base scenarios for a machine."""
-    return Base(*draw_with_choices(draw, scenarios))
+class _AssertionFailedError(AssertionError):
+    """Ends the steps of an example in which an assertion has failed. `teardown` reports it."""
 
 
 def _own(get: "Callable[[SimulationMachine], st.SearchStrategy[Any]]") -> st.SearchStrategy[Any]:
@@ -88,11 +89,21 @@ def _own(get: "Callable[[SimulationMachine], st.SearchStrategy[Any]]") -> st.Sea
     return st.runner().flatmap(get)
 
 
+def peers(kind: Kind | str | None = None) -> st.SearchStrategy[str]:
+    """Return the id of a peer of the running example, for the argument of a rule. The peer may be down.
+
+    Example:
+        >>> @rule(client=sim.peers(CLIENT), key=st.sampled_from("xy"))
+        ... def read(self, client, key):
+        ...     self.call(client, "get", key)
+    """
+    return _own(lambda machine: pick(SimulationMachine.peers(machine, kind)))
+
+
 def _fault(kind: str) -> Any:
     """Return the rule that injects faults of one kind."""
 
     def inject(self: "SimulationMachine", fault: Mutation, lasts_ms: int = 0) -> None:
-        self._drawn_faults.append(fault)
         self.inject(fault, lasts_ms)
 
     inject.__name__, inject.__doc__ = kind, f"Inject a `{kind}` now (§5.5)."
@@ -105,9 +116,19 @@ def _fault(kind: str) -> Any:
 
 
 class SimulationMachine(RuleBasedStateMachine):
-    """A property: a space of scenarios, the possible faults, the assertions that must hold, and a max_examples.
+    """A property: the scenarios, the possible faults, and what must hold. pytest collects each subclass.
 
-    Write a subclass, set the class attributes, and let pytest collect `TestX = X.TestCase`.
+    A subclass sets the class attributes. It may add rules, invariants and bundles as in any state machine of Hypothesis.
+
+    Example:
+        >>> class Store(sim.SimulationMachine):
+        ...     scenarios = sim.meshes({SERVER: 3, CLIENT: 2})
+        ...     faults = sim.faults(sim.PARTITION, sim.HEAL, sim.RESTART, peers=[SERVER])
+        ...     assertions = (sim.linearizable,)
+        ...
+        ...     @rule(client=sim.peers(CLIENT), value=st.integers(0, 9))
+        ...     def write(self, client, value):
+        ...         self.call(client, "put", "x", value)
     """
 
     scenarios: ClassVar[st.SearchStrategy[Scenario]]
@@ -119,7 +140,7 @@ class SimulationMachine(RuleBasedStateMachine):
     max_duration_ms: ClassVar[int | None] = None
     """The latest time for rules, before the quiet phase. With None, an example lasts as long as its scenario says."""
     step_ms: ClassVar[st.SearchStrategy[int]] = st.sampled_from((5_000, 50, 100, 200, 500, 1_000, 2_000))
-    """The duration of one `advance`, at most an eighth of `max_duration_ms`. The first example takes the first value."""
+    """The duration of one `advance`, at most an eighth of the time for rules. The first example takes the first value."""
     quiet_ms: ClassVar[int] = 0
     """The length of the quiet phase at the end of an example: all faults end, then time passes. 0 for none."""
     max_examples: ClassVar[int] = DEFAULT_MAX_EXAMPLES
@@ -136,8 +157,14 @@ class SimulationMachine(RuleBasedStateMachine):
     """The property's name in reports; made from the class name if empty."""
 
     run: Simulation
+    _is_property = True
     _is_scripted = False
     """Whether the drawn scenario is the whole example, with its own length, faults and snapshots. Steps only check it."""
+    _own_settings = OwnSettings()
+    _parts = Rules([], [], [])
+    _own_code: tuple[Callable[..., Any], ...] = ()
+    """The rules, invariants and `teardown` that a user wrote."""
+    _factory: "partial[Any]"
 
     def __init_subclass__(cls) -> None:
         """Set the name and the Hypothesis settings of the class, and keep only the fault rules that it can use.
@@ -157,64 +184,222 @@ class SimulationMachine(RuleBasedStateMachine):
         if cls.after_event in (None, _AFTER_EVENT):
             is_aimed = cls.faults.events is not None and cls.faults.kinds
             cls.after_event = _AFTER_EVENT if is_aimed else None  # type: ignore[method-assign, assignment]  # None removes a rule
-        rules = rule_names(cls)
-        cls._is_scripted = cls.max_duration_ms is None and rules == {"advance", "idle", "snapshot"}
-        cls.TestCase.machine = cls  # type: ignore[attr-defined]  # the plugin uses it to recognise the test of a machine
-        cls.TestCase.settings = property(lambda _: machine_settings(cls))  # type: ignore[assignment]  # read when the test runs
+        cls._parts = parts = rules_of(cls)
+        parts.rules.sort(key=lambda item: item.function.__name__ != "advance")  # the first example only lets time pass
+        functions = [*[item.function for items in parts for item in items], cls.teardown]
+        cls._own_code = tuple([function for function in functions if not _is_built_in(function)])
+        cls._is_scripted = cls.max_duration_ms is None and not (cls.faults.kinds or cls._own_code)
+        cls.TestCase = test_case_of(cls)  # type: ignore[assignment]  # in place of Hypothesis' descriptor
+
+    def __new__(cls, *args: Any, **kwargs: Any) -> Self:
+        """Keep the arguments: shrinking builds the machine again."""
+        machine = super().__new__(cls)
+        machine._factory = partial(cls, *args, **kwargs)
+        return machine
 
     def __init__(self) -> None:
         super().__init__()
-        enable_every_rule(self)
+        _hypothesis.choose_rules_with(self, self._choose_rule)
         self._session = session_options.current()
-        self._stats = self._session.stats(self.name)
         self._delays = Effects()
+        self._goals: Goals = {}
+        # What the example has drawn.
         self._enabled: tuple[str, ...] = ()
-        self._only_aimed = False
-        self._faults_now = self._aimed = 0
-        self._last_ns = self._spacing_ns = self._next_fault_ns = 0
+        self._rules: list[Any] = []
+        self._only_aimed = self._again = False
+        self._last_ns = self._spacing_ns = 0
+        # The faults so far.
+        self._faults_now = self._aimed = self._next_fault_ns = 0
         self._ends: list[tuple[int, Mutation]] = []
         """When lasting faults end, the next one first."""
-        self._drawn_faults: list[Mutation] = []
-        """The faults of the built-in rules."""
-        self._snapped_at_ns = -1
-        self._goals: Goals = {}
-        self._again = self._concluded = False
+        # The steps of the user's code.
+        self._initializers = [item for item in self._parts.initializers if item.function in self._own_code]
+        self._steps: list[Step] = []
+        self._injected: list[Mutation] = []
+        self._running = ""
+        """The name of the user's function that is running."""
+        self._open_step: tuple[Step, int] | None = None
+        """The running step, and the index of its first choice."""
+        self._snapped_at_ns = self._checked_at_ns = -1
+        self._is_search = self._hypothesis_shrinks = self._is_torn_down = False
+        self._keep: Callable[[Example, Callable[[], MachineOrigin]], object] | None = None
+        """In a sweep: takes the example in place of a verdict."""
         self._outer_error = sys.exc_info()[1]
 
-    # --- rules -----------------------------------------------------------------------------------------------------
+    # --- what a user's rules and invariants call -------------------------------------------------------------------
 
-    @initialize(
-        base=_own(lambda machine: bases(machine.scenarios)),
-        enabled=_own(lambda machine: machine.faults.subsets()),
-        only_aimed=_own(lambda machine: st.just(value=False) if machine.faults.events is None else st.booleans()),
-        spacing=_SPACINGS,
-        again=_ONE_IN_TWENTY,
-    )
-    def begin(
-        self, *, base: Base, enabled: tuple[str, ...], again: bool, spacing: int = 1_000, only_aimed: bool = False
-    ) -> None:
-        """Start a run of a drawn scenario with a drawn subset of the faults, in half of the examples only after events."""
-        stats = self._stats
-        self._again = again or self._session.options.twice or stats.diverged or stats.examples == 0
-        self._base, self._enabled = base, enabled
-        scenario, max_ms = base.scenario, self.max_duration_ms
+    @property
+    def now_ns(self) -> int:
+        """The virtual time. Everything before it has happened, and nothing at it."""
+        return self.run.now_ns
+
+    @property
+    def hosts(self) -> Mapping[str, Any]:
+        """Read-only views of the hosts, by peer id. A peer that is killed is missing.
+
+        Example:
+            >>> @invariant()
+            ... def at_most_one_leader(self):
+            ...     assert sum(host.is_leader for host in self.hosts.values()) <= 1
+        """
+        return Hosts(self.run.running_hosts())
+
+    def peers(self, kind: Kind | str | None = None) -> tuple[str, ...]:
+        """Return the ids of the peers of a host kind, or of all peers, whether they are up or down.
+
+        Raises:
+            InputError: If the example has no peer of this kind.
+        """
+        tag, declared = kind.kind_tag if isinstance(kind, Kind) else kind, self.run.base.peers
+        ids = tuple([peer.id for peer in declared if tag in (None, peer.kind)])
+        if not ids:
+            rule = f"no peer has the kind {tag}; choose from {', '.join(dict.fromkeys(peer.kind for peer in declared))}"
+            raise InputError(file=self.name, field="peers", rule=rule)
+        return ids
+
+    def call(self, peer: str, call: str, key: Any = None, argument: Any = None, *, timeout_ms: int = 2_000) -> Answer:
+        """Give a peer a command, and let virtual time pass until it answers. See `submit` and `wait`.
+
+        Example:
+            >>> answer = self.call("c", "get", "x")
+            >>> assert not answer.ok or answer.result == self.model["x"]
+        """
+        # Through the class: a user's rule may be called `submit` or `wait`.
+        number = SimulationMachine.submit(self, peer, call, key, argument)
+        return SimulationMachine.wait(self, number, timeout_ms=timeout_ms)
+
+    def submit(self, peer: str, call: str, key: Any = None, argument: Any = None) -> int:
+        """Give a peer a `Command` now, and return its id without waiting. So several commands can be concurrent.
+
+        The command and its answer are an operation of the history that `linearizable` judges. A peer that is down loses it.
+
+        Args:
+            peer: Its id.
+            call: The name of the operation, such as `put`.
+            key: The object of the operation, as a JSON value without floats.
+            argument: Its argument, also such a value.
+
+        Raises:
+            InputError: If the peer is unknown or takes no commands, or if JSON cannot express a value.
+        """
+        state = self.run.fault_state
+        if peer not in state.peers:
+            rule = f"{shown(peer)} is no peer; choose from {', '.join(state.peers)}"
+        elif not state.accepts("command", peer):
+            rule = f'the kind of {peer} takes no commands; a kind whose hosts handle `sim.Command` has "command" in `accepts`'
+        elif type(call) is not str:
+            rule = f'the name of a command is text, not {shown(call)}; write `self.call(peer, "put", key, argument)`'
+        elif (reason := unwritable({"key": key, "argument": argument})) is not None:
+            rule = (
+                f"{reason}. Draw text, booleans, integers with bounds, lists and dictionaries; write bytes as `.hex()`"
+            )
+        else:
+            command = GiveCommand(at_ns=self.now_ns, peer=peer, call=call, key=in_file(key), argument=in_file(argument))
+            self._inject(command)
+            return len(self.run.mutations) - 1
+        raise InputError(file=self.name, field="command", rule=rule)
+
+    def wait(self, command: int, *, timeout_ms: int = 2_000) -> Answer:
+        """Let virtual time pass until the command with this id has its answer, and return that.
+
+        After `timeout_ms` the outcome is `unknown`: the command may still take effect. Faults go on meanwhile.
+
+        Raises:
+            InputError: If no command has this id.
+        """
+        given = self.run.mutations[command] if command in range(len(self.run.mutations)) else None
+        if not isinstance(given, GiveCommand):
+            raise InputError(file=self.name, field="wait", rule=f"{shown(command)} is no id that `submit` has returned")
+        deadline_ns = self.now_ns + timeout_ms * NS_PER_MS
+        while command not in self.run.answers and self.now_ns < deadline_ns:
+            next_ns = min([self.run.next_ns, *[at_ns for at_ns, _ in self._ends]])
+            self._advance(min(deadline_ns, (next_ns // NS_PER_MS + 1) * NS_PER_MS))  # round times read better in a file
+        answer = self.run.answers.get(command, Answer(command, outcome="unknown"))
+        goal = f"answer:{given.call}"
+        self._goals[goal] = self._goals.get(goal, False) or answer.ok
+        return answer
+
+    def may(self, kind: str) -> bool:
+        """Tell whether this example uses a fault kind and such a fault makes sense now."""
+        if not self._is_search:  # the limits below depend on the draws of a search
+            return kind in self.faults.kinds and FAULTS[kind].possible(self.run.fault_state)
+        if kind not in self._enabled or self.now_ns >= self._last_ns:
+            return False
+        if self._faults_now >= _FAULTS_AT_ONCE or (not self._faults_now and self.now_ns < self._next_fault_ns):
+            return False
+        # When steps are repeated, the faults of an instant come first. So they do here.
+        is_after_step = bool(self._injected) and self._injected[-1].at_ns == self.now_ns
+        return not is_after_step and FAULTS[kind].possible(self.run.fault_state)
+
+    def inject(self, fault: Mutation | Triggered, lasts_ms: int = 0) -> None:
+        """Inject a fault dated now or later. A lasting fault ends after `lasts_ms`; 0 leaves its end to other rules.
+
+        Example:
+            >>> self.inject(sim.mutations.PeerKill(at_ns=self.now_ns, peer="a"))
+        """
+        self._count_fault()
+        if isinstance(fault, Triggered):
+            if self._running:
+                rule = "a rule cannot add a fault that follows an event; use `sim.after_events` in `faults`"
+                raise InputError(file=self.name, field="inject", rule=rule)
+            self.run.inject_after(fault)
+            return
+        self._inject(fault)
+        if lasts_ms:
+            self._ends = sorted([*self._ends, (fault.at_ns + lasts_ms * NS_PER_MS, fault)], key=itemgetter(0))
+
+    @classmethod
+    def from_file(cls, file: str | Path) -> Self:
+        """Return a machine on the peers of a scenario file, without its faults. The report of a failure begins with this call.
+
+        Raises:
+            ScenarioError: If the file is wrong.
+        """
+        scenario, machine = load(file), cls()
+        claims = tuple([claim for claim in scenario.assertions if not isinstance(claim, RulesHold)])
+        machine._start(replace(scenario, mutations=(), triggered=()), claims)
+        return machine
+
+    def judge(self) -> None:
+        """End the run of `from_file`.
+
+        Raises:
+            AssertionError: If an assertion of the file fails.
+        """
+        run = self.run.finish(self.name)
+        failure = of_verdicts(run.verdicts, run.records, property_name=self.name, scenario=run.scenario)
+        assert failure is None, failure.headline
+
+    # --- the built-in rules ----------------------------------------------------------------------------------------
+
+    @initialize()
+    def _begin(self) -> None:
+        """Draw a scenario and a subset of the faults, and start the run. In half of the examples, faults only follow events."""
+        draws = _hypothesis.current_draws()
+        self._base, self._base_choices = draws.with_choices(self.scenarios)
+        self._enabled = draws(self.faults.subsets())
+        only_aimed = self.faults.events is not None and draws(st.booleans())
+        spacing, self._again = draws(_SPACINGS), draws(_ONE_IN_TWENTY)
+        self._rules = draws(self._subsets_of_rules())
+        scenario, max_ms = self._base, self.max_duration_ms
         self._last_ns = scenario.duration_ns if max_ms is None else max_ms * NS_PER_MS
-        self._spacing_ns = self._last_ns // spacing
-        scripted = [kind_of(mutation_of(fault)) for fault in faults_of(scenario)]
-        delays = self._delays if needs_observer((*enabled, *scripted)) or self.quiet_ms else None
-        kinds, exposed = self._session.kinds, self.faults.peers
-        self.run = Simulation(scenario, kinds, self.assertions, delays, self._limits, exposed)
+        scripted = [kind for fault in faults_of(scenario) if (kind := kind_of(mutation_of(fault))) in FAULTS]
+        is_observed = needs_observer((*self._enabled, *scripted)) or self.quiet_ms or self._own_code
+        self._start(scenario, self.assertions, self._delays if is_observed else None)
+        self._is_search = True
+        self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
+        claims = [function.__name__ for function in self._own_code if can_fail(function)]
         self._goals = goals_of_faults(self.faults, self.run.fault_state) | ({EFFECT: False} if scripted else {})
-        self._only_aimed = only_aimed and any(aimable(kind, self.run.fault_state) for kind in enabled)
+        self._goals |= {f"step:{name}": False for name in claims} | {CLAIM: self._has_own_claim()}
+        self._spacing_ns = self._last_ns // spacing
+        self._only_aimed = only_aimed and any(aimable(kind, self.run.fault_state) for kind in self._enabled)
         self._next_fault_ns = 0 if self._only_aimed else self._spacing_ns
 
     @precondition(lambda self: self.now_ns < self._last_ns)
-    @rule(ms=_own(lambda machine: st.just(machine._last_ns) if machine._is_scripted else machine.step_ms))  # noqa: SLF001  # its own class
-    def advance(self, ms: int) -> None:
-        """Let time pass."""
-        self._faults_now = 0
-        step_ns = min(ms * NS_PER_MS, self._last_ns // _MIN_STEPS)
-        self._guarded(lambda: self._advance(min(self.now_ns + step_ns, self._last_ns)))
+    @rule(ms=_own(lambda machine: machine._steps_of_time()))  # noqa: SLF001  # its own class
+    def advance(self, ms: int, ns: int = 0) -> None:
+        """Let virtual time pass. A user's rule may call it too."""
+        self._advance(self.now_ns + ms * NS_PER_MS + ns)
         if self._only_aimed and self.now_ns >= self._last_ns // 4 and not self.run.event_counts:
             self._only_aimed = False  # else hosts that record nothing would have no fault in half of the examples
 
@@ -246,147 +431,316 @@ class SimulationMachine(RuleBasedStateMachine):
             return ()
         return tuple([kind for kind in self._enabled if self.may(kind) and aimable(kind, self.run.fault_state)])
 
-    # --- what rules and subclasses use -----------------------------------------------------------------------------
+    @invariant(check_during_init=True)
+    def assertions_hold(self) -> None:
+        """End the example as soon as the records so far decide that an assertion fails."""
+        if self._is_search and self._keep is None and self.run.newly_failed() is not None:
+            raise _AssertionFailedError
 
-    @property
-    def now_ns(self) -> int:
-        """The current time of the machine."""
-        return self.run.now_ns
+    def _start(self, scenario: Scenario, declared: tuple[Declared, ...], delays: Effects | None = None) -> None:
+        self.run = Simulation(scenario, self._session.kinds, declared, delays, limits_of(self), self.faults.peers)
 
-    @property
-    def _limits(self) -> Limits:
-        return limits_of(self)
+    def _steps_of_time(self) -> st.SearchStrategy[int]:
+        longest_ms = -(-min(self._last_ns // MIN_STEPS or 1, self._last_ns - self.now_ns) // NS_PER_MS)
+        return st.just(longest_ms) if self._is_scripted else self.step_ms.map(partial(min, longest_ms))
 
-    def may(self, kind: str) -> bool:
-        """Tell whether this example uses a fault kind and such a fault makes sense now."""
-        if kind not in self._enabled or self.now_ns >= self._last_ns:
-            return False
-        if self._faults_now >= _FAULTS_AT_ONCE or (not self._faults_now and self.now_ns < self._next_fault_ns):
-            return False
-        return FAULTS[kind].possible(self.run.fault_state)
+    def _subsets_of_rules(self) -> st.SearchStrategy[list[Any]]:
+        """Return the rules of one example. Half of the examples lack some of the user's: a queue overflows only without `get`."""
+        every = self._parts.rules
+        own = [item for item in every if item.function in self._own_code]
+        if len(own) <= 1:
+            return st.just(every)
+        left_out = st.lists(pick(own), min_size=1, max_size=len(own) - 1)
+        return st.just(every) | left_out.map(lambda gone: [item for item in every if item not in gone])
 
-    def inject(self, fault: Mutation, lasts_ms: int = 0) -> None:
-        """Inject a mutation dated now. A lasting fault ends after `lasts_ms`; 0 leaves its end to other rules."""
-        self._count_fault()
-        self.run.inject(fault)
-        if lasts_ms:
-            self._ends = sorted([*self._ends, (self.now_ns + lasts_ms * NS_PER_MS, fault)], key=itemgetter(0))
+    def _has_own_claim(self) -> bool:
+        owners = [owner for owner in type(self).__mro__ if owner not in SimulationMachine.__mro__]
+        return any(
+            map(can_fail, [*self._own_code, *[member for owner in owners for member in owner.__dict__.values()]])
+        )
+
+    def _inject(self, mutation: Mutation) -> None:
+        self.run.inject(mutation)
+        if self._running:
+            self._injected.append(mutation)
 
     def _advance(self, to_ns: int) -> None:
         """Let time pass, and end the faults whose time is over."""
+        if to_ns > self.now_ns:
+            self._faults_now = 0
         while self._ends and self._ends[0][0] <= to_ns:
             at_ns, fault = self._ends.pop(0)
             self.run.advance(at_ns)
             if fault in self.run.fault_state.in_force:
+                is_own = fault in self._injected
                 for end in end_of(fault, at_ns, self.run.base):
-                    if kind_of(end) in self.faults.kinds:
+                    if is_own or kind_of(end) in self.faults.kinds:
                         self.run.inject(end)
-        self.run.advance(to_ns)
+                        self._injected += [end] if is_own else []
+        self.run.advance(max(self.now_ns, to_ns))
 
     def _count_fault(self) -> None:
         self._faults_now += 1
         self._next_fault_ns = self.now_ns + self._spacing_ns
 
+    # --- steps -----------------------------------------------------------------------------------------------------
+
+    def _choose_rule(self, draws: Draws) -> tuple[Any, dict[str, Any]]:
+        """Draw the next rule and its arguments, for Hypothesis' loop."""
+        if not self._is_search:
+            return _BEGIN, {}
+        if self._initializers:
+            chosen = draws(pick(self._initializers))
+            self._initializers.remove(chosen)
+        else:
+            possible = [item for item in self._rules if is_possible(self, item)]
+            chosen = draws(pick([item for item in possible if item.function.__name__ != "idle"] or possible))
+        first_choice = len(draws.choices) if chosen.function in self._own_code else None
+        arguments = _hypothesis.draw_arguments(draws, chosen)
+        if first_choice is not None:
+            self._open(chosen.function.__name__, first_choice)
+        return chosen, arguments
+
+    def _open(self, name: str, first_choice: int | None = None) -> None:
+        """Begin a step of the user's code."""
+        first = len(_hypothesis.current_draws().choices) if first_choice is None else first_choice
+        self._open_step = Step(self.now_ns, name), first
+        self._enter(name)
+
+    def _enter(self, name: str) -> None:
+        self._running = name
+        if f"step:{name}" in self._goals:
+            self._goals[f"step:{name}"] = True
+
+    def _close_step(self) -> None:
+        if self._open_step is not None:
+            step, first = self._open_step
+            self._steps.append(step._replace(choices=_hypothesis.current_draws().choices[first:], end_ns=self.now_ns))
+        self._open_step, self._running = None, ""
+
+    def check_invariants(self, settings: settings | None = None, *_others: object) -> None:
+        """Check the invariants whose preconditions hold. Hypothesis calls this after each step.
+
+        Raises:
+            InputError: If an invariant returns a value, which nothing would check.
+        """
+        if settings is not None:
+            self._hypothesis_shrinks = Phase.shrink in settings.phases
+        if not hasattr(self, "run"):
+            return
+        if self.run.abort is not None:  # a rule has caught it
+            raise self.run.abort
+        # After a built-in step that lets no time pass, the hosts are as before.
+        is_news = self._open_step is not None or self._checked_at_ns < self.now_ns or not self._is_search
+        for item in self._parts.invariants:
+            is_own = item.function in self._own_code
+            if (is_own and not is_news) or (self._initializers and not item.check_during_init):
+                continue
+            if is_own and self._is_search and self._open_step is None:
+                self._open(CHECK)
+            self._running = item.function.__name__ if is_own else ""
+            if is_possible(self, item):
+                self._enter(self._running)
+                if (result := item.function(self)) is not None:
+                    rule = f"returns {shown(result)}, which nothing checks; write `assert ...`"
+                    raise InputError(file=self.name, field=item.function.__name__, rule=rule)
+        self._checked_at_ns = self.now_ns
+        self._close_step()
+
+    def _replay(self, scenario: Scenario, steps: Sequence[Step], draws: Draws, notes: list[str]) -> Replayed:
+        """Take given steps under the faults of a scenario; see `steps.replay`."""
+        draws.serve(self)
+        self._start(scenario, ())
+        left_out, error, is_valid = [], None, True
+        try:
+            for step in steps:
+                self._advance(step.at_ns)
+                left_out += self._repeat(step, draws, notes)
+            self._advance(scenario.duration_ns)
+        except EngineAbort as abort:
+            left_out.append(f"the run of the steps is aborted: {abort}")
+        except (StopTest, UnsatisfiedAssumption):
+            left_out, is_valid = ["`assume` or a strategy rejects the steps"], False
+        except BaseException as raised_error:
+            if not (self._running and is_step_error(raised_error)):
+                raise
+            error = StepError(self._running, raised_error)
+        finally:
+            self._clean_up()
+        return Replayed(
+            scenario=replace(self.run.scenario(scenario.name), assertions=()),
+            steps=tuple(self._steps),
+            injected=tuple([mutation for mutation in self._injected if mutation in self.run.mutations]),
+            error=error,
+            left_out=left_out[0] if left_out else "",
+            is_valid=is_valid,
+            dispatches=self.run.dispatches,
+        )
+
+    def _repeat(self, step: Step, draws: Draws, notes: list[str]) -> list[str]:
+        """Take one given step; return how it differs from what was given."""
+        candidates = self._initializers or self._parts.rules
+        chosen = next((item for item in candidates if item.function.__name__ == step.rule), None)
+        if step.rule not in (CHECK, TEARDOWN) and (chosen is None or not is_possible(self, chosen)):
+            return [
+                f"the step {step.rule} is left out: the property has no such rule now, or its precondition is false"
+            ]
+        draws.aim(step.choices)
+        at_ns, first, code = self.now_ns, len(draws.choices), list[str]()
+        arguments = {} if chosen is None else _hypothesis.draw_arguments(draws, chosen)
+        try:
+            self._running = step.rule
+            if chosen is not None:
+                self._initializers = [item for item in self._initializers if item is not chosen]
+                _hypothesis.run_rule(self, chosen, arguments, code)
+            if step.rule == TEARDOWN:
+                self._is_torn_down = True
+                self.teardown()
+            else:
+                self.check_invariants()
+        finally:
+            text = one_line(code[0]) if code else f"state.{step.rule}()"
+            self._steps.append(Step(at_ns, step.rule, draws.choices[first:], text, self.now_ns, tuple(notes)))
+            notes.clear()
+        self._running = ""
+        is_same = not step.code or step.code.partition("state.")[2] == text.partition("state.")[2]
+        return [] if is_same else [f"the step {step.code} is now {text}; let the property write the file again"]
+
+    def _clean_up(self) -> None:
+        """Close the hosts. The user's `teardown` frees what the rules hold; after a failure it claims nothing."""
+        with suppress(EngineAbort):  # the run has reported it, or an earlier failure comes first
+            self.run.close()
+        if not self._is_torn_down:
+            self._is_torn_down = True
+            self.run.refuse_steps()
+            try:
+                type(self).teardown(self)
+            except BaseException as error:
+                if not (is_step_error(error) or isinstance(error, EngineAbort)):
+                    raise
+
     # --- judging ---------------------------------------------------------------------------------------------------
 
-    @invariant()
-    def assertions_hold(self) -> None:
-        """Fail as soon as an assertion has failed on the records so far."""
-        if self.run.newly_failed() is not None:
-            self._conclude(in_time=False)
-
-    def teardown(self) -> None:
-        """Finish and judge the example, unless it has failed already or Hypothesis has abandoned it."""
-        try:
-            self._end_example()
-        finally:
-            if hasattr(self, "run"):
-                self.run.close()
-
     def _end_example(self) -> None:
-        if not self._concluded and sys.exc_info()[1] is self._outer_error and hasattr(self, "run"):
-            end_ns = self._last_ns if self.max_duration_ms is None else self.run.script_end_ns
-            self._guarded(lambda: self._advance(max(self.now_ns, end_ns)))
-            if self.quiet_ms:
-                self._guarded(lambda: self.run.heal_all(self.quiet_ms * NS_PER_MS))
-            self._conclude(in_time=True)
-
-    def _guarded(self, step: Callable[[], object]) -> None:
-        """Run a step, and report an abort of the engine as a failure."""
+        """Take the last steps and judge the example. Hypothesis calls this in a `finally`, so it also sees the error of a step."""
         __tracebackhide__ = True
+        del self.teardown  # a cycle of references
+        error = sys.exc_info()[1]
         try:
-            step()
-        except EngineAbort as abort:
-            self._judge(self._example(self.run.aborted(self.name, abort)))
+            if error is self._outer_error:
+                try:
+                    self._take_last_steps()
+                except BaseException as last_error:
+                    self._conclude(last_error)
+                    raise
+                error = None
+            self._conclude(error)
+        finally:
+            self._clean_up()
 
-    def _conclude(self, *, in_time: bool) -> None:
-        """End the run and judge it."""
+    def _take_last_steps(self) -> None:
+        self._advance(max(self.run.script_end_ns, self._last_ns if self.max_duration_ms is None else 0))
+        if self.quiet_ms:
+            self._ends.clear()
+            self.run.heal_all(self.quiet_ms * NS_PER_MS)
+        if self._own_code:
+            self.check_invariants()
+        if type(self).teardown in self._own_code:
+            self._is_torn_down = True
+            self._open(TEARDOWN)
+            self.teardown()
+
+    def _conclude(self, error: BaseException | None) -> None:
+        """Judge the example, unless an error has ended it that is no failure of the system, as that of `assume`."""
         __tracebackhide__ = True
-        self._again |= not in_time
-        self._guarded(lambda: self._judge(self._example(self.run.finish(self.name))))
-        assert in_time, "what failed on a prefix has failed"
-
-    def _example(self, run: Run) -> Example:
-        return Example(run, self._delays, self._limits, self._goals | self.run.goals(run.scenario.duration_ns))
-
-    def _judge(self, example: Example) -> None:
-        __tracebackhide__ = True
-        run, stats = example.run, self._stats
-        if run.abort is None:
+        failed_in, run = self._running, self.run
+        self._close_step()
+        if run.abort is None and (error is None or isinstance(error, _AssertionFailedError)):
+            with suppress(EngineAbort):
+                example = Example(run.finish(self.name), self._delays, limits_of(self))
+        elif run.abort is None:
+            if not (error is not None and failed_in and is_step_error(error)):
+                return
+            example = self._example_of(StepError(failed_in, error))
+        if run.abort is not None:
+            example = Example(run.aborted(self.name, run.abort), self._delays, limits_of(self))
+        example = example._replace(goals=self._goals | run.goals(example.run.scenario.duration_ns))
+        if self._keep is not None:
+            self._keep(example, self.origin)
+            return
+        stats = self._stats
+        self._again |= self._session.options.twice or stats.diverged or stats.examples == 0
+        if example.run.abort is None:
             stats.reruns += self._again
-            stats.largest = max(stats.largest, (len(run.records), run.scenario), key=itemgetter(0))
+            stats.largest = max(stats.largest, (len(example.run.records), example.run.scenario), key=itemgetter(0))
         self._report(judge_example(example, self._session.kinds, twice=self._again, test_id=self._session.test_id))
 
+    def _example_of(self, error: StepError) -> Example:
+        """Return the example of a step that has failed. Its run is cut short, so its other assertions say nothing."""
+        claim = RulesHold.of(reference_to(self._factory), self._steps, self._injected, error)
+        scenario = replace(self.run.scenario(self.name), assertions=(claim,))
+        example = run_example(scenario, self._session.kinds, limits_of(self))
+        return example._replace(step_error=f"{error.function} raised {describe_exception(error.error)}")
+
+    @property
+    def _stats(self) -> session_options.PropertyStats:
+        return self._session.stats(self.name)
+
     def _report(self, result: ExampleResult) -> None:
-        """Add the run to the stats; raise its failure."""
+        """Add an example to the statistics; raise its failure."""
         __tracebackhide__ = True
-        self._concluded = True
-        if result.failure is not None and emit(result.failure.scenario) in self._stats.shrunk:
-            raise raised(self._shrunk(result.failure), self._session)  # Hypothesis repeats it; it counts once
-        self._stats.examples += 1
-        self._stats.virtual_ns += self.now_ns
-        add_to_stats(self._stats, self.run.base.seed, result)
-        self._note_bounds(result)
+        stats, failure = self._stats, result.failure
+        if (
+            failure is None or emit(failure.scenario) not in stats.shrunk
+        ):  # Hypothesis repeats a failure; it counts once
+            stats.examples += 1
+            stats.virtual_ns += self.now_ns
+            stats.outcomes["Pass"] += failure is None and self._goals[CLAIM]
+            add_to_stats(stats, self.run.base.seed, result)
+            self._note_bounds(result)
         for counter in result.counters:
             if counter in FAULTS:
                 event(f"{counter} had an effect")
-        if result.failure is not None:
-            raise raised(self._shrunk(result.failure), self._session)
-        self._session.observer.searching(
-            self.name, self._session.options.profile.examples(self.max_examples), self._stats
-        )
+        if failure is not None:
+            # Hypothesis would repeat a nondeterministic example, and report it as flaky in place of our evidence.
+            ends_search = self._hypothesis_shrinks or failure.kind == "nondeterminism"
+            raise raised(self._shrunk(failure), self._session, ends_search=ends_search) from None
+        self._session.observer.searching(self.name, self._session.options.profile.examples(self.max_examples), stats)
 
-    def origin(self) -> Origin:
+    def origin(self) -> MachineOrigin:
         """Return what this property could have drawn in place of the example.
 
-        A subclass that injects faults or limits them by its own code may rely on its peers. Then these faults and the base stay.
+        A subclass that limits faults by its own `may` can rely on its peers. Then the base stays.
         """
-        base = self._base.scenario
-        drawn = (*base.mutations, *self._drawn_faults)
-        own = {kind_of(fault) for fault in self.run.mutations if not (fault in drawn or is_end(fault, base))}
-        fixed = {*own, *[kind_of(mutation_of(fault)) for fault in faults_of(base)]}
-        is_custom = own or type(self).may is not SimulationMachine.may
+        scripted = [kind_of(mutation_of(fault)) for fault in faults_of(self._base)]
         return MachineOrigin(
             scenarios=self.scenarios,
             declared=self.assertions,
-            choices=() if is_custom else self._base.choices,
-            base=base,
-            faults=replace(self.faults, kinds=tuple([kind for kind in self.faults.kinds if kind not in fixed])),
+            choices=self._base_choices if type(self).may is SimulationMachine.may else (),
+            base=self._base,
+            faults=replace(self.faults, kinds=tuple([kind for kind in self.faults.kinds if kind not in scripted])),
             is_whole=self.max_duration_ms is None,
             quiet_from_ns=self.run.quiet_from_ns,
+            factory=self._factory,
+            steps=tuple(self._steps),
+            injected=tuple(self._injected),
+            initial=tuple([item.function.__name__ for item in self._parts.initializers]),
         )
 
     def _shrunk(self, failure: Failure) -> Failure:
         """Report a failure at once, then return it with the smallest scenario that is found."""
         known, text = self._stats.shrunk, emit(failure.scenario)
         if text not in known:
-            origin = self.origin()
-            failure = replace(failure, scenario=origin.with_limits(failure.scenario))
+            origin, own = self.origin(), self._own_settings
+            blob = _hypothesis.reproduce_failure_line() if own.print_blob else ""
+            failure = replace(
+                failure, scenario=origin.with_limits(failure.scenario), machine=type(self).__name__, blob=blob
+            )
             self._session.observer.failed(failure)
-            shrinks = self._session.options.profile.shrinks
-            known[text] = shrink_failure(failure, origin, self._session, self._limits) if shrinks else failure
+            shrinks = self._session.options.profile.shrinks and own.shrinks
+            known[text] = shrink_failure(failure, origin, self._session, limits_of(self), shrinks=shrinks)
         self._stats.failures[failure.kind] = small = known[text]
-        return small  # type: ignore[no-any-return]
+        return small  # type: ignore[no-any-return]  # a `Failure`
 
     def _note_bounds(self, result: ExampleResult) -> None:
         """Store the event kinds that a Pass has limited, and the kinds that the hosts may record, to find misspelt names (C10)."""
@@ -400,6 +754,16 @@ class SimulationMachine(RuleBasedStateMachine):
                 bounded[kind] = tuple(dict.fromkeys((*before, *known))), all_known and complete
 
 
+def _is_built_in(function: Callable[..., Any]) -> bool:
+    return function.__module__ in (__name__, RuleBasedStateMachine.__module__)
+
+
+def _seed_of_session(_machine: type) -> object:
+    return session_options.current().options.seed
+
+
+setattr(SimulationMachine, SessionSeed.ATTRIBUTE, SessionSeed(_seed_of_session))
+(_BEGIN,) = rules_of(SimulationMachine).initializers
 _AFTER_EVENT: Final = SimulationMachine.after_event
 _RULES: Final = {kind: _fault(kind) for kind in FAULTS}
 """A rule for each fault kind. A subclass may override them."""
@@ -423,24 +787,6 @@ def property_named(name: str) -> type[SimulationMachine]:
 def limits_of(machine: SimulationMachine | type[SimulationMachine]) -> Limits:
     """Return the limits of one example of a machine."""
     return Limits(machine.max_dispatches, machine.max_pending)
-
-
-def machine_settings(machine: type[SimulationMachine]) -> settings:
-    """Return the Hypothesis settings of a machine under the session's profile."""
-    options = session_options.current().options
-    chosen = options.profile.options(machine.max_examples)
-    phases = tuple([phase for phase in chosen["phases"] if phase is not Phase.shrink])  # `shrink_failure` shrinks
-    seeded = {} if options.seed is None else {"database": None, "print_blob": False, "report_multiple_bugs": False}
-    return settings(
-        **{
-            **chosen,
-            **seeded,
-            "phases": phases,
-            "verbosity": Verbosity.quiet,
-            "stateful_step_count": 1 + _MIN_STEPS if machine._is_scripted else machine.max_steps,  # noqa: SLF001  # of this module
-        },
-        backend=BACKEND,
-    )
 
 
 def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:

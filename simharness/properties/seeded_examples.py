@@ -1,13 +1,11 @@
 """Examples of a property by seed, for a sweep: each seed gives one example, with its faults."""
 
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from types import FunctionType, MappingProxyType
-from typing import Any, ClassVar, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from hypothesis import assume
 from hypothesis import strategies as st
-from hypothesis.stateful import invariant
 
 from simharness.model.code_reference import load_reference, reference_of
 from simharness.model.errors import InputError, SimharnessError
@@ -17,7 +15,8 @@ from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
 from simharness.properties._hypothesis import example_runner, sampler
 from simharness.properties.judge_run import Example
-from simharness.properties.machine import SimulationMachine, machine_settings
+from simharness.properties.machine import SimulationMachine
+from simharness.properties.settings import machine_settings
 from simharness.shrink.origin import Origin
 
 SEPARATOR: Final = "::"
@@ -37,16 +36,8 @@ class DrawnExample(NamedTuple):
     """The goals of its property, if it has not run yet."""
     ran: Example | None = None
     """Its run, if it had to run to be drawn."""
-    failed_assert: BaseException | None = None
-    """The error of an `assert` in a rule or invariant of the property."""
     origin: Callable[[], Origin] = Origin
     """Returns what could have been drawn instead. Only a failing example needs it."""
-
-
-def _assert_errors() -> tuple[type[BaseException], ...]:
-    import pytest  # noqa: PLC0415  # slow to import, and needed only after an exception
-
-    return AssertionError, pytest.fail.Exception
 
 
 @contextmanager
@@ -62,10 +53,6 @@ def _code_of_user(name: str, seed: int) -> Iterator[None]:
         raise InputError(file=name, field=f"seed {seed}", rule=rule) from error
 
 
-class _ExampleEndedError(Exception):
-    """Ends an example whose run was aborted. Its scenario is known."""
-
-
 class SeededExamples:
     """The examples of a property, by seed."""
 
@@ -76,7 +63,7 @@ class SeededExamples:
         """Run an example and return it, with the faults that the rules of the property have injected.
 
         Raises:
-            InputError: If the strategies of the property reject everything, or its code raises an error that is no `assert`.
+            InputError: If the strategies of the property reject everything, or one of them raises an error.
         """
         for attempt in range(_ATTEMPTS):
             with _code_of_user(self.name, seed):
@@ -85,55 +72,34 @@ class SeededExamples:
         raise InputError(
             file=self.name,
             field="scenarios",
-            rule=f"gave no example in {_ATTEMPTS} attempts; a filter rejects all, or an override of `teardown` lacks `super()`",
+            rule=f"gave no example in {_ATTEMPTS} attempts; a filter or `assume` rejects all",
         )
 
 
 def _examples(machine: type[SimulationMachine]) -> st.SearchStrategy[DrawnExample]:
     """Return the examples of a property, without a verdict. Each one runs while it is drawn."""
-    recorder: Any = type(machine.__name__, (machine, _Recorder), {"name": machine.name})
-    run_example = example_runner(recorder, machine_settings(machine))
+    kept: list[DrawnExample] = []
+
+    def keep(example: Example, origin: Callable[[], Origin]) -> None:
+        kept.append(DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin))
+
+    def build() -> SimulationMachine:
+        state = machine()
+        state._keep = keep  # noqa: SLF001  # it exists for this module
+        return state
+
+    run_example = example_runner(build, machine_settings(machine))
 
     @st.composite
     def examples(draw: st.DrawFn) -> DrawnExample:
-        recorder.latest = None
         try:
-            with suppress(_ExampleEndedError):
-                run_example(draw(st.data()))
-        except _assert_errors() as error:
-            if not hasattr(recorder.latest, "run"):
+            run_example(draw(st.data()))
+        except BaseException:  # the error that has ended a failing example goes on, after the example was kept
+            if not kept:
                 raise
-            return (recorder.latest.kept or recorder.latest.so_far())._replace(failed_assert=error)  # type: ignore[no-any-return]  # a `_Recorder`
-        assume(recorder.latest.kept is not None)
-        return recorder.latest.kept  # type: ignore[no-any-return]  # a `_Recorder`
+        return kept.pop()
 
     return examples()
-
-
-class _Recorder(SimulationMachine):
-    """Keeps the scenario of each example."""
-
-    latest: ClassVar["_Recorder | None"]
-    kept: DrawnExample | None = None
-
-    def __init__(self) -> None:
-        super().__init__()
-        type(self).latest = self
-
-    @invariant()
-    def assertions_hold(self) -> None:
-        """Judge nothing."""
-
-    def so_far(self) -> DrawnExample:
-        """Return the example until now."""
-        return DrawnExample(self.run.scenario(self.name), self._limits, origin=self.origin)
-
-    def _judge(self, example: Example) -> None:
-        """Keep the example. An aborted one has no further steps."""
-        self._concluded = True
-        self.kept = DrawnExample(example.run.scenario, self._limits, ran=example, origin=self.origin)
-        if example.run.abort is not None:
-            raise _ExampleEndedError
 
 
 def examples_of(target: str) -> SeededExamples:

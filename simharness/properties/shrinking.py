@@ -5,9 +5,10 @@ settings, links and the numbers of faults come from the property's own strategie
 valid for any strategy, however it is written.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
+from itertools import islice, starmap
 from operator import attrgetter
 from typing import Any, Final
 
@@ -16,7 +17,7 @@ from msgspec import structs
 
 from simharness.checks.templates import Facts
 from simharness.model.assertions import Assertion
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, RefusedError
 from simharness.model.execution import Limits
 from simharness.model.fault_ends import is_end, over_ns
 from simharness.model.host import KindRegistry
@@ -32,13 +33,14 @@ from simharness.model.mutations import (
 )
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.model.units import NS_PER_MS
-from simharness.properties._hypothesis import draw_from
+from simharness.properties._hypothesis import Draws, draw_from, shrink_choices
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Faults
 from simharness.properties.judge_run import aborted, first_difference_again
 from simharness.properties.session_options import Session
+from simharness.properties.steps import TEARDOWN, Replayed, RulesHold, Step, reference_to, replay
 from simharness.properties.strategies import POOL
 from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate
@@ -75,6 +77,16 @@ class MachineOrigin(Origin):
     is_whole: bool
     """Whether an example lasts as long as its base says."""
     quiet_from_ns: int | None
+    factory: "partial[Any]"
+    """Builds the machine, to run `steps` again."""
+    steps: tuple[Step, ...]
+    injected: tuple[Mutation, ...]
+    """The mutations that the steps have injected."""
+    initial: tuple[str, ...]
+    """The names of the rules with `@initialize`. Every example has them."""
+    dispatches: int = 0
+    replayed: Replayed | None = None
+    """The run of the steps, once they have run again."""
 
     def start(self, scenario: Scenario) -> Scenario:
         """Allow to remove every fault of the rules. Add the rest of the base, if the example has ended at its failure."""
@@ -84,9 +96,9 @@ class MachineOrigin(Origin):
         return structs.replace(whole, shrink=ShrinkLimits(faults=self.faults.kinds))
 
     def _of_rules(self, scenario: Scenario) -> list[Mutation | Triggered]:
-        """Return the faults that are not from the base."""
+        """Return the faults that are not from the base or from a user's step."""
         injected = list(faults_of(scenario))
-        for fault in faults_of(self.base):
+        for fault in (*faults_of(self.base), *self.injected):
             if fault in injected:
                 injected.remove(fault)
         return injected
@@ -118,7 +130,68 @@ class MachineOrigin(Origin):
         """Return the assertions that the property has for a scenario."""
         end_ns, mutations = scenario.duration_ns, scenario.mutations
         facts = Facts(scenario=self.base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=mutations)
+        result = self.replayed
+        if (
+            result is not None and result.error is not None
+        ):  # the run is cut short there, so other assertions say nothing
+            return (RulesHold.of(reference_to(self.factory), result.steps, result.injected, result.error),)
         return bound(self.declared, facts)
+
+    def completed(self, scenario: Scenario, draws: Draws | None = None) -> Iterator[Candidate]:
+        """Yield a scenario with the commands and faults that the steps give in it now. Answers and bundles may have changed."""
+        if not (self.steps or self.injected):
+            yield Candidate(scenario, replace(self, replayed=None, dispatches=0))
+            return
+        try:
+            result = replay(
+                self.factory, self._on_base(scenario, self.base, self._of_rules(scenario)), self.steps, draws
+            )
+        except RefusedError:  # a rule names a peer that is gone, for example
+            return
+        quiet_ns = self.quiet_from_ns
+        is_late = quiet_ns is not None and any(step.at_ns < quiet_ns < step.end_ns for step in result.steps)
+        if result.is_valid and not is_late:
+            origin = replace(
+                self, steps=result.steps, injected=result.injected, dispatches=result.dispatches, replayed=result
+            )
+            claims = scenario.assertions if result.error is None else origin.assertions(scenario)
+            yield Candidate(structs.replace(result.scenario, assertions=claims), origin)
+
+    def with_fewer_steps(self, scenario: Scenario) -> Iterator[Candidate]:
+        """Yield the scenario without some successive steps."""
+        optional = tuple([index for index, step in enumerate(self.steps) if step.rule not in self.initial])
+        for kept in passes.sublists(optional):
+            steps = [step for index, step in enumerate(self.steps) if index in kept or index not in optional]
+            yield Candidate(scenario, replace(self, steps=tuple(steps)))
+
+    def with_earlier_steps(self, scenario: Scenario) -> Iterator[Candidate]:
+        """Yield the scenario with all steps, or one, right after the step before. `teardown` stays after the quiet phase."""
+        ends = (0, *[step.end_ns for step in self.steps])
+        waiting = [index for index, step in enumerate(self.steps) if step.at_ns > ends[index] and step.rule != TEARDOWN]
+        for moved in (range(len(self.steps)), *[[index] for index in waiting]) if waiting else ():
+            steps = [
+                step._replace(at_ns=0) if index in moved and step.rule != TEARDOWN else step
+                for index, step in enumerate(self.steps)
+            ]
+            yield Candidate(scenario, replace(self, steps=tuple(steps)))
+
+    def shrink_values(self, scenario: Scenario, accept: Callable[[Candidate], bool]) -> None:
+        """Let Hypothesis shrink the choices of the base and of all steps together, so that equal values stay equal."""
+        is_first = True
+
+        def fails(draws: Draws, is_simpler: Callable[[], bool]) -> bool:
+            nonlocal is_first
+            was_first, is_first = is_first, False
+            try:
+                base, used = draws.with_choices(self.scenarios) if self.choices else (self.base, ())
+            except Exception:  # noqa: BLE001  # the code of a strategy may raise anything
+                return False
+            for moved, origin in islice(self._moved(scenario, base, used), 1):
+                for candidate in origin.completed(moved, draws):
+                    return was_first or (is_simpler() and accept(candidate))
+            return False
+
+        shrink_choices((*self.choices, *[choice for step in self.steps for choice in step.choices]), fails)
 
     def with_limits(self, scenario: Scenario) -> Scenario:
         """Allow to remove the kinds of faults that no assertion is made from. A file cannot make its assertions again."""
@@ -129,19 +202,26 @@ class MachineOrigin(Origin):
             kind = kind_of(mutation_of(injected[fault[0]]))
             left = tuple([mutation for index, mutation in enumerate(scenario.mutations) if index not in fault])
             after = self.assertions(structs.replace(scenario, mutations=left))
-            allowed[kind] = allowed.get(kind, kind in self.faults.kinds) and all(claim in after for claim in before)
+            allowed[kind] = allowed.get(
+                kind, kind in self.faults.kinds and kind not in map(kind_of, self.injected)
+            ) and all(claim in after for claim in before)
         return structs.replace(scenario, shrink=ShrinkLimits(faults=tuple(filter(allowed.get, allowed))))
 
     def redrawn(self, scenario: Scenario, choices: Choices) -> Iterator[Candidate]:
         """Yield the faults of a scenario on the base of other choices."""
-        injected = self._of_rules(scenario)
         for base, used in draw_from(self.scenarios, choices):
-            if self.quiet_from_ns is not None and _timing(base) != _timing(self.base):
-                continue  # the quiet phase would begin at another time
-            for ids in self._renamings(scenario, injected, base):
-                moved = self._on_base(scenario, base, passes.renamed(injected, ids))
-                if not injected or self._is_possible(moved):
-                    yield Candidate(_without_idle_ends(moved, faults_of(base)), replace(self, choices=used, base=base))
+            yield from starmap(Candidate, self._moved(scenario, base, used))
+
+    def _moved(
+        self, scenario: Scenario, base: Scenario, choices: Choices
+    ) -> Iterator[tuple[Scenario, "MachineOrigin"]]:
+        if self.quiet_from_ns is not None and _timing(base) != _timing(self.base):
+            return  # the quiet phase would begin at another time
+        injected = self._of_rules(scenario)
+        for ids in self._renamings(scenario, injected, base):
+            moved = self._on_base(scenario, base, passes.renamed(injected, ids))
+            if not injected or self._is_possible(moved):
+                yield _without_idle_ends(moved, faults_of(base)), replace(self, choices=choices, base=base)
 
     def _renamings(
         self, scenario: Scenario, injected: Sequence[Mutation | Triggered], base: Scenario
@@ -244,7 +324,9 @@ def runs_differ(scenario: Scenario, kinds: KindRegistry) -> bool:
     return any(first_difference_again(simulate(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
 
 
-def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: Limits) -> Failure:
+def shrink_failure(
+    failure: Failure, origin: MachineOrigin, session: Session, limits: Limits, *, shrinks: bool = True
+) -> Failure:
     """Return the failure with a smaller scenario, as far as the limits allow. The observer gets every smaller one.
 
     Args:
@@ -252,6 +334,7 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
         origin: What the property could have drawn instead.
         session: Its observer is notified.
         limits: The property's limits of one run.
+        shrinks: False only adds the code of the steps.
     """
     kinds, best = session.kinds, failure
 
@@ -261,8 +344,11 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
             best = _judged(progress.best, best, kinds, limits)
         session.observer.shrinking(best, progress.percent)
 
+    if not shrinks:
+        origins: list[Any] = [completed for _, completed in origin.completed(failure.scenario)]
+        return structs.replace(failure, replayed=origins[0].replayed if origins else None)
     try:
-        shrunk = Shrinker(
+        shrinker = Shrinker(
             failure.scenario,
             kinds,
             origin=origin,
@@ -271,14 +357,24 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
             limits=limits,
             differs=partial(runs_differ, kinds=kinds) if failure.kind == "nondeterminism" else None,
             progress=update,
-        ).run()
+        )
+        shrunk = shrinker.run()
     except InputError:  # one run of the file does not show the failure
         return failure
     except KeyboardInterrupt:
         session.observer.interrupted(best)
         raise
-    small = _judged(shrunk.scenario, best, kinds, limits)
-    return structs.replace(small, can_shrink_more=small.shown_by_file and not shrunk.complete)
+    small, last = _judged(shrunk.scenario, best, kinds, limits), shrinker.best
+    assert isinstance(last.origin, MachineOrigin)
+    # Once more, outside Hypothesis' shrinker, which drops the notes.
+    origins = [completed for _, completed in last.origin.completed(last.scenario)]
+    return structs.replace(
+        small,
+        replayed=origins[0].replayed if origins else None,
+        machine=failure.machine,
+        blob=failure.blob,
+        can_shrink_more=small.shown_by_file and not shrunk.complete,
+    )
 
 
 def _judged(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Limits) -> Failure:

@@ -1,8 +1,9 @@
 """A run that advances step by step, and the equivalent scenario file."""
 
-from collections import deque
+from bisect import insort
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from operator import attrgetter
+from typing import Final
 
 import msgspec
 
@@ -12,7 +13,7 @@ from simharness.model.assertions import SafetyAssertion, Verdict
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import RUNAWAY, Limits, Termination
 from simharness.model.fault_ends import end_of, ends, is_end, over_ns
-from simharness.model.host import KindRegistry
+from simharness.model.host import Answer, Host, KindRegistry
 from simharness.model.mutations import Mutation, Triggered, aimed
 from simharness.model.records import MutationRecord, Record
 from simharness.model.scenario import Scenario, SnapshotDecl
@@ -22,6 +23,8 @@ from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
 from simharness.properties.vacuity import Goals, goals_of_templates
 from simharness.run import MemorySink, Run, engine_for, kinds_of
+
+_TIME: Final = attrgetter("at_ns")
 
 
 class Simulation:
@@ -48,9 +51,10 @@ class Simulation:
         limits: Limits = RUNAWAY,
         exposed: Collection[str] = (),
     ) -> None:
-        self._script = deque(sorted(base.mutations, key=attrgetter("at_ns")))
-        """The faults of the base that are not injected yet. `fault_state` has to see all faults in order of time."""
-        self.script_end_ns = self._script[-1].at_ns if self._script else 0
+        self._script = sorted(base.mutations, key=_TIME)
+        """The mutations whose time has not come. `fault_state` has to see all faults in order of time."""
+        self.abort: EngineAbort | None = None
+        """The error that has aborted the run. A rule may have caught it."""
         triggered, base = base.triggered, msgspec.structs.replace(base, mutations=(), triggered=())
         assertions = bound(declared, Facts(scenario=base))
         self._base = msgspec.structs.replace(
@@ -65,13 +69,14 @@ class Simulation:
         self.fault_state = FaultState(base, kinds_of(base, kinds), exposed)
         if delays is not None:
             self.fault_state.message_kinds = delays.message_kinds
-        self.now_ns = 0
+        self.now_ns, self._is_over = 0, False
         self.mutations: list[Mutation] = []
         self.triggered: tuple[Triggered, ...] = ()
         self._followed = 0  # the number of records whose mutations are in `fault_state`
         self._snapshots: list[SnapshotDecl] = []
         self.quiet_from_ns: int | None = None
         self.inject_after(*triggered)
+        self.advance(0)
 
     @property
     def base(self) -> Scenario:
@@ -89,18 +94,47 @@ class Simulation:
         Raises:
             EngineAbort: If the run is aborted. `now_ns` is `to_ns` even then, so that the scenario file lasts until the abort.
         """
+        self._check_open()
         while self._script and self._script[0].at_ns <= to_ns:
             self._run_until(self._script[0].at_ns)
-            self.inject(self._script.popleft())
+            self.inject(self._script.pop(0))
         self._run_until(to_ns)
 
     def _run_until(self, to_ns: int) -> None:
         self.now_ns = to_ns
-        self._engine.run_until(to_ns)
+        try:
+            self._engine.run_until(to_ns)
+        except EngineAbort as abort:
+            self.abort = abort
+            raise
         for record in self._sink.records[self._followed :]:
             if isinstance(record, MutationRecord) and record.index < 0:
                 self.fault_state.follow(record.mutation)
         self._followed = len(self._sink.records)
+
+    @property
+    def script_end_ns(self) -> int:
+        """The time of the last mutation whose time has not come; 0 if there is none."""
+        return self._script[-1].at_ns if self._script else 0
+
+    @property
+    def next_ns(self) -> int:
+        """The earliest time at which anything may happen."""
+        return min([self._engine.next_ns, *map(_TIME, self._script[:1])])
+
+    @property
+    def answers(self) -> Mapping[int, Answer]:
+        """The answers so far. The id of a command is its index in `mutations`."""
+        return self._engine.answers
+
+    @property
+    def dispatches(self) -> int:
+        """How many entries the engine has dispatched."""
+        return self._engine.dispatches
+
+    def running_hosts(self) -> dict[str, Host]:
+        """Return the hosts of the peers that are not killed, by id."""
+        return self._engine.running_hosts()
 
     @property
     def event_counts(self) -> Mapping[str, int]:
@@ -121,6 +155,10 @@ class Simulation:
 
     def inject(self, mutation: Mutation) -> None:
         """Add a mutation dated now or later."""
+        self._check_open()
+        if mutation.at_ns > self.now_ns:
+            insort(self._script, mutation, key=_TIME)
+            return
         self._engine.inject(mutation)
         self.mutations.append(mutation)
         self.fault_state.follow(mutation)
@@ -222,6 +260,14 @@ class Simulation:
         ended = self._engine.termination or Termination(reason="aborted", at_ns=self.now_ns, detail=str(abort))
         return Run(self.scenario(name), self._sink.records, ended, abort)
 
+    def refuse_steps(self) -> None:
+        """Let `advance` and `inject` raise an `EngineAbort` from now on. Code that cleans up must not change a run that is over."""
+        self._is_over = True
+
+    def _check_open(self) -> None:
+        if self._is_over:
+            raise EngineAbort(rule="inject-after-end", detail="the run is over", at_ns=self.now_ns)
+
     def close(self) -> None:
         """Close the hosts of an abandoned run."""
         self._engine.close()
@@ -233,4 +279,8 @@ class Simulation:
             EngineAbort: If the run is aborted.
         """
         scenario = self.scenario(name)
-        return Run(scenario, self._sink.records, self._engine.finish(scenario.duration_ns))
+        try:
+            return Run(scenario, self._sink.records, self._engine.finish(scenario.duration_ns))
+        except EngineAbort as abort:
+            self.abort = abort
+            raise

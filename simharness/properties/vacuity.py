@@ -5,6 +5,9 @@ example at least. pytest and `sweep` both ask `missed_goals`.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from dis import opmap
+from inspect import unwrap
+from types import CodeType, FunctionType
 from typing import Final
 
 from simharness.checks.counts import EventCount, EventRate
@@ -26,13 +29,19 @@ Goals = dict[str, bool]
 EFFECT: Final = "effect:"
 """The goal that some fault has an effect."""
 
+CLAIM: Final = "claim:"
+"""The goal that the property can fail."""
+
 _INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
 """No record may show what these faults do to a process, such as lost memory. So they count as soon as they are applied."""
+_RAISE: Final = opmap["RAISE_VARARGS"]
 _SUBJECTS: Final = ("event_kind", "message_kind", "name")
 """Assertions of one kind are separate goals if these differ. The peer is left out, because examples have different peers."""
 _MORE_TIME: Final = "More time may help (`quiet_ms`, `max_duration_ms`), or shorter and fewer faults"
 _MESSAGES: Final = {
-    "claim": "there is no assertion: set `assertions`, or the property can never fail",
+    "claim": "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
+    "step": "{} never ran, so its `assert` tested nothing. Check its precondition and its bundles, or run more examples",
+    "answer": "no command {} got the answer `ok` in time. Let the host return `sim.Answer`, or use `submit`, which does not wait",
     "setup": "{} has fixtures or set-up functions, which a sweep does not run. So pytest may give another verdict",
     "assertion": "every verdict of {} is Inconclusive: the run ended before it was decided. " + _MORE_TIME,
     "check": "every verdict of {} is Inconclusive: the check found no case to judge. " + _MORE_TIME,
@@ -57,6 +66,19 @@ def missed_goals(total: Mapping[str, bool]) -> list[str]:
     return [_MESSAGES[prefix].format(subject) for prefix, _, subject in missed]
 
 
+def can_fail(function: object) -> bool:
+    """Tell whether a function has an `assert` or a `raise`, or calls something like `assert_equal` or `pytest.fail`."""
+
+    def in_code(code: CodeType) -> bool:
+        return (
+            _RAISE in code.co_code[::2]
+            or any(name.startswith(("assert", "fail", "raises")) for name in code.co_names)
+            or any(in_code(inner) for inner in code.co_consts if isinstance(inner, CodeType))
+        )
+
+    return isinstance(function, FunctionType) and in_code(unwrap(function).__code__)
+
+
 def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
     """Return whether each template gives an assertion for a run."""
     goals: Goals = {}
@@ -78,7 +100,7 @@ def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
 
 def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[str, bool], kinds: KindRegistry) -> Goals:
     """Return the goals of an example: those that its property has `declared`, and those of its assertions."""
-    goals = {**declared, "claim:": bool(run.verdicts)}
+    goals = {**declared, CLAIM: bool(run.verdicts) or declared.get(CLAIM, False)}
     if EFFECT in goals:
         applied = (record.mutation for record in run.records if isinstance(record, MutationRecord))
         goals[EFFECT] = any(counters.get(kind) for kind in FAULTS if kind not in ENDS) or any(

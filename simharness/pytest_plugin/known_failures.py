@@ -7,7 +7,9 @@ assertions of its time. So it runs only while the property has not changed. Else
 import os
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from hashlib import sha256
+from inspect import getsource
 from pathlib import Path
 from types import FunctionType
 from typing import Final
@@ -24,6 +26,7 @@ from simharness.properties.failures import Failure, file_name
 from simharness.properties.judge_run import Example, run_example
 from simharness.properties.machine import SimulationMachine, limits_of
 from simharness.properties.session_options import PROFILES, ROOT, Session
+from simharness.properties.steps import reference_to
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 
@@ -55,6 +58,7 @@ class KnownFailures:
         self._path = directory.joinpath("known", f"{file_name(f'{module}::{machine.name}', machine.name)}.json")
         self.shown_path = os.path.relpath(self._path, options.directory)
         self._traits = _traits_of(machine)
+        reference_to(partial(machine))  # a file may name it, although no import can find it
         self._records: list[_Record] = []
         with suppress(OSError, msgspec.MsgspecError):
             self._records = msgspec.json.decode(self._path.read_bytes(), type=list[_Record])
@@ -69,8 +73,14 @@ class KnownFailures:
                     scenario = loads(record.scenario, self._session.kinds)
                 except RefusedError:
                     continue
-                self._tried.append(record)
-                yield run_example(scenario, self._session.kinds, limits_of(self._machine))
+                example = run_example(scenario, self._session.kinds, limits_of(self._machine))
+                yield example
+                # Steps that can no longer run show nothing. Then the search is repeated.
+                if not any(
+                    (verdict.kind, verdict.outcome) == ("rules_hold", "Inconclusive")
+                    for verdict in example.run.verdicts
+                ):
+                    self._tried.append(record)
 
     def repeat_search(self, *, has_seed: bool, has_profile: bool) -> bool:
         """Give the session the seed and the profile of a failure whose file did not run, unless the user has chosen others.
@@ -124,7 +134,7 @@ def _traits_of(machine: type[SimulationMachine]) -> tuple[str, ...] | None:
         drawn = [value for number in range(_SAMPLES) for value in sample(str(number))]
         fixed = faults.peers, faults.events, machine.max_duration_ms, machine.quiet_ms
         space = sha256(repr((drawn, fixed)).encode()).hexdigest()
-        return (space, *faults.kinds, *map(_describe, machine.assertions)) if drawn else None
+        return (space, *faults.kinds, *map(_describe, machine.assertions), *_rules(machine)) if drawn else None
     except Exception:  # noqa: BLE001  # a computed attribute, or a strategy whose error the search reports
         return None
 
@@ -134,3 +144,8 @@ def _describe(claim: Declared) -> str:
     if isinstance(claim, Template):
         return f"{claim.bind.__qualname__}{[cell.cell_contents for cell in claim.bind.__closure__ or ()]}"
     return claim.__qualname__ if isinstance(claim, FunctionType) else repr(claim)
+
+
+def _rules(machine: type[SimulationMachine]) -> list[str]:
+    """Return a digest of each of the user's rules. A file has the commands of the rules as they were."""
+    return [sha256(getsource(function).encode()).hexdigest() for function in machine._own_code]  # noqa: SLF001  # no API for users

@@ -8,7 +8,6 @@ from unittest import SkipTest, TestCase
 
 import msgspec
 import pytest
-from hypothesis import seed as with_seed
 from msgspec.structs import replace
 
 from simharness.model.errors import RefusedError
@@ -22,6 +21,7 @@ from simharness.properties.faults import ENDS
 from simharness.properties.judge_run import add_to_stats, diverged, judge_example
 from simharness.properties.machine import SimulationMachine, limits_of, required_counters
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options
+from simharness.properties.settings import remembers_failures
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary
 from simharness.pytest_plugin.collect import (
@@ -39,7 +39,7 @@ from simharness.sweep.process_comparison import Comparison, compare_processes
 
 _APPLIED: Final = "_simharness_applied"
 """The attribute of a test report that lists the bugs and options that the test has applied."""
-_NO_EXAMPLE: Final = "no example was judged. An override of `teardown` must call `super().teardown()`"
+_NO_EXAMPLE: Final = "no example was judged. `phases` of its settings must have `Phase.generate`"
 
 
 class VacuousError(pytest.fail.Exception):  # type: ignore[misc, name-defined]  # pytest shows it without a traceback
@@ -145,16 +145,16 @@ class Recorder:
 
     @pytest.hookimpl(tryfirst=True, specname="pytest_runtest_call")
     def pytest_runtest_call_first(self, item: pytest.Item) -> None:
-        """Run the known failure of a property, and seed its search."""
+        """Run the known failure of a property."""
         machine, session = _machine_of(getattr(item, "cls", None)), self._session
-        if machine is None:
+        if machine is None or not remembers_failures(machine):
             return
         stats = session.stats(machine.name)
         self._observer.known = known = KnownFailures(machine, session, item.config.rootpath)
         for example in known.replays():
             result = judge_example(example, session.kinds, twice=False, test_id=session.test_id)
             if result.failure is not None:
-                failure = replace(result.failure, known_from=known.shown_path)
+                failure = replace(result.failure, known_from=known.shown_path, machine=machine.__name__)
                 stats.examples += 1
                 add_to_stats(stats, example.run.scenario.seed, replace(result, failure=failure))
                 raise raised(failure, session)
@@ -162,7 +162,6 @@ class Recorder:
         if known.repeat_search(has_seed=has_seed, has_profile=bool(session_state.option(item.config, "--sim-profile"))):
             words = " ".join(session.options.words())
             item.add_report_section("call", "simharness", f"repeats the search that failed earlier: {words}")
-        with_seed(session.options.seed)(machine)
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, Any, Any]:

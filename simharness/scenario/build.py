@@ -288,6 +288,9 @@ def _after(entry: dict[str, Any], names: DeclaredIds, complain: Complain) -> tup
         complain("after", "stands in place of at_ns; give one of them")
         return unknown_event, False
 
+    if entry.get("kind") == "command":
+        complain("after", "a command cannot follow an event; give it an at_ns")
+
     def complain_after(field: str, rule: str) -> None:
         complain(f"after.{field}", rule)
 

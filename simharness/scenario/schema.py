@@ -12,8 +12,9 @@ from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin
 import msgspec
 
 from simharness.model.assertions import Assertion
+from simharness.model.canonical_json import unwritable
 from simharness.model.links import LinkOverrides, LinkRef
-from simharness.model.mutations import MUTATION_TYPES
+from simharness.model.mutations import MUTATION_TYPES, in_file
 from simharness.model.scenario import LinkDecl, MeshDecl
 from simharness.model.units import PPM, U64_MAX
 from simharness.scenario.error_text import key_shown, type_word, unknown
@@ -129,6 +130,11 @@ def array(check_item: Check, *, may_be_empty: bool = False) -> Check:
     return check
 
 
+def _json_value(value: Any) -> _Mistakes | None:
+    reason = unwritable(value)
+    return None if reason is None else [("", reason)]
+
+
 def _link_ref(value: Any) -> _Mistakes | None:
     if type(value) is not dict:
         return [("", f"must be a table {{ from, to }}, not {type_word(value)}")]
@@ -148,6 +154,8 @@ def _field(name: str, annotation: Any) -> Field:
     if get_origin(annotation) in (Union, UnionType):
         first, *others = (part for part in get_args(annotation) if part is not type(None))
         annotation = annotation if others else first
+    if annotation is Any:
+        return Field(name, _json_value, in_file)
     if annotation is int:
         return Field(name, integer(*_bounds(name)))
     if annotation is str:

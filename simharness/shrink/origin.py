@@ -4,7 +4,7 @@ Correct code passes every scenario that its property draws. It may fail any othe
 run. So shrinking changes only what the origin is known to allow.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from simharness.model.assertions import Assertion
@@ -18,6 +18,10 @@ class Origin:
     """A scenario file, which allows only what its `[shrink]` table says. Properties have subclasses that can draw again."""
 
     choices: Choices = ()
+    steps: tuple[Any, ...] = ()
+    """The calls of a user's rules. They give the commands of the scenario."""
+    dispatches: int = 0
+    """The work that it took to run them."""
 
     def start(self, scenario: Scenario) -> Scenario:
         """Return the scenario from which shrinking starts."""
@@ -27,6 +31,23 @@ class Origin:
         """Yield what other choices make of a scenario."""
         del scenario, choices
         return iter(())
+
+    def completed(self, scenario: Scenario) -> Iterator["Candidate"]:
+        """Yield a changed scenario with the commands that the steps give in it; nothing if they cannot run there."""
+        yield Candidate(scenario, self)
+
+    def with_fewer_steps(self, scenario: Scenario) -> Iterator["Candidate"]:
+        """Yield the scenario without some steps. It is not completed yet."""
+        del scenario
+        return iter(())
+
+    def with_earlier_steps(self, scenario: Scenario) -> Iterator["Candidate"]:
+        """Yield the scenario with steps that do not wait after the one before. It is not completed yet."""
+        del scenario
+        return iter(())
+
+    def shrink_values(self, scenario: Scenario, accept: Callable[["Candidate"], bool]) -> None:
+        """Offer completed candidates with simpler drawn values. Each is simpler than the last one that was accepted."""
 
     def milder(self, scenario: Scenario) -> Iterator[Scenario]:
         """Yield the scenario with one fault that is shorter, weaker or earlier, or that hits fewer links or peers."""

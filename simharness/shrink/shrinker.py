@@ -6,7 +6,6 @@ has the same signature (ruling K10). The order of all steps is fixed, so the sam
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -51,17 +50,21 @@ _CHOICE_VALUES: Final = 64
 _Pass = Callable[[], Iterable[Candidate]]
 
 
+class _NoRunsLeftError(Exception):
+    """Ends a search that this module does not drive."""
+
+
 def measure(candidate: Candidate) -> tuple[Any, ...]:
-    """Return the size of a candidate. Each step lowers it, and no sequence of sizes falls for ever: so shrinking ends."""
-    scenario, choices = candidate.scenario, candidate.origin.choices
+    """Return the size of a candidate. Each pass lowers it, or else the drawn values. Neither can fall for ever."""
+    scenario = candidate.scenario
     injected = faults_of(scenario)
     return (
         len(scenario.peers),
         len(injected),
-        len(choices),
-        tuple(map(_size, choices)),
+        len(candidate.origin.steps),
         sum(_size(value) for entry in injected for value in asdict(mutation_of(entry)).values()),
         sum(entry.after.nth for entry in scenario.triggered),
+        sum(step.at_ns for step in candidate.origin.steps),
         len(scenario.snapshots),
         scenario.duration_ns,
     )
@@ -134,7 +137,7 @@ class Shrinker:
         self._cost = max(kind.dispatch_cost for kind in kinds_of(scenario, kinds).values())
         self._known: dict[str, Reproduction | None] = {}
         self._written, origin = scenario, origin or Origin()
-        self.best = Candidate(origin.start(scenario), origin)
+        self.best = next(origin.completed(origin.start(scenario)), Candidate(scenario, origin))
         failure = self._first_failure(self.best.scenario)
         if failure is None:
             rule = "no assertion fails on this scenario"
@@ -151,6 +154,7 @@ class Shrinker:
         self._keep_presumed_faults()
         removals: list[_Pass] = [
             self._edits(lambda scenario: passes.without_unused(scenario, self.failure.applied or scenario.triggered)),
+            lambda: self.best.origin.with_fewer_steps(self.best.scenario),
             self._edits(passes.without_series),
             self._edits(passes.without_faults),
             self._edits(passes.without_peers),
@@ -163,8 +167,11 @@ class Shrinker:
         while self._accept_first(islice(self._resampled_with_fewer_peers(), self._runs_left // 4)):
             self._minimise(removals)
         milder = self._edits(lambda scenario: self.best.origin.milder(scenario))  # noqa: PLW0108  # the origin changes
-        simpler = [partial(self._with_lower_choice, index) for index in range(len(self.best.origin.choices))]
-        complete = self._minimise([*removals, milder, *simpler])
+        every_pass = [*removals, milder, lambda: self.best.origin.with_earlier_steps(self.best.scenario)]
+        complete = self._minimise(every_pass)
+        while complete and self._shrink_values():
+            complete = self._minimise(every_pass)
+        complete = complete and self._runs_left > 0
         self._trim()
         return self.so_far()._replace(complete=complete)
 
@@ -189,14 +196,20 @@ class Shrinker:
     def _edits(self, edit: Callable[[Scenario], Iterable[Scenario]]) -> _Pass:
         return lambda: (Candidate(scenario, self.best.origin) for scenario in edit(self.best.scenario))
 
-    def _with_lower_choice(self, index: int) -> Iterator[Candidate]:
-        """Draw again, with one choice that is the simplest of its type, or a number that is half as large or one less."""
-        scenario, origin = self.best
-        for value in origin.choices[index : index + 1]:  # an earlier step may have made the choices fewer
-            nearer = (value // 2, value - 1) if type(value) is int and value > 0 else ()
-            for lower in dict.fromkeys((type(value)(), *nearer)):
-                if lower != value:
-                    yield from origin.redrawn(scenario, _replaced(origin.choices, index, lower))
+    def _shrink_values(self) -> bool:
+        """Let the origin simplify what was drawn, with no more peers and faults than before. Tell whether it could."""
+        before = self.best
+
+        def accept(candidate: Candidate) -> bool:
+            if not self._runs_left:
+                raise _NoRunsLeftError
+            self._count(candidate)
+            is_larger = measure(candidate)[:2] > measure(self.best)[:2]
+            return not is_larger and self._accept(candidate, candidate.origin.assertions(candidate.scenario))
+
+        with suppress(_NoRunsLeftError):
+            before.origin.shrink_values(before.scenario, accept)
+        return self.best is not before
 
     def _with_fewer_peers(self) -> list[Candidate]:
         """Draw again with one other choice, and return the candidates with fewer peers, the fewest first."""
@@ -267,9 +280,18 @@ class Shrinker:
         for candidate in candidates:
             if not self._runs_left:
                 break
-            if measure(candidate) < size and self._accept(candidate, candidate.origin.assertions(candidate.scenario)):
-                return True
+            for completed in candidate.origin.completed(candidate.scenario) if measure(candidate) < size else ():
+                self._count(completed)
+                if measure(completed) < size and self._accept(
+                    completed, completed.origin.assertions(completed.scenario)
+                ):
+                    return True
         return False
+
+    def _count(self, completed: Candidate) -> None:
+        """Count the run in which the steps of a candidate have given its commands."""
+        self._runs += bool(completed.origin.dispatches)
+        self._dispatches += completed.origin.dispatches * self._cost
 
     def _accept(self, candidate: Candidate, assertions: Sequence[Assertion]) -> bool:
         """Make a candidate the best one if it has the failure. It keeps only the assertion that fails."""
@@ -337,7 +359,7 @@ class Shrinker:
 
 def _topic(assertion: Assertion) -> tuple[object, ...]:
     """Return what an assertion claims, without its peers and times. Those depend on the scenario."""
-    fields = ("event_kind", "message_kind", "parameters")
+    fields = ("event_kind", "message_kind", "parameters", "error")
     return signature_of(assertion).kind, *[getattr(assertion, field, None) for field in fields]
 
 

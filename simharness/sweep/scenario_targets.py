@@ -3,7 +3,7 @@
 import hashlib
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
@@ -16,11 +16,11 @@ from simharness.model.assertions import Verdict
 from simharness.model.code_reference import load_reference
 from simharness.model.execution import BUDGET_RULES, RUNAWAY
 from simharness.model.mutations import kind_of
-from simharness.model.safe_repr import describe_exception, file_and_line
 from simharness.model.scenario import Scenario, faults_of
 from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import run_command
+from simharness.properties.faults import FAULTS
 from simharness.properties.judge_run import judge_example, run_example
 from simharness.properties.machine import property_named, required_counters
 from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, SeededExamples, examples_of
@@ -123,7 +123,7 @@ class ScenarioTarget(SweepTarget):
 
 
 def _is_shown_by_file(row: Row) -> bool:
-    """Tell whether a run of the file shows the failure. It shows no difference between two runs, and no `assert` of a rule."""
+    """Tell whether a run of the file shows the failure. It shows no difference between two runs."""
     return row["outcome"] in ("Fail", "Abort") and bool(row.get("failed"))
 
 
@@ -153,26 +153,18 @@ class ExampleTarget(ScenarioTarget):
                 "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in result.verdicts).items())),
                 "failed": [verdict.kind for verdict in failed],
                 "notes": [*map(_note, failed)],
-                "faults": {kind: result.counters[kind] for kind in sorted(map(kind_of, faults))},
+                "faults": {kind: result.counters[kind] for kind in sorted(map(kind_of, faults)) if kind in FAULTS},
                 "goals": result.goals,
                 "counters": dict(sorted(result.counters.items())),
             }
-        if drawn.failed_assert is not None:
-            location = file_and_line(drawn.failed_assert)  # without its text, which may hold a set or an address
-            row |= {"outcome": "Fail", "failed_assert": location, "notes": [*row["notes"], f"the assert in {location}"]}
         return row
-
-    def explain(self, row: Row) -> Iterator[str]:
-        """Yield the text of a failed `assert`."""
-        if (error := self._example_of(row).failed_assert) is not None:
-            yield f"error        {describe_exception(error)}"
 
 
 def _note(verdict: Verdict) -> str:
     peer = verdict.parameters.get("peer")
     about = "" if peer is None else f" about {peer}"
     when = f" (at {verdict.failing.virtual_time_ns} ns)" if verdict.failing else ""
-    return f"{verdict.name} {verdict.kind}{about}{when}"
+    return f"{verdict.name} {verdict.kind}{about}{when}" + (f": {verdict.note}" if verdict.note else "")
 
 
 class FileTarget(ExampleTarget):

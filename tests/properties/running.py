@@ -6,8 +6,6 @@ import sys
 from importlib.metadata import entry_points
 from pathlib import Path
 
-from hypothesis import seed as with_seed
-
 import simharness as sim
 from simharness.properties import session_options
 from simharness.properties.failures import PropertyFailedError
@@ -20,7 +18,6 @@ def explore(machine, *, profile=DEV, **options) -> tuple[PropertyStats, Property
     """Run a machine with all its examples under a session of its own."""
     chosen = Options(profile=profile, **{"seed": 0, **options})
     with session_options.using(chosen) as own:
-        with_seed(chosen.seed)(machine)
         try:
             machine.TestCase("runTest").runTest()
         except PropertyFailedError as error:

@@ -24,8 +24,8 @@ from simharness.model.scenario import faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
 from simharness.properties.failures import describe, folder_name, replay_lines
-from simharness.properties.machine import machine_settings
 from simharness.properties.session_options import CI, FIX, NIGHTLY, Options, Session
+from simharness.properties.settings import machine_settings
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit

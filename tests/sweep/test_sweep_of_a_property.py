@@ -118,14 +118,12 @@ def write_with(simharness: Terminal, name: str, method: str, base: str = "Busy")
     ],
 )
 def test_an_assert_of_a_property_fails_its_seed(simharness: Terminal, name: str, method: str, base: str) -> None:
-    """The sweep goes on. No file holds that code, so the command for the replay is a sweep of that seed."""
+    """The sweep goes on, and the file of the seed fails too."""
     said = simharness("sweep", write_with(simharness, f"test_{name}", method, base), "--seeds", "0..2", "--json")
     first = said.json["first_failing"]
-    assert (said.code, said.json["outcomes"]) == (1, {"Fail": 2})
-    assert first["failed_assert"].startswith(f"test_{name}.py, line ")
+    assert (said.code, said.json["outcomes"], first["failed"]) == (1, {"Fail": 2}, ["rules_hold"])
     again = simharness(*first["replay"].split()[1:])
-    assert (again.code, f"late ({first['failed_assert']})" in again.out) == (1, True)
-    assert simharness(*again.out.splitlines()[-1].split()[3:5]).code == 0
+    assert (again.code, f"late (test_{name}.py, line " in again.out) == (1, True)
 
 
 @pytest.mark.parametrize(

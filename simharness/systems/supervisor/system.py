@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from simharness.system import Command, Option, System
+from simharness.system import Option, Subcommand, System
 
 SYSTEM: Final = System(
     kinds={"supervisor": "simharness.systems.supervisor.host:KIND"},
@@ -14,7 +14,7 @@ SYSTEM: Final = System(
     bugs="simharness.systems.supervisor.planted_bugs:BUGS",
     options={"bug": Option({"supervisor": "bugs"}, "simharness.systems.supervisor.config:SupervisorBug", is_list=True)},
     commands={
-        "supervisor": Command(
+        "supervisor": Subcommand(
             "simharness.systems.supervisor.commands.supervisor",
             "replay a seed or a schedule of the job supervisor's world",
             "0 clean, or equal, 1 a violation, or a difference, 2 bad input",

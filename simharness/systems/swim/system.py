@@ -3,7 +3,7 @@
 from typing import Final
 
 from simharness.registry import LIBRARY
-from simharness.system import Command, Option, System
+from simharness.system import Option, Subcommand, System
 
 SYSTEM: Final = System(
     kinds={"stage": "simharness.systems.swim.stage.kind:KIND", "swim": "simharness.systems.swim.kind:KIND"},
@@ -57,7 +57,7 @@ SYSTEM: Final = System(
         "profile": Option({"swim": "profile", "stage": "node.profile"}, "simharness.systems.swim.config:PROFILES"),
     },
     commands={
-        "swim": Command(
+        "swim": Subcommand(
             "simharness.systems.swim.commands.swim",
             "SWIM: calibrate, export and render runs",
             "those of the command below it, 2 bad input",

@@ -3,7 +3,7 @@
 from typing import Final
 
 from simharness.registry import LIBRARY
-from simharness.system import Command, Option, System
+from simharness.system import Option, Subcommand, System
 
 SYSTEM: Final = System(
     kinds={
@@ -33,7 +33,7 @@ SYSTEM: Final = System(
         )
     },
     commands={
-        "training": Command(
+        "training": Subcommand(
             "simharness.systems.training.commands.training",
             "data-parallel training: report, fault scenarios, benchmarks, cross-check",
             "0 all Pass, 1 a Fail, 2 bad input, 3 nothing worse than Inconclusive, 4 engine abort; "

@@ -10,5 +10,5 @@ SYSTEM = sim.System(
         "bug": sim.Option({"turnstile": "bugs"}, choices=("off_by_one",), is_list=True),
         "crowd": sim.Option({"turnstile": "crowd"}, choices=("small", "large")),
     },
-    commands={"turnstile": sim.Command("turnstile.command", "print the capacity of a room")},
+    commands={"turnstile": sim.Subcommand("turnstile.command", "print the capacity of a room")},
 )
