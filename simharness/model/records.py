@@ -20,6 +20,7 @@ ENGINE_EVENTS: Final = (
         "DropOnDelivery",
         "DropOnSend",
         "MessageSent",
+        "Operation",
     ),
     *("Mutation", "RelayDequeue", "RelayDrop", "RelayEnqueue", "SendFailed"),
 )

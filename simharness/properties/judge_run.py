@@ -141,6 +141,7 @@ def add_to_stats(stats: PropertyStats, seed: int, result: ExampleResult) -> None
     stats.counters.update(result.counters)
     add_goals(stats.goals, result.goals)
     if result.failure is not None:
-        stats.outcomes["Fail"] += result.outcome in ("Abort", "Diverged")  # no verdict shows these
+        if worst_outcome(result.verdicts) != "Fail":  # an abort, or lost determinism
+            stats.outcomes["Fail"] += 1
         stats.failures[result.failure.kind] = result.failure
         stats.diverged |= result.failure.kind == "nondeterminism"

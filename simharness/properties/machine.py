@@ -695,7 +695,8 @@ class SimulationMachine(RuleBasedStateMachine):
         ):  # Hypothesis repeats a failure; it counts once
             stats.examples += 1
             stats.virtual_ns += self.now_ns
-            stats.outcomes["Pass"] += failure is None and self._goals[CLAIM]
+            if failure is None and self._goals[CLAIM]:  # the `assert` statements of the steps count as one assertion
+                stats.outcomes["Pass"] += 1
             add_to_stats(stats, self.run.base.seed, result)
             self._note_bounds(result)
         for counter in result.counters:

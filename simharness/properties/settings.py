@@ -1,4 +1,4 @@
-"""The settings of Hypothesis for a property: those of the session's profile, and what `@settings` changes (ruling K15)."""
+"""The settings of Hypothesis for a property: those of the session's profile, and what `@settings` changes (ruling K16)."""
 
 from typing import Any, Final, NamedTuple
 from unittest import TestCase

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from simharness.model.assertions import Assertion
 from simharness.model.execution import Termination
 from simharness.model.scenario import PeerDecl
+from simharness.properties.steps import RulesHold
 from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from tests.checks.literal import Reading
@@ -18,9 +19,9 @@ ENDS = st.sampled_from((("duration", LAST_NS + 10), ("duration", LAST_NS), ("abo
 
 
 def test_the_strategies_cover_the_catalogue() -> None:
-    """No kind of §10.1 is left out; invariants of training and of the supervisor have histories of their own."""
+    """No kind of §10.1 is left out; those of training, of the supervisor and of rules have tests of their own."""
     of_supervisor = (SupervisorInvariantsHold, SupervisorSettlesWithin)
-    assert {*OF_KIND, *TRAINING_INVARIANTS, *of_supervisor} == set(ASSERTION_TYPES)
+    assert {*OF_KIND, *TRAINING_INVARIANTS, *of_supervisor, RulesHold} == set(ASSERTION_TYPES)
 
 
 @pytest.mark.spec("§10.5", "Per-kind soundness")

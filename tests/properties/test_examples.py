@@ -8,7 +8,6 @@ from simharness.checks.counts import EventCount
 from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.model.units import NS_PER_MS
 from simharness.properties import session_options
-from simharness.properties.machine import Base
 from simharness.properties.session_options import Options
 from simharness.scenario.emit import emit
 from tests.properties.running import explore
@@ -56,9 +55,7 @@ def test_a_lasting_fault_ends_by_itself() -> None:
     with session_options.using(Options()):
         machine = Streams()
 
-        machine.begin(
-            base=Base(find(meshes(StreamKind(), peers=3), lambda _: True)), enabled=(PARTITION, PEER_KILL), again=False
-        )
+        machine._start(find(meshes(StreamKind(), peers=3), lambda _: True), ())
         machine.partition(fault=Partition(at_ns=0, peers_a=("a",), peers_b=("b", "c")), lasts_ms=300)
         machine.peer_kill(fault=PeerKill(at_ns=0, peer="b"), lasts_ms=200)
         machine.advance(ms=1_000)

@@ -59,7 +59,7 @@ def test_every_mutation_kind_has_a_rule():
     machine = type("Everything", (SimulationMachine,), {"faults": EVERY})
     rules = _rules_of(machine)
     assert sorted(rules) == sorted((*FAULTS, "advance", "after_event", "snapshot", "idle"))
-    assert tuple(of.__struct_config__.tag for of in MUTATION_TYPES) == tuple(FAULTS)
+    assert tuple(of.__struct_config__.tag for of in MUTATION_TYPES) == (*FAULTS, "command")
 
 
 def test_a_machine_has_only_the_rules_of_its_faults():

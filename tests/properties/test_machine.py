@@ -320,12 +320,11 @@ def test_two_machines_at_once_do_not_meet():
 
     from simharness.model.mutations import PeerKill
     from simharness.properties import session_options
-    from simharness.properties.machine import Base
 
-    bases = [Base(find(meshes(kind=QuitsKind(), peers=count), lambda _: True)) for count in (3, 4)]
+    bases = [find(meshes(kind=QuitsKind(), peers=count), lambda _: True) for count in (3, 4)]
 
     def steps(machine, base):
-        yield lambda: machine.begin(base=base, enabled=("peer_kill",), again=False)
+        yield lambda: machine._start(base, Quitters.assertions)
         yield lambda: machine.advance(ms=500)
         yield lambda: machine.peer_kill(fault=PeerKill(at_ns=500 * NS_PER_MS, peer="b"))
         yield lambda: machine.advance(ms=1_000)
@@ -359,13 +358,6 @@ def test_profiles_scale_the_budget():
         assert chosen.database is None
         assert Phase.shrink not in chosen.phases
     assert counts == {"fix": 25, "ci": 120, "nightly": 1_200}
-
-
-def test_steps_of_a_failing_example_are_short():
-    """The printed base says what it is in one line, not in a hundred."""
-    from simharness.properties.machine import Base
-
-    assert repr(Base(play_base())) == "<2 stream peers, seed 0>"
 
 
 def play_base():

@@ -16,7 +16,7 @@ from simharness.model.links import LinkRef
 from simharness.model.mutations import LossBurst, PeerPause, mutation_of
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.properties.machine import Base, property_named
+from simharness.properties.machine import property_named
 from simharness.properties.session_options import FIX
 from simharness.registry import KINDS
 from simharness.scenario.loader import loads
@@ -183,9 +183,8 @@ def test_faults_of_own_code_stay() -> None:
     class Paused(OddRings):
         faults = sim.faults(sim.LOSS_BURST, sim.PEER_PAUSE, events=None)
 
-        @initialize(base=OddRings.scenarios)
-        def begin(self, *, base: Scenario) -> None:
-            super().begin(base=Base(base), enabled=(sim.LOSS_BURST,), again=False)
+        @initialize()
+        def pause(self) -> None:
             self.inject(pause)
 
     assert pause in shrunk_again(file_of(Paused)).mutations

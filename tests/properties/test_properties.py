@@ -291,7 +291,7 @@ def test_a_check_of_ones_own(tmp_path: Path) -> None:
 def test_the_attributes_of_a_machine_are_documented() -> None:
     """docs/properties.md has a row for each."""
     text = REPO.joinpath("docs", "properties.md").read_text("utf-8")
-    named = [name for name in SimulationMachine.__annotations__ if name != "run"]
+    named = [name for name in SimulationMachine.__annotations__ if name != "run" and name[0] != "_"]
     assert [name for name in named if f"| `{name}` |" not in text] == []
     assert [kind for kind in ENGINE_EVENTS if f"`{kind}`" not in text] == []
 
