@@ -62,7 +62,7 @@ def run(args: argparse.Namespace) -> int:
     file = args.target.partition("::")[0]
     if not Path(file).is_file():
         rule = (
-            "watch a scenario file, or a property by its pytest id such as properties/swim/test_flap.py::TestGossipFlap"
+            "watch a scenario file, or a property by its pytest id such as tests/test_store.py::Store"
         )
         raise InputError(file=args.target, field="TARGET", rule=rule)
     run_target = _run_scenario if file.endswith(".toml") else _run_property

@@ -30,12 +30,8 @@ def work():
 """,
     "start": _COMMAND + "def work(): run('parity/reference', '--json')",
     "flap": _COMMAND + "def work(): run('reproduction/gossip_flap')",
-    "training": """
-import numpy
-from tests.benchmarks.training import Space, row_of
-def work(): [row_of(case, Space(), KINDS) for seed in (1, 2, 3, 4) for case in Space().cases(seed)]
-""",
-    "supervisor": _COMMAND + "def work(): command('supervisor', 'batch', '--seeds', '0..200', '--jobs', '1')",
+    "training": _COMMAND + "def work(): command('sweep', 'training', '--seeds', '1..5', '--jobs', '1')",
+    "supervisor": _COMMAND + "def work(): command('sweep', 'supervisor', '--seeds', '0..200', '--jobs', '1')",
 }
 """Source code that defines `work`. It is text, because each tree runs it with its own modules."""
 _LIBRARIES_ALONE: Final = _COMMAND + f"def work(): subprocess.run([sys.executable, '-c', {LIBRARIES!r}], check=True)"
