@@ -77,7 +77,7 @@ class _View:
     __slots__ = ("_viewed",)
 
     def __init__(self, viewed: object) -> None:
-        object.__setattr__(self, "_viewed", viewed)
+        _View.__dict__["_viewed"].__set__(self, viewed)
 
     def __getattribute__(self, name: str) -> Any:
         viewed = object.__getattribute__(self, "_viewed")
