@@ -43,7 +43,6 @@ if TYPE_CHECKING:
     from simharness.model.host import Codec as Codec
     from simharness.model.host import Command as Command
     from simharness.model.host import ConfigError as ConfigError
-    from simharness.model.host import GroupConfigError as GroupConfigError
     from simharness.model.host import Halt as Halt
     from simharness.model.host import Host as Host
     from simharness.model.host import HostContext as HostContext

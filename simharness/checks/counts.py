@@ -22,7 +22,7 @@ class EventCount(SafetyAssertion, frozen=True, kw_only=True, tag="event_count"):
     peer: str | None = None
 
     @classmethod
-    def mistakes(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
         """Refuse a count without a bound, or with `min` above `max` (ruling L13)."""
         low, high = values.get("min"), values.get("max")
         if complete and low is None and high is None:

@@ -61,9 +61,7 @@ def run(args: argparse.Namespace) -> int:
     """Run the target now and after every change, until Ctrl-C."""
     file = args.target.partition("::")[0]
     if not Path(file).is_file():
-        rule = (
-            "watch a scenario file, or a property by its pytest id such as tests/test_store.py::Store"
-        )
+        rule = "watch a scenario file, or a property by its pytest id such as tests/test_store.py::Store"
         raise InputError(file=args.target, field="TARGET", rule=rule)
     run_target = _run_scenario if file.endswith(".toml") else _run_property
     print_report = _print_json if args.json else _print_text

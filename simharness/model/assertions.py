@@ -30,8 +30,8 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
         raise NotImplementedError(f"the assertion {type(self).__qualname__} has no method `checker`")
 
     @classmethod
-    def mistakes(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Yield the field and the rule of each mistake in a scenario file that types, ids and times do not show.
+    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+        """Yield the field and the rule of each error in a scenario file that types, ids and times do not show.
 
         Args:
             values: The valid parameters of the entry.

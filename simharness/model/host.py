@@ -227,24 +227,16 @@ class ConfigError(NamedTuple):
     rule: str
 
 
-class GroupConfigError(NamedTuple):
-    """One broken rule across the peers of a group, reported at one of them; `field` as in `ConfigError`."""
-
-    peer: str
-    field: str
-    rule: str
-
-
 class Validated(NamedTuple):
-    """The outcome of a kind's validation: the resolved `kind_config`, or every mistake found."""
+    """The outcome of a kind's validation: the resolved `kind_config`, or every error in it."""
 
     config: dict[str, Any]
-    complaints: tuple[ConfigError, ...] = ()
+    errors: tuple[ConfigError, ...] = ()
 
     @classmethod
-    def of(cls, config: Mapping[str, Any], mistakes: Iterable[tuple[str, str]]) -> "Validated":
-        """Return the outcome for mistakes given as (field of `kind_config`, rule)."""
-        return cls(dict(config), tuple([ConfigError(f"kind_config.{field}", rule) for field, rule in mistakes]))
+    def of(cls, config: Mapping[str, Any], errors: Iterable[tuple[str, str]]) -> "Validated":
+        """Return the outcome for errors whose fields are relative to `kind_config`, such as `("names[0]", "is empty")`."""
+        return cls(dict(config), tuple([ConfigError(f"kind_config.{field}", rule) for field, rule in errors]))
 
 
 class Clock:
@@ -367,10 +359,11 @@ class Kind(ABC):
         del facts
         return Validated(dict(config))
 
-    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupConfigError]:
-        """Check rules across the peers of a group. A kind without a `table` is a group of its own.
+    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Iterable[tuple[str, ConfigError]]:
+        """Check rules across the peers of a group, and yield each error with the id of the peer at which to report it.
 
-        It is called once, on the kind of the first peer, and only if each peer is valid by itself.
+        A kind without a `table` is a group of its own. The method is called once, on the kind of the first peer, and only
+        if each peer is valid by itself.
 
         Args:
             peers: The peers of the group, in scenario order.

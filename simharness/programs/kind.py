@@ -89,7 +89,7 @@ class ProgramKind(Kind):
         if sys.platform not in _PLATFORMS:
             rule = f"programs run on Linux and macOS only, not on {sys.platform}. Use a Linux container or a virtual machine"
             return Validated({}, (ConfigError("kind", rule),))
-        return Validated.of(config, _mistakes(config))
+        return Validated.of(config, _errors(config))
 
     def new(self, context: HostContext) -> Host:
         """Build the host of one process. The process starts with `start`."""
@@ -125,7 +125,7 @@ def _wrong_code_names(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             yield f"preload[{index}]", f"there is no module {missing!r} {_SEARCHED}"
 
 
-def _mistakes(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield (field, rule) for each name or path that is wrong."""
     yield from _wrong_code_names(config)
     for index, path in enumerate(config["writable"]):

@@ -91,7 +91,7 @@ class HostKindConformance:
         peers = []
         for peer_id in self.peer_ids:
             validated = resolve_config(self.kind, self.kind_config, self._facts(peer_id))
-            assert validated.complaints == (), validated.complaints
+            assert validated.errors == (), validated.errors
             state = self.initial_state
             peers.append(
                 PeerDecl(id=peer_id, kind=self.kind.kind_tag, initial_state=state, kind_config=validated.config)
@@ -146,7 +146,7 @@ class HostKindConformance:
         facts = self._facts(self.peer_ids[0])
         resolved = resolve_config(self.kind, self.kind_config, facts).config
         again = resolve_config(self.kind, resolved, facts)
-        assert again.complaints == ()
+        assert again.errors == ()
         assert again.config == resolved
 
     def law_codec_is_invertible(self, data: st.DataObject) -> None:

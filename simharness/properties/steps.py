@@ -160,7 +160,7 @@ class RulesHold(Assertion, frozen=True, kw_only=True, tag="rules_hold"):
         return cls(machine=machine, steps=tuple(map(str, steps)), injected=mutations or None, error=error.signature)
 
     @classmethod
-    def mistakes(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
         """Yield the lines that have another form than a property writes."""
         del complete
         for field, read in (("steps", _step_of), ("injected", _MUTATION.fullmatch)):

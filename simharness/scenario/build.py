@@ -208,11 +208,11 @@ def _peers(
         facts = PeerFacts(
             id=values["id"], initial_state=values["initial_state"], tick_period_ns=period_ns, peer_ids=peer_ids
         )
-        config, complaints = validate_peer(kind, config, facts)
+        config, errors = validate_peer(kind, config, facts)
         peers.append(PeerDecl(**{**values, "kind_config": config}))
         groups.add(peers[-1], kind, own, complain)
-        for complaint in complaints:
-            groups.complain(peers[-1].id, *complaint)
+        for error in errors:
+            groups.complain(peers[-1].id, *error)
     if len(peers) == len(document.entries("peers")) and len(document.problems) == before:
         groups.check()
     return tuple(peers), kind_of
@@ -426,7 +426,7 @@ def _assertions(document: Document, names: DeclaredIds, duration_ns: int | None)
         _check_instant(values, duration_ns, complain)
         _check_window(values, duration_ns, complain)
         names.check_references(values, complain)
-        for field, rule in cls.mistakes(values, complete=valid):
+        for field, rule in cls.parameter_errors(values, complete=valid):
             complain(field, rule)
         if valid:
             yield cls(**values)

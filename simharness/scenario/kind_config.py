@@ -30,7 +30,7 @@ def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Vali
         return validated
     states = " or ".join([f'"{state}"' for state in kind.initial_states])
     error = ConfigError("initial_state", f"a peer of kind {kind.kind_tag} starts {states}")
-    return Validated(validated.config, (error, *validated.complaints))
+    return Validated(validated.config, (error, *validated.errors))
 
 
 def _resolve(kind: Kind, struct: type[msgspec.Struct], raw: Mapping[str, Any], facts: PeerFacts) -> Validated:
@@ -48,7 +48,7 @@ def _resolve(kind: Kind, struct: type[msgspec.Struct], raw: Mapping[str, Any], f
         return validated
     # The kind saw the default in place of a wrong value. What it says about that default would mislead.
     wrong = [error.field.partition("[")[0] for error in errors if not error.rule.startswith("unknown field")]
-    independent = [error for error in validated.complaints if not any(_is_about(error, field) for field in wrong)]
+    independent = [error for error in validated.errors if not any(_is_about(error, field) for field in wrong)]
     return Validated(validated.config, (*errors, *independent))
 
 
@@ -120,7 +120,7 @@ def _check(annotation: Any, meta: msgspec.Meta = _NO_META) -> tuple[type | None,
     if origin is dict:
         return dict, _table_of(_check(arguments[1])[1])
     if _is_struct(annotation):
-        return dict, lambda value: _table(value) or _mistakes_in(_spec(annotation), value)
+        return dict, lambda value: _table(value) or _errors_in(_spec(annotation), value)
     return None, lambda _: None  # `msgspec.convert` checks the other types
 
 
@@ -148,14 +148,14 @@ def _with_hint(check: Check, description: str) -> Check:
 def _table_of(check: Check) -> Check:
     """Check a table with any keys."""
 
-    def mistakes(table: dict[str, Any]) -> list[tuple[str, str]] | None:
-        wrong = [(key, mistake) for key, value in table.items() for mistake in check(value) or ()]
+    def errors(table: dict[str, Any]) -> list[tuple[str, str]] | None:
+        wrong = [(key, error) for key, value in table.items() for error in check(value) or ()]
         return [(f".{key_shown(key)}{suffix}", rule) for key, (suffix, rule) in wrong] or None
 
-    return lambda value: _table(value) or mistakes(value)
+    return lambda value: _table(value) or errors(value)
 
 
-def _mistakes_in(spec: Spec, table: Mapping[str, Any]) -> list[tuple[str, str]] | None:
-    mistakes: list[tuple[str, str]] = []
-    read(spec, table, lambda field, rule: mistakes.append((f".{field}", rule)))
-    return mistakes or None
+def _errors_in(spec: Spec, table: Mapping[str, Any]) -> list[tuple[str, str]] | None:
+    errors: list[tuple[str, str]] = []
+    read(spec, table, lambda field, rule: errors.append((f".{field}", rule)))
+    return errors or None

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from simharness.model.errors import InputError
-from simharness.model.host import ConfigError, GroupConfigError, Kind, KindRegistry, PeerFacts, Validated
+from simharness.model.host import ConfigError, Kind, KindRegistry, PeerFacts, Validated
 from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import PeerDecl
 from simharness.scenario.error_text import first_line
@@ -46,7 +46,7 @@ def validate_peer(kind: Kind, config: Mapping[str, Any], facts: PeerFacts) -> Va
         return _failed(f"cannot be checked: {kind.kind_tag}'s validate raised {describe_exception(error)}")
     if not (isinstance(answer, tuple) and len(answer) == len(Validated._fields) and isinstance(answer[0], dict)):
         return _failed(
-            f"cannot be checked: {kind.kind_tag}'s validate returned {shown(answer)}, not Validated(table, complaints)"
+            f"cannot be checked: {kind.kind_tag}'s validate returned {shown(answer)}, not Validated(table, errors)"
         )
     invalid = None if answer[1] else _not_toml(answer[0])
     if invalid is not None:
@@ -128,20 +128,20 @@ class Groups:
         """Let the kinds check their rules across peers."""
         disturbed = bool(self._document.entries("mutations"))
         for members in self._members.values():
-            for complaint in _validate_group(members, disturbed=disturbed):
-                self.complain(complaint.peer, complaint.field, complaint.rule)
+            for peer_id, error in _validate_group(members, disturbed=disturbed):
+                self.complain(peer_id, *error)
 
 
-def _validate_group(members: Sequence[tuple[Kind, PeerDecl]], *, disturbed: bool) -> Sequence[GroupConfigError]:
+def _validate_group(members: Sequence[tuple[Kind, PeerDecl]], *, disturbed: bool) -> list[tuple[str, ConfigError]]:
     kind, first = members[0]
     try:
-        complaints = kind.validate_group(tuple(peer for _, peer in members), disturbed=disturbed)
-        return tuple(GroupConfigError(*complaint) for complaint in complaints)
+        errors = kind.validate_group(tuple(peer for _, peer in members), disturbed=disturbed)
+        return [(peer_id, ConfigError(*error)) for peer_id, error in errors]
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001  # as in `validate_peer`
         rule = f"cannot be checked: {kind.kind_tag}'s validate_group failed: {describe_exception(error)}"
-        return (GroupConfigError(first.id, "kind_config", rule),)
+        return [(first.id, ConfigError("kind_config", rule))]
 
 
 def _contains(own: Mapping[str, Any], path: str) -> bool:

@@ -66,12 +66,12 @@ class Spec(NamedTuple):
 def integer(low: int, high: int) -> Check:
     """Check an integer in [low, high]."""
     rule = f"must be an integer from {low} to {high}"
-    mistakes = [("", rule)]
+    errors = [("", rule)]
 
     def check(value: Any) -> _Mistakes | None:
         if type(value) is not int:  # in Python a bool is an int, but here it is a mistake (ruling L6)
             return [("", f"must be an integer, not {type_word(value)}")]
-        return None if low <= value <= high else mistakes
+        return None if low <= value <= high else errors
 
     return check
 
@@ -122,10 +122,10 @@ def array(check_item: Check, *, may_be_empty: bool = False) -> Check:
             return [("", f"must be an array, not {type_word(value)}")]
         if not (value or may_be_empty):
             return [("", "must not be empty")]
-        mistakes = [
+        errors = [
             (f"[{index}]{suffix}", rule) for index, item in enumerate(value) for suffix, rule in check_item(item) or ()
         ]
-        return mistakes or None
+        return errors or None
 
     return check
 
@@ -138,9 +138,9 @@ def _json_value(value: Any) -> _Mistakes | None:
 def _link_ref(value: Any) -> _Mistakes | None:
     if type(value) is not dict:
         return [("", f"must be a table {{ from, to }}, not {type_word(value)}")]
-    mistakes: list[tuple[str, str]] = []
-    read(spec_of(LinkRef), value, lambda field, rule: mistakes.append((f".{field}", rule)))
-    return mistakes or None
+    errors: list[tuple[str, str]] = []
+    read(spec_of(LinkRef), value, lambda field, rule: errors.append((f".{field}", rule)))
+    return errors or None
 
 
 def _link_refs(value: Iterable[Any]) -> tuple[LinkRef, ...]:
@@ -230,12 +230,12 @@ def read(spec: Spec, table: Mapping[str, Any], complain: Complain) -> tuple[dict
         if field is None:
             unknown_keys.append(key)
             continue
-        mistakes = field.check(value)
-        if mistakes is None:
+        errors = field.check(value)
+        if errors is None:
             values[field.attr] = value if field.convert is None else field.convert(value)
             continue
         valid = False
-        for suffix, rule in mistakes:
+        for suffix, rule in errors:
             complain(key + suffix, rule)
     missing = [key for key in spec.required if key not in table]
     if unknown_keys or missing:

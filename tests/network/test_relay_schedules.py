@@ -119,8 +119,8 @@ def declared(rng: Random) -> Scenario:
     for peer, size in zip("abcd", (10, 14, 19, 25), strict=True):
         facts = PeerFacts(id=peer, initial_state="ready", tick_period_ns=40, peer_ids=tuple("abcd"))
         config = {"targets": targets[peer], "payload_bytes": size, "answers": rng.random() < 0.5}
-        resolved, complaints = resolve_config(ECHO, config, facts)
-        assert not complaints
+        resolved, errors = resolve_config(ECHO, config, facts)
+        assert not errors
         peers.append(PeerDecl(id=peer, kind="echo", initial_state="ready", kind_config=resolved))
     times = sorted(rng.randrange(DURATION_NS) for _ in range(rng.randint(2, 9)))
     return msgspec.structs.replace(

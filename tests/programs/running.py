@@ -60,8 +60,8 @@ def scenario_of(
     """Return a scenario in which every peer runs the same program."""
     full = entry if "." in entry else f"tests.programs.apps.{entry}"
     facts = PeerFacts(id=peers[0], initial_state="ready", tick_period_ns=0, peer_ids=peers)
-    resolved, complaints = resolve_config(KIND, {"entry": full, **config}, facts)
-    assert not complaints, complaints
+    resolved, errors = resolve_config(KIND, {"entry": full, **config}, facts)
+    assert not errors, errors
     return Scenario(
         name="program",
         seed=seed,

@@ -167,8 +167,8 @@ def test_tolerate(program: str, tolerate: str, failed: list[str], tolerated: lis
 def test_tolerate_takes_only_names_of_failures() -> None:
     """A text that can match no failure is a mistake in the scenario."""
     facts = PeerFacts(id="a", initial_state="ready", tick_period_ns=0, peer_ids=("a",))
-    (complaint,) = resolve_config(KIND, {"entry": "json", "tolerate": ["OSError", "status 3"]}, facts).complaints
-    assert complaint.field == "kind_config.tolerate[1]"
+    (error,) = resolve_config(KIND, {"entry": "json", "tolerate": ["OSError", "status 3"]}, facts).errors
+    assert error.field == "kind_config.tolerate[1]"
 
 
 @pytest.mark.parametrize(

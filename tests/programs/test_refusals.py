@@ -79,15 +79,15 @@ def test_a_program_that_cannot_be_loaded_is_refused(entry: str, message: str) ->
 )
 def test_a_wrong_configuration_is_refused(config: dict[str, object], field: str, rule: str) -> None:
     facts = PeerFacts(id="a", initial_state="ready", tick_period_ns=0, peer_ids=("a",))
-    (complaint,) = resolve_config(KIND, config, facts).complaints
-    assert complaint.field == f"kind_config.{field}"
-    assert complaint.rule.startswith(rule)
+    (error,) = resolve_config(KIND, config, facts).errors
+    assert error.field == f"kind_config.{field}"
+    assert error.rule.startswith(rule)
 
 
 def test_other_platforms_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """One error says where programs run, whatever else is wrong."""
     monkeypatch.setattr("sys.platform", "win32")
     facts = PeerFacts(id="a", initial_state="ready", tick_period_ns=0, peer_ids=("a",))
-    (complaint,) = resolve_config(KIND, {}, facts).complaints
-    assert complaint.field == "kind"
-    assert complaint.rule.startswith("programs run on Linux and macOS only, not on win32")
+    (error,) = resolve_config(KIND, {}, facts).errors
+    assert error.field == "kind"
+    assert error.rule.startswith("programs run on Linux and macOS only, not on win32")

@@ -28,19 +28,19 @@ class FakeKind(Kind):
         raise NotImplementedError
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        complaints = [
+        errors = [
             ConfigError(f"kind_config.{key}", f"{self.kind_tag} has no such knob")
             for key in config
             if key not in ("rate", "free", "friends")
         ]
         if facts.initial_state != "up":
-            complaints.append(ConfigError("initial_state", f"{self.kind_tag} starts up"))
+            errors.append(ConfigError("initial_state", f"{self.kind_tag} starts up"))
         if type(config.get("rate", 7)) is not int:
-            complaints.append(ConfigError("kind_config.rate", "rate is a whole number of turns"))
+            errors.append(ConfigError("kind_config.rate", "rate is a whole number of turns"))
         for place, name in enumerate(config.get("friends", ())):
             if name not in facts.peer_ids:
-                complaints.append(ConfigError(f"kind_config.friends[{place}]", f"no friend\n{name}"))
-        return Validated({"rate": 7, **config}, tuple(complaints))
+                errors.append(ConfigError(f"kind_config.friends[{place}]", f"no friend\n{name}"))
+        return Validated({"rate": 7, **config}, tuple(errors))
 
 
 class Kinds:

@@ -62,8 +62,8 @@ def test_defaults_are_filled_in_and_none_is_left_out() -> None:
 )
 def test_each_mistake_is_reported_once(table: dict[str, Any], mistakes: list[tuple[str, str]]) -> None:
     """The rules of the kind come after those of its `Config`, but not for a field that is wrong already."""
-    complaints = resolve_config(Store(), {"target": "x", "quorum": 1} | table, FACTS).complaints
-    assert list(complaints) == [(f"kind_config{field}", rule) for field, rule in mistakes]
+    errors = resolve_config(Store(), {"target": "x", "quorum": 1} | table, FACTS).errors
+    assert list(errors) == [(f"kind_config{field}", rule) for field, rule in mistakes]
 
 
 def test_rules_between_fields_see_the_valid_part_of_an_inner_table() -> None:
@@ -75,5 +75,5 @@ def test_rules_between_fields_see_the_valid_part_of_an_inner_table() -> None:
             first = config["backup"]["first"]
             return sim.Validated.of(config, [("backup.first", f"{first} is taken"), ("backup.first", "is after last")])
 
-    errors = resolve_config(Backed(), {"target": "x", "backup": {"first": 7, "last": "9"}}, FACTS).complaints
+    errors = resolve_config(Backed(), {"target": "x", "backup": {"first": 7, "last": "9"}}, FACTS).errors
     assert [rule for _, rule in errors] == ["must be an integer, not a string", "7 is taken"]

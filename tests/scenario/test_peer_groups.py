@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from simharness.model.errors import ScenarioError
-from simharness.model.host import ConfigError, GroupConfigError, Kind, PeerFacts, Validated
+from simharness.model.host import ConfigError, Kind, PeerFacts, Validated
 from simharness.model.scenario import PeerDecl, Scenario
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
@@ -27,14 +27,14 @@ class Job(FakeKind):
         wrong = [ConfigError(f"kind_config.{path}", f"{path} is bad") for path in bad_paths(config)]
         return Validated({"size": 1, **config}, tuple(wrong))
 
-    def validate_group(self, peers: tuple[PeerDecl, ...], *, disturbed: bool) -> list[GroupConfigError]:
+    def validate_group(self, peers: tuple[PeerDecl, ...], *, disturbed: bool) -> list[tuple[str, ConfigError]]:
         assert not disturbed
         hubs = [one for one in peers if one.kind == "hub"]
-        wrong = [GroupConfigError(one.id, "kind", "a job has one hub") for one in hubs[1:]]
+        wrong = [(one.id, ConfigError("kind", "a job has one hub")) for one in hubs[1:]]
         if not hubs:
-            wrong.append(GroupConfigError(peers[0].id, "kind", "a job needs a hub"))
+            wrong.append((peers[0].id, ConfigError("kind", "a job needs a hub")))
         wrong += [
-            GroupConfigError(one.id, "kind_config.size", "all of a job agree on size")
+            (one.id, ConfigError("kind_config.size", "all of a job agree on size"))
             for one in peers
             if one.kind_config["size"] != peers[0].kind_config["size"]
         ]

@@ -138,10 +138,10 @@ class EchoKind(Kind):
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check that the targets are other peers."""
-        mistakes = facts.undeclared_peers(config, "targets")
+        errors = facts.undeclared_peers(config, "targets")
         if facts.id in config.get("targets", ()):
-            mistakes.append(("targets", "a host may not send to itself"))
-        return Validated.of(config, mistakes)
+            errors.append(("targets", "a host may not send to itself"))
+        return Validated.of(config, errors)
 
     def new(self, context: HostContext) -> Host:
         """Build one instance."""

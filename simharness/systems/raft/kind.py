@@ -9,7 +9,7 @@ import orjson
 from simharness import (
     NS_PER_MS,
     Action,
-    GroupConfigError,
+    ConfigError,
     HostContext,
     HostMessage,
     Kind,
@@ -120,12 +120,12 @@ class RaftKind(Kind):
     def __init__(self, kind_tag: str, event_kinds: tuple[str, ...]) -> None:
         self.kind_tag, self.event_kinds = kind_tag, event_kinds
 
-    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupConfigError]:
+    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[tuple[str, ConfigError]]:
         """Refuse clients without a server."""
         del disturbed
         if any(peer.kind == SERVER for peer in peers):
             return ()
-        return (GroupConfigError(peers[0].id, "kind", f"a {CLIENT} needs at least one peer of kind {SERVER}"),)
+        return [(peers[0].id, ConfigError("kind", f"a {CLIENT} needs at least one peer of kind {SERVER}"))]
 
     def new(self, context: HostContext) -> RaftHost:
         """Build a server or a client."""

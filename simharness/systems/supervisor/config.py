@@ -106,17 +106,17 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 _PERIODS: Final = tuple(name for name in Timing.__struct_fields__ if name.endswith("_ns"))
 
 
-def complaints(spec: JobSpec) -> list[tuple[str, str]]:
+def spec_errors(spec: JobSpec) -> list[tuple[str, str]]:
     """Return every mistake of a declaration as (field, one-line rule); none means that it may be declared."""
     timing = spec.timing
-    mistakes = [(f"timing.{name}", "must be at least 1") for name in _PERIODS if getattr(timing, name) < 1]
-    mistakes += [
+    errors = [(f"timing.{name}", "must be at least 1") for name in _PERIODS if getattr(timing, name) < 1]
+    errors += [
         (f"timing.{name}", "must be at least 1")
         for name in ("retry_bound", "max_submissions")
         if getattr(timing, name) < 1
     ]
     if timing.visible_lag_ns >= timing.settle_gap_ns:
-        mistakes.append(("timing.visible_lag_ns", "must be less than settle_gap_ns"))
+        errors.append(("timing.visible_lag_ns", "must be less than settle_gap_ns"))
     if not spec.job or "/" in spec.job:
-        mistakes.append(("job", "a job's label is not empty and has no slash"))
-    return mistakes
+        errors.append(("job", "a job's label is not empty and has no slash"))
+    return errors

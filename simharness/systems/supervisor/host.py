@@ -150,18 +150,18 @@ class SupervisorKind(Kind):
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check a `kind_config`; what is absent stays absent, for the seed to draw."""
-        validated = Validated.of(config, _mistakes(config))
+        validated = Validated.of(config, _errors(config))
         if facts.id == JOB:
             return validated
         error = ConfigError("id", f'the peer of a supervisor scenario is called "{JOB}"')
-        return Validated(validated.config, (error, *validated.complaints))
+        return Validated(validated.config, (error, *validated.errors))
 
     def new(self, context: HostContext) -> Host:
         """Build one instance."""
         return SupervisorHost(context)
 
 
-def _mistakes(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     for index, kind in enumerate(config.get("kinds", ())):
         if kind not in KINDS:
             yield f"kinds[{index}]", f"unknown fault kind {kind!r}; choose from {', '.join(KINDS)}"

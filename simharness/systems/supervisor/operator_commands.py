@@ -9,7 +9,7 @@ from typing import Final, Literal
 import msgspec
 
 from simharness.systems.supervisor import events as ev
-from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, complaints
+from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, spec_errors
 from simharness.systems.supervisor.events import Answer, Batch, EscalationKind, Event
 from simharness.systems.supervisor.record_transitions import Illegal, apply
 from simharness.systems.supervisor.state import Escalation, State
@@ -34,9 +34,9 @@ def declare(spec: JobSpec) -> Batch:
     Raises:
         ValueError: If the declaration is wrong; one line a mistake.
     """
-    mistakes = complaints(spec)
-    if mistakes:
-        raise ValueError("\n".join(f"{field}: {rule}" for field, rule in mistakes))
+    errors = spec_errors(spec)
+    if errors:
+        raise ValueError("\n".join(f"{field}: {rule}" for field, rule in errors))
     return (
         ev.JobDeclared(
             job=spec.job,

@@ -35,8 +35,6 @@ _ORDERED: Final = (
 
 _Natural = Annotated[int, msgspec.Meta(ge=0)]
 _Positive = Annotated[int, msgspec.Meta(ge=1)]
-Mistake = tuple[str, str]
-"""A field of a table, and the rule that it breaks."""
 
 
 class MetadataTable(msgspec.Struct):
@@ -93,10 +91,10 @@ class SwimKind(Kind):
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Fill in the defaults of the profile, and check the rules between fields."""
-        resolved, mistakes = resolve_node(config, facts)
+        resolved, errors = resolve_node(config, facts)
         if facts.initial_state == "joining" and not config["seeds"]:
-            mistakes.append(("seeds", 'initial_state = "joining" needs at least one seed'))
-        return Validated.of(resolved, mistakes)
+            errors.append(("seeds", 'initial_state = "joining" needs at least one seed'))
+        return Validated.of(resolved, errors)
 
     def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:
         """Return which peer an event declares Alive, Suspect or Dead."""
@@ -118,17 +116,17 @@ class SwimKind(Kind):
         )
 
 
-def resolve_node(config: Mapping[str, Any], facts: PeerFacts) -> tuple[dict[str, Any], list[Mistake]]:
+def resolve_node(config: Mapping[str, Any], facts: PeerFacts) -> tuple[dict[str, Any], list[tuple[str, str]]]:
     """Return a `SwimTable` with all defaults, and its mistakes. Resolving it again changes nothing."""
     table = _with_defaults(config, facts.tick_period_ns)
-    mistakes = list(_duration_mistakes(table, config, facts.tick_period_ns))
-    mistakes += _list_mistakes(config, facts)
-    mistakes += [(f"metadata.{key}", _TEXT_RULE) for key, text in table.get("metadata", {}).items() if not fits(text)]
+    errors = list(_duration_errors(table, config, facts.tick_period_ns))
+    errors += _list_errors(config, facts)
+    errors += [(f"metadata.{key}", _TEXT_RULE) for key, text in table.get("metadata", {}).items() if not fits(text)]
     # With Lifeguard, an update also names its accuser.
     minimum = MIN_LIFEGUARD_BYTES if "lifeguard" in table else MIN_MESSAGE_BYTES
     if 0 < table["max_message_bytes"] < minimum:
-        mistakes.append(("max_message_bytes", f"must be 0 (no limit) or at least {minimum}, so that any update fits"))
-    return table, mistakes
+        errors.append(("max_message_bytes", f"must be 0 (no limit) or at least {minimum}, so that any update fits"))
+    return table, errors
 
 
 def fits(text: str) -> bool:
@@ -152,7 +150,7 @@ def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
     return {field: table[field] for field in SwimTable.__struct_fields__ if field in table}
 
 
-def _duration_mistakes(table: Mapping[str, Any], written: Mapping[str, Any], tick_ns: int) -> Iterator[Mistake]:
+def _duration_errors(table: Mapping[str, Any], written: Mapping[str, Any], tick_ns: int) -> Iterator[tuple[str, str]]:
     for field in ("probe_interval_ns", "suspicion_timeout_ns"):
         if field not in table:
             yield field, 'required; only profile = "deployed" has a default'
@@ -167,7 +165,7 @@ def _duration_mistakes(table: Mapping[str, Any], written: Mapping[str, Any], tic
             yield smaller, f"must be smaller than {larger} ({table[smaller]} >= {table[larger]})"
 
 
-def _list_mistakes(config: Mapping[str, Any], facts: PeerFacts) -> Iterator[Mistake]:
+def _list_errors(config: Mapping[str, Any], facts: PeerFacts) -> Iterator[tuple[str, str]]:
     yield from facts.undeclared_peers(config, "seeds")
     for field in ("seeds", "names", "bugs"):
         first_index: dict[str, int] = {}

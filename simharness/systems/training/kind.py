@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness import GroupConfigError, HostContext, Kind, PeerDecl, PeerFacts, Validated, resolve_config
+from simharness import ConfigError, HostContext, Kind, PeerDecl, PeerFacts, Validated, resolve_config
 from simharness.systems.training.config import HUB_KIND, MAX_WORKERS, WORKER_KIND
-from simharness.systems.training.kind_config import TrainingTable, bug_mistakes, group_rules, mistakes_in, with_defaults
+from simharness.systems.training.kind_config import TrainingTable, bug_errors, errors_in, group_rules, with_defaults
 
 if TYPE_CHECKING:
     from simharness import Codec, Host
@@ -42,37 +42,32 @@ class TrainKind(Kind):
         """Fill in the remaining defaults, and check the rules between fields."""
         workers = min(max(1, len(facts.peer_ids) - 1), MAX_WORKERS)  # `validate_group` rejects larger jobs
         table = with_defaults(config, workers)
-        return Validated.of(table, [*mistakes_in(table, facts.tick_period_ns), *bug_mistakes(config)])
+        return Validated.of(table, [*errors_in(table, facts.tick_period_ns), *bug_errors(config)])
 
-    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[GroupConfigError]:
+    def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[tuple[str, ConfigError]]:
         """Check the rules across a job's peers: one hub, at least one worker, one table, a shard for every worker (design, 4)."""
         hubs, workers = ([peer.id for peer in peers if peer.kind == kind] for kind in (HUB_KIND, WORKER_KIND))
         first = peers[0]
         if not has_numpy():
-            return (GroupConfigError(first.id, "kind", NO_NUMPY),)
-        wrong = [
-            GroupConfigError(hub, "kind", f"a job has one {HUB_KIND}; {hubs[0]!r} is one already") for hub in hubs[1:]
-        ]
+            return [(first.id, ConfigError("kind", NO_NUMPY))]
+        rules = [(hub, f"a job has one {HUB_KIND}; {hubs[0]!r} is one already") for hub in hubs[1:]]
         if not hubs:
-            wrong.append(GroupConfigError(first.id, "kind", f"a {WORKER_KIND} needs a peer of kind {HUB_KIND}"))
+            rules.append((first.id, f"a {WORKER_KIND} needs a peer of kind {HUB_KIND}"))
         if not workers:
-            wrong.append(
-                GroupConfigError(first.id, "kind", f"a {HUB_KIND} needs at least one peer of kind {WORKER_KIND}")
-            )
+            rules.append((first.id, f"a {HUB_KIND} needs at least one peer of kind {WORKER_KIND}"))
         elif len(workers) > MAX_WORKERS:
-            wrong.append(GroupConfigError(workers[-1], "kind", f"at most {MAX_WORKERS} peers of kind {WORKER_KIND}"))
-        for peer in peers[1:]:
-            wrong += [
-                GroupConfigError(
-                    peer.id, f"kind_config.{field}", f"differs from that of {first.id!r}; a job has one table"
-                )
-                for field in sorted({*peer.kind_config, *first.kind_config})
-                if peer.kind_config.get(field) != first.kind_config.get(field)
-            ]
-        if not wrong:
-            rules = group_rules(first.kind_config, len(workers), disturbed=disturbed)
-            wrong = [GroupConfigError(first.id, f"kind_config.{field}", rule) for field, rule in rules]
-        return wrong
+            rules.append((workers[-1], f"at most {MAX_WORKERS} peers of kind {WORKER_KIND}"))
+        errors = [(peer_id, ConfigError("kind", rule)) for peer_id, rule in rules]
+        errors += [
+            (peer.id, ConfigError(f"kind_config.{field}", f"differs from that of {first.id!r}; a job has one table"))
+            for peer in peers[1:]
+            for field in sorted({*peer.kind_config, *first.kind_config})
+            if peer.kind_config.get(field) != first.kind_config.get(field)
+        ]
+        return errors or [
+            (first.id, ConfigError(f"kind_config.{field}", rule))
+            for field, rule in group_rules(first.kind_config, len(workers), disturbed=disturbed)
+        ]
 
     def new(self, context: HostContext) -> "Host":
         """Build one instance."""

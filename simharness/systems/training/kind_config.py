@@ -36,8 +36,6 @@ _Fraction = Annotated[list[Annotated[int, Meta(ge=0, le=2**53)]], Meta(descripti
 """The bounds make the quotient exact as a float64."""
 _NOT_EMPTY: Final = Meta(min_length=1)
 _Row = Annotated[list[Annotated[int, Meta(ge=-TARGET_ONE, le=TARGET_ONE)]], _NOT_EMPTY]
-Mistake = tuple[str, str]
-"""A field of the table, and the rule that it breaks."""
 
 
 class DataTable(msgspec.Struct):
@@ -103,9 +101,9 @@ def with_defaults(config: Mapping[str, Any], workers: int) -> dict[str, Any]:
     return {field: table[field] for field in TrainingTable.__struct_fields__ if field in table}
 
 
-def mistakes_in(table: Mapping[str, Any], tick_period_ns: int) -> Iterator[Mistake]:
+def errors_in(table: Mapping[str, Any], tick_period_ns: int) -> Iterator[tuple[str, str]]:
     """Yield what one process can find wrong in a table that has all defaults."""
-    yield from _model_mistakes(table)
+    yield from _model_errors(table)
     for field in ("learning_rate", "momentum"):
         match table[field]:
             case [_, denominator] if denominator.bit_count() == 1:
@@ -115,16 +113,16 @@ def mistakes_in(table: Mapping[str, Any], tick_period_ns: int) -> Iterator[Mista
     if table["loss_scale"].bit_count() != 1:
         yield "loss_scale", "must be a power of two, so that it changes no bit"
     if "data" in table:
-        yield from _data_mistakes(table)
+        yield from _data_errors(table)
     if table["lease_ns"] < LEASE_TICKS * tick_period_ns:
         yield "lease_ns", f"must be at least {LEASE_TICKS} ticks ({LEASE_TICKS * tick_period_ns} ns)"
     for field, default in (("backup_workers", 0), ("backup_grace_ns", _GRACE_NS)):
         if table["strategy"] == "ring" and table[field] != default:
             yield field, 'needs strategy = "ps"; a ring waits for all workers'
-    yield from _shard_mistakes(table)
+    yield from _shard_errors(table)
 
 
-def _shard_mistakes(table: Mapping[str, Any]) -> Iterator[Mistake]:
+def _shard_errors(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     total, samples = sum(table["shard_sizes"]), table["samples"]
     if total != samples:
         yield "shard_sizes", f"must sum to samples ({total} is not {samples})"
@@ -134,7 +132,7 @@ def _shard_mistakes(table: Mapping[str, Any]) -> Iterator[Mistake]:
         yield "shard_sizes", "at least one worker needs a sample"
 
 
-def _model_mistakes(table: Mapping[str, Any]) -> Iterator[Mistake]:
+def _model_errors(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     model, features, hidden = table["model"], table["features"], table["hidden"]
     parameters = trained_parameters(model, features, hidden)
     max_features = MAX_FEATURES if model != "payload" else MAX_PAYLOAD
@@ -151,7 +149,7 @@ def _model_mistakes(table: Mapping[str, Any]) -> Iterator[Mistake]:
         yield "initial_weights", f"{count} numbers for {parameters} parameters, as model, features and hidden give"
 
 
-def _data_mistakes(table: Mapping[str, Any]) -> Iterator[Mistake]:
+def _data_errors(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     rows, targets = table["data"]["features"], table["data"]["targets"]
     for index, row in enumerate(rows):
         if len(row) != table["features"]:
@@ -164,7 +162,7 @@ def _data_mistakes(table: Mapping[str, Any]) -> Iterator[Mistake]:
         yield "data.targets", f"labels of sqhinge are {-TARGET_ONE} and {TARGET_ONE}"
 
 
-def bug_mistakes(config: Mapping[str, Any]) -> Iterator[Mistake]:
+def bug_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield each bug that the job has no code for. `config` has the bugs as written, so that the indices are those of the file."""
     bugs, strategy = config["bugs"], config["strategy"]
     for index, name in enumerate(bugs):
@@ -211,13 +209,13 @@ def shows_wrong_weighting(
     return full_steps * workers * batch < samples and (not steps or full_steps < steps)
 
 
-def group_rules(table: Mapping[str, Any], workers: int, *, disturbed: bool = False) -> list[Mistake]:
+def group_rules(table: Mapping[str, Any], workers: int, *, disturbed: bool = False) -> list[tuple[str, str]]:
     """Check a resolved table against the number of workers; return every mistake as (field, rule).
 
     A job that can go on without one of its workers is never refused as even: a divisor that is out of date shows when one is
     missing. That needs no fault of the scenario. A heartbeat that comes late or is lost is enough.
     """
-    wrong: list[Mistake] = []
+    wrong: list[tuple[str, str]] = []
     sizes, batches, backups = table["shard_sizes"], per_worker(table["batch_size"], workers), table["backup_workers"]
     if len(sizes) != workers:
         wrong.append(("shard_sizes", f"{len(sizes)} sizes for {workers} workers"))
@@ -243,7 +241,7 @@ def group_rules(table: Mapping[str, Any], workers: int, *, disturbed: bool = Fal
 
 
 def _even(table: Mapping[str, Any], batches: Sequence[int]) -> tuple[str, str]:
-    """Return the complaint about a job that could show no wrong weighting: at the field that cures it, with what would."""
+    """Return the error for a job that could show no wrong weighting: at the field that cures it, with what would."""
     sizes, policy, samples, steps = (table[field] for field in ("shard_sizes", "data_policy", "samples", "steps"))
     if steps and shows_wrong_weighting(sizes, batches, policy):
         field, cure = "steps", "more steps"

@@ -32,16 +32,16 @@ def check(raw: dict[str, Any], **facts: Any) -> tuple[dict[str, Any] | None, lis
 
 
 def fields(raw: dict[str, Any], **facts: Any) -> list[str]:
-    resolved, complaints = check(raw, **facts)
-    assert (resolved is None) == bool(complaints)
-    assert all(rule and "\n" not in rule for _, rule in complaints)
-    return [field for field, _ in complaints]
+    resolved, errors = check(raw, **facts)
+    assert (resolved is None) == bool(errors)
+    assert all(rule and "\n" not in rule for _, rule in errors)
+    return [field for field, _ in errors]
 
 
 def test_defaults() -> None:
     """Every default of the table, in ns, in a stable order."""
-    resolved, complaints = check(GOOD)
-    assert complaints == []
+    resolved, errors = check(GOOD)
+    assert errors == []
     assert resolved == {
         "probe_interval_ns": 10 * TICK,
         "probe_timeout_ns": 3 * TICK,
@@ -72,8 +72,8 @@ def test_probe_timeout_default_is_a_third_in_whole_ticks(interval: int, timeout:
 
 def test_the_deployed_profile_brings_bugs_and_defaults() -> None:
     """10/15/60 ticks, k 2, re-probe 100, cap 8, no byte cap; explicit fields override, bugs add."""
-    resolved, complaints = check({"profile": "deployed", "probe_timeout_ns": 2 * TICK, "bugs": ["UNORDERED_MEMBERS"]})
-    assert complaints == []
+    resolved, errors = check({"profile": "deployed", "probe_timeout_ns": 2 * TICK, "bugs": ["UNORDERED_MEMBERS"]})
+    assert errors == []
     assert resolved is not None
     config = config_from(resolved, TICK)
     assert (config.probe_interval, config.probe_timeout, config.suspicion_timeout) == (10, 2, 60)
@@ -99,8 +99,8 @@ def test_every_field_reaches_the_node() -> None:
         "metadata": {"node_name": "n", "relay_url": "u"},
         "bugs": ["ONE_STEP_REFUTE"],
     }
-    resolved, complaints = check(raw)
-    assert complaints == []
+    resolved, errors = check(raw)
+    assert errors == []
     assert resolved is not None
     config = config_from(resolved, TICK)
     assert (config.probe_timeout, config.dead_reprobe_interval, config.indirect_ping_fanout) == (4, 0, 1)
@@ -166,8 +166,8 @@ def test_the_forms_of_lifeguard() -> None:
     assert "lifeguard" not in (check({**GOOD, "lifeguard": False})[0] or {})
     full = {"max_health_score": 8, "max_suspicion_factor": 6, "confirmations": 3}
     for form, expected in ((True, full), ({}, full), ({"confirmations": 5}, full | {"confirmations": 5})):
-        resolved, complaints = check({**GOOD, "lifeguard": form, "max_message_bytes": 1_300})
-        assert complaints == []
+        resolved, errors = check({**GOOD, "lifeguard": form, "max_message_bytes": 1_300})
+        assert errors == []
         assert resolved is not None
         assert resolved["lifeguard"] == expected
         assert config_from(resolved, TICK).lifeguard == Lifeguard(**expected)
@@ -177,7 +177,7 @@ def test_the_forms_of_lifeguard() -> None:
 @pytest.mark.parametrize(
     ("change", "field"), WRONG, ids=[f"{number}-{field}" for number, (_, field) in enumerate(WRONG)]
 )
-def test_one_mistake_one_complaint(change: dict[str, Any], field: str) -> None:
+def test_one_mistake_one_error(change: dict[str, Any], field: str) -> None:
     """Each rule names its field, once (ruling L17)."""
     assert fields({**GOOD, **change}) == [field]
 
@@ -227,12 +227,12 @@ TABLES = st.fixed_dictionaries(
 @pytest.mark.slow
 def test_resolving_again_changes_nothing(raw: dict[str, Any]) -> None:
     """Ruling B5: the resolved table is TOML, keeps its order, and resolves to itself; and the node takes it."""
-    resolved, complaints = check(raw)
+    resolved, errors = check(raw)
     if resolved is None:
-        assert complaints
+        assert errors
         return
-    again, complaints = check(resolved)
-    assert complaints == []
+    again, errors = check(resolved)
+    assert errors == []
     assert again == resolved
     assert list(again) == list(resolved)
     tomli_w.dumps(resolved)

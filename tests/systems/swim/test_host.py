@@ -74,7 +74,7 @@ def build(
         table = tables.get(host, CONFIG)
         if kind == "swim":
             validated = resolve_config(KIND, table, facts(host, state if host == "a" else "alive"))
-            assert validated.complaints == ()
+            assert validated.errors == ()
             table = validated.config
         peers.append(PeerDecl(id=host, kind=kind, initial_state=state, kind_config=table))
     host = KIND.new(
@@ -319,10 +319,10 @@ def test_leaving_names_and_metadata_come_from_the_table() -> None:
     assert snap(host)["name_registry"] == {}
 
 
-def test_complaints_name_the_field_of_the_peer() -> None:
+def test_errors_name_the_field_of_the_peer() -> None:
     """Each under `kind_config`, the state under `initial_state`."""
-    found = resolve_config(KIND, {"probe_interval_ns": 5}, facts("a", "ready")).complaints
-    assert [complaint.field for complaint in found] == [
+    found = resolve_config(KIND, {"probe_interval_ns": 5}, facts("a", "ready")).errors
+    assert [error.field for error in found] == [
         "initial_state",
         "kind_config.suspicion_timeout_ns",
         "kind_config.probe_interval_ns",

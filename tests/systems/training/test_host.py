@@ -90,7 +90,7 @@ class _Job(HostKindConformance):
     def build(self, seed: int = 0) -> TrainHost:
         """Build the host among peers of both kinds."""
         validated = resolve_config(self.kind, self.kind_config, self._facts(self.peer_ids[0]))
-        assert not validated.complaints
+        assert not validated.errors
         return build(self.kind.kind_tag, self.peer_ids[0], seed, validated.config)
 
 
@@ -311,7 +311,7 @@ def host(kind_tag: str, name: str, **fields: Any) -> TrainHost:
     """Build a host by its table."""
     facts = PeerFacts(id=name, initial_state="alive", tick_period_ns=TICK, peer_ids=("a", "b", "hub"))
     validated = resolve_config(KIND_WORKER, {"strategy": "ps", **fields}, facts)
-    assert not validated.complaints
+    assert not validated.errors
     return build(kind_tag, name, 1, validated.config)
 
 

@@ -29,7 +29,7 @@ class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at")
     peers: tuple[str, ...]
 
     @classmethod
-    def mistakes(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
         """Refuse a single peer."""
         del complete
         return single_peer(values)
@@ -57,7 +57,7 @@ class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_al
         return Template(bind)
 
     @classmethod
-    def mistakes(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
         """Refuse a single peer."""
         del complete
         return single_peer(values)

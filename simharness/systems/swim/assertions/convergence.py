@@ -44,7 +44,7 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
         return Template(bind)
 
     @classmethod
-    def mistakes(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
         """Refuse a single peer."""
         del complete
         return single_peer(values)

@@ -72,17 +72,17 @@ class StageKind(Kind):
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check the rules across fields, and fill in the defaults that depend on other fields."""
         resolved, shared = dict(config), "node" in config
-        mistakes = [*_text(config, "name", shared=shared), *_text(config, "address", shared=False)]
+        errors = [*_text(config, "name", shared=shared), *_text(config, "address", shared=False)]
         if shared:
             resolved["node"], in_node = resolve_node(config["node"], facts)
             if config["name"] in config["node"]["names"]:
                 in_node.append(("names", "the stage itself registers its name, when it starts running"))
-            mistakes += [(f"node.{field}", rule) for field, rule in in_node]
+            errors += [(f"node.{field}", rule) for field, rule in in_node]
         if "subprocess" in config:
             script = config["subprocess"]
             resolved["subprocess"] = _resolved_script(script)
-            mistakes += [(f"subprocess.{field}", rule) for field, rule in _script_mistakes(script, shared=shared)]
-        return Validated.of(resolved, mistakes)
+            errors += [(f"subprocess.{field}", rule) for field, rule in _script_errors(script, shared=shared)]
+        return Validated.of(resolved, errors)
 
     def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:
         """Return what the embedded node reports."""
@@ -104,7 +104,7 @@ def _text(table: Mapping[str, Any], field: str, *, shared: bool) -> Iterator[tup
         yield field, f"a name that a node carries has at most {MAX_TEXT_BYTES} bytes as JSON text"
 
 
-def _script_mistakes(script: Mapping[str, Any], *, shared: bool) -> Iterator[tuple[str, str]]:
+def _script_errors(script: Mapping[str, Any], *, shared: bool) -> Iterator[tuple[str, str]]:
     if script["never_ready"] and "ready_after_ns" in script:
         yield "ready_after_ns", "contradicts never_ready"
     if "exit_after_ns" not in script:

@@ -102,7 +102,7 @@ def test_profiles_are_drawn_whole_and_fields_are_independent() -> None:
         draws = Draws.of_seed(seed)
         for shape in SHAPES:
             profile = draw(draws, shape)
-            assert resolve_config(KIND, table(profile), FACTS).complaints == ()
+            assert resolve_config(KIND, table(profile), FACTS).errors == ()
             assert draw(draws, None, table(profile)) == profile
             if profile.tamper == "none":
                 other = draw(draws, shape, {"supervisors": 3, "store": "memory"})
