@@ -17,7 +17,7 @@ from simharness.model.program_events import PROGRAM_KIND
 from simharness.system import System
 
 GROUP: Final = "simharness.systems"
-Table = Literal["kinds", "checks", "properties", "targets", "commands"]
+Table = Literal["kinds", "assertions", "properties", "targets", "commands"]
 """The fields of `System` whose names all systems share."""
 
 _PACKAGE: Final = os.path.dirname(__file__)
@@ -122,7 +122,7 @@ def _entry_points_in(folder: str) -> dict[str, str]:
 def assertion_table() -> dict[str, str]:
     """Return the `module:Class` of every registered assertion, by its name in scenario files."""
     return {
-        name: target for system in systems().values() for name, target in system.checks.items()
+        name: target for system in systems().values() for name, target in system.assertions.items()
     } | GENERIC_ASSERTIONS
 
 
@@ -136,10 +136,10 @@ def assertion_class(name: str) -> type[Assertion] | None:
     """
     target = _NAMED_CHECK if ":" in name else GENERIC_ASSERTIONS.get(name)
     if target is None:
-        system = system_with("checks", name)
+        system = system_with("assertions", name)
         if system is None:
             return None
-        target = system.checks[name]
+        target = system.assertions[name]
     loaded = load_reference(target, field=f"assertion {name}", installed_only=True)
     if not (
         isinstance(loaded, type) and issubclass(loaded, Assertion) and loaded.__struct_config__.tag in (name, None)

@@ -43,7 +43,7 @@ class System(NamedTuple):
 
     Attributes:
         kinds: Host kinds by their name in scenario files.
-        checks: Classes of assertions by their name in scenario files.
+        assertions: Classes of assertions by their name in scenario files.
         properties: Subclasses of `SimulationMachine` by their name in `simharness sweep`.
         targets: Subclasses of `SweepTarget` by their name in `simharness sweep`, for runs that no property draws.
         bugs: A sequence of `PlantedBug`, which `simharness bugs` searches for.
@@ -58,7 +58,7 @@ class System(NamedTuple):
     """
 
     kinds: Mapping[str, str] = MappingProxyType({})
-    checks: Mapping[str, str] = MappingProxyType({})
+    assertions: Mapping[str, str] = MappingProxyType({})
     properties: Mapping[str, str] = MappingProxyType({})
     targets: Mapping[str, str] = MappingProxyType({})
     bugs: str | None = None

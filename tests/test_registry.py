@@ -24,7 +24,7 @@ ROOT = Path(__file__).parent.parent
 def test_every_reference_of_a_system_exists(name: str) -> None:
     """Strings are no import edges, so a test follows them."""
     system = registry.systems()[name]
-    references = [*system.kinds.values(), *system.checks.values(), *([system.bugs] if system.bugs else [])]
+    references = [*system.kinds.values(), *system.assertions.values(), *([system.bugs] if system.bugs else [])]
     references += [option.choices for option in system.options.values() if isinstance(option.choices, str)]
     references += [f"{command.module}:add_options" for command in system.commands.values()]
     assert all(load_reference(reference) is not None for reference in references)

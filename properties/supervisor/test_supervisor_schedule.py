@@ -173,7 +173,7 @@ class ScheduleMachine(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         """End the schedule, and let the quiet phase bring the job to its end."""
-        if self.world is None or self.world.checks.violated is not None:
+        if self.world is None or self.world.checker.violated is not None:
             return
         self.schedule_source.close()
         settling_phase.begin(self.world)
@@ -192,7 +192,7 @@ class Replayed(ScheduleMachine):
     def teardown(self) -> None:
         """Finish the example, then replay it."""
         super().teardown()
-        if self.world is not None and self.world.checks.violated is None:
+        if self.world is not None and self.world.checker.violated is None:
             fields, schedule = self.example()
             again = run(0, fields["shape"], given=fields, schedule=read(schedule))
             assert again.trace_hash == self.world.trace_hash()

@@ -10,7 +10,7 @@ from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.records import EventRecord
 from simharness.model.units import NS_PER_S
 from simharness.run import Run, simulate
-from simharness.systems.training.checks import hub_connectivity
+from simharness.systems.training.checkers import hub_connectivity
 from simharness.systems.training.config import POLICIES, STRATEGIES
 from simharness.systems.training.planted_bugs import BUGS
 from simharness.systems.training.schedules import JobSeed, scenario_of

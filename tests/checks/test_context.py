@@ -11,11 +11,11 @@ from simharness.model.scenario import LinkDecl, MeshDecl
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_assertion, read_resolved
 from simharness.systems.swim.assertions.cluster import Cluster
-from simharness.systems.training.checks.job_facts import job_of
+from simharness.systems.training.checkers.job_facts import job_of
 from tests.checks.strategies import ASSERTIONS, CAST
 from tests.checks.support import scenario, stage, swim, toml
-from tests.systems.training.checks.training_history import MS, TICK, config
-from tests.systems.training.checks.training_history import scenario as training_scenario
+from tests.systems.training.checkers.training_history import MS, TICK, config
+from tests.systems.training.checkers.training_history import scenario as training_scenario
 
 
 @given(assertions=st.lists(ASSERTIONS, max_size=4), peers=CAST)

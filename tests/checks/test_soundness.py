@@ -8,7 +8,7 @@ from simharness.model.assertions import Assertion
 from simharness.model.execution import Termination
 from simharness.model.scenario import PeerDecl
 from simharness.properties.steps import RulesHold
-from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
+from simharness.systems.supervisor.assertions import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from tests.checks.literal import Reading
 from tests.checks.registered import ASSERTION_TYPES

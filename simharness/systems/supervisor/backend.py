@@ -29,14 +29,15 @@ from simharness.systems.supervisor.effects import (
     Stop,
     View,
 )
+from simharness.systems.supervisor.events import STORED_KEYS
 
 
-class BackendObject(msgspec.Struct, kw_only=True, eq=False):
-    """Ground truth of one object. Its identity is (job, n, a, id); `opened`: it could run at some time."""
+class BackendObject(msgspec.Struct, kw_only=True, eq=False, rename=STORED_KEYS):
+    """Ground truth of one object. Its identity is (job, submission, attempt, id). `opened`: it could run once."""
 
     job: str
-    n: int
-    a: int
+    submission: int
+    attempt: int
     id: int
     created_at: int
     visible_at: int
@@ -59,7 +60,7 @@ class BackendObject(msgspec.Struct, kw_only=True, eq=False):
     @property
     def obj(self) -> str:
         """Its identity within the job, as events and views spell it."""
-        return f"{self.n}/{self.a}/{self.id}"
+        return f"{self.submission}/{self.attempt}/{self.id}"
 
     @property
     def alive(self) -> bool:
@@ -76,7 +77,7 @@ _NEVER: Final = 1 << 62
 class Nature(Protocol):
     """The decisions of a real cluster. Equal arguments always give equal answers."""
 
-    def id_for(self, n: int, a: int) -> int | None:
+    def id_for(self, submission: int, attempt: int) -> int | None:
         """Return a used id for the object of a Start, or None for a fresh one."""
 
     def visible_lag_ns(self, obj: str) -> int:
@@ -110,156 +111,179 @@ class MemoryBackend:
         self.due_ns = 0
         """Nothing falls due before this instant; 0 if that must be looked for again."""
 
-    def create(self, *, job: str, n: int, a: int, now: int, gated: bool = True) -> BackendObject:
+    def create(self, *, job: str, submission: int, attempt: int, now: int, gated: bool = True) -> BackendObject:
         """Add a pending object. One atomic step: there is no instant at which a gated one is not gated (B1)."""
-        number = self.nature.id_for(n, a)
+        number = self.nature.id_for(submission, attempt)
         if number is None:
             number = self._next_id
         return self.plant(
-            BackendObject(job=job, n=n, a=a, id=number, created_at=now, visible_at=now, gated=gated, opened=not gated)
+            BackendObject(
+                job=job,
+                submission=submission,
+                attempt=attempt,
+                id=number,
+                created_at=now,
+                visible_at=now,
+                gated=gated,
+                opened=not gated,
+            )
         )
 
-    def plant(self, o: BackendObject) -> BackendObject:
+    def plant(self, job_object: BackendObject) -> BackendObject:
         """Add an object unchanged. If it is alive, `nature` decides when it becomes visible."""
-        key = (o.job, o.obj)
+        key = (job_object.job, job_object.obj)
         assert key not in self._by_name, "an identity is never given twice (B8)"
-        self._next_id = max(self._next_id, o.id + 1)
+        self._next_id = max(self._next_id, job_object.id + 1)
         self.due_ns = 0
-        if o.alive:
-            o.visible_at = o.created_at + self.nature.visible_lag_ns(o.obj)
-        self.objects.append(o)
-        self._by_name[key] = o
+        if job_object.alive:
+            job_object.visible_at = job_object.created_at + self.nature.visible_lag_ns(job_object.obj)
+        self.objects.append(job_object)
+        self._by_name[key] = job_object
         if self.watch is not None:
-            self.watch(o, "created", None, o.obj)
-        return o
+            self.watch(job_object, "created", None, job_object.obj)
+        return job_object
 
     def get(self, job: str, obj: str) -> BackendObject | None:
         """Return the object of this whole identity, unless there is none or it was purged (B8)."""
-        o = self._by_name.get((job, obj))
-        return None if o is None or o.purged else o
+        job_object = self._by_name.get((job, obj))
+        return None if job_object is None or job_object.purged else job_object
 
     def of(self, job: str) -> list[BackendObject]:
         """Return the objects of a job that are not purged, in creation order."""
-        return [o for o in self.objects if o.job == job and not o.purged]
+        return [job_object for job_object in self.objects if job_object.job == job and not job_object.purged]
 
     def advance(self, now: int) -> None:
         """Let everything happen that is due: executions end, nodes come back, ended objects are collected."""
         if not self.due_ns:
-            times = [at for o in self.objects for at in (o.kill_at, o.lost_until, o.purge_at) if at is not None]
+            times = [
+                at
+                for job_object in self.objects
+                for at in (job_object.kill_at, job_object.lost_until, job_object.purge_at)
+                if at is not None
+            ]
             self.due_ns = min(times, default=_NEVER)
         if now < self.due_ns:
             return
         self.due_ns = 0
-        for o in self.objects:
-            if o.kill_at is not None and o.kill_at <= now:
-                self.end(o, "stopped", o.kill_at)
-            if o.lost_until is not None and o.lost_until <= now:
-                back = o.lost_until
-                self._set(o, lost_until=None, lost=False)
-                if o.stop_requested:
-                    self.end(o, "stopped", back)
-            if o.purge_at is not None and o.purge_at <= now:
-                self.purge(o)
+        for job_object in self.objects:
+            if job_object.kill_at is not None and job_object.kill_at <= now:
+                self.end(job_object, "stopped", job_object.kill_at)
+            if job_object.lost_until is not None and job_object.lost_until <= now:
+                back = job_object.lost_until
+                self._set(job_object, lost_until=None, lost=False)
+                if job_object.stop_requested:
+                    self.end(job_object, "stopped", back)
+            if job_object.purge_at is not None and job_object.purge_at <= now:
+                self.purge(job_object)
 
     # --- effects of calls --------------------------------------------------------------------------------------------
 
-    def open(self, o: BackendObject) -> None:
+    def open(self, job_object: BackendObject) -> None:
         """Take the gate away; an ended object cannot be opened (B2)."""
-        if o.alive and o.gated:
-            self._set(o, gated=False, opened=True)
+        if job_object.alive and job_object.gated:
+            self._set(job_object, gated=False, opened=True)
 
-    def stop(self, o: BackendObject, now: int) -> None:
+    def stop(self, job_object: BackendObject, now: int) -> None:
         """End a pending object, begin to end a running one, leave word for a lost one."""
-        if o.lost:
-            self._set(o, stop_requested=True)
-        elif o.state == "pending":
-            self.end(o, "stopped", now)
-        elif o.state == "running":
-            self._set(o, state="stopping", kill_at=now + self.nature.kill_after_ns(o.obj, o.runs))
+        if job_object.lost:
+            self._set(job_object, stop_requested=True)
+        elif job_object.state == "pending":
+            self.end(job_object, "stopped", now)
+        elif job_object.state == "running":
+            self._set(
+                job_object, state="stopping", kill_at=now + self.nature.kill_after_ns(job_object.obj, job_object.runs)
+            )
 
-    def hold(self, o: BackendObject) -> None:
+    def hold(self, job_object: BackendObject) -> None:
         """Keep a pending object from being placed."""
-        if o.state == "pending":
-            self._set(o, held=True)
+        if job_object.state == "pending":
+            self._set(job_object, held=True)
 
-    def release(self, o: BackendObject) -> None:
+    def release(self, job_object: BackendObject) -> None:
         """Undo a hold."""
-        self._set(o, held=False)
+        self._set(job_object, held=False)
 
-    def requeue(self, o: BackendObject, *, steps: int = REQUEUE_STEPS) -> None:
+    def requeue(self, job_object: BackendObject, *, steps: int = REQUEUE_STEPS) -> None:
         """Put an execution back in the queue, in three steps: allow it, do it, take the permission back.
 
         Args:
-            o: The object; an ended one lives again, a pending or stopping one only gets the permission and loses it.
+            job_object: The object; an ended one lives again, a pending or stopping one only gets the permission and loses it.
             steps: How many steps are done before the scheduler crashes; fewer than all leave the bit set.
         """
         allow, do, done = (step < steps for step in range(REQUEUE_STEPS))
         if allow:
-            self._set(o, bit=True)
+            self._set(job_object, bit=True)
         if do:
-            if o.state == "running":
-                self._set(o, state="pending", runs=o.runs + 1)
-            elif o.state == "ended":
-                self.revive(o)
+            if job_object.state == "running":
+                self._set(job_object, state="pending", runs=job_object.runs + 1)
+            elif job_object.state == "ended":
+                self.revive(job_object)
         if done:
-            self._set(o, bit=False)
+            self._set(job_object, bit=False)
 
-    def clear_bit(self, o: BackendObject) -> None:
+    def clear_bit(self, job_object: BackendObject) -> None:
         """Take back the permission to be requeued."""
-        self._set(o, bit=False)
+        self._set(job_object, bit=False)
 
     # --- transitions -------------------------------------------------------------------------------------------------
 
-    def revive(self, o: BackendObject) -> None:
+    def revive(self, job_object: BackendObject) -> None:
         """Bring an ended object back: pending, ungated, unheld."""
-        assert not o.purged, "a purged object never runs again (B7)"
+        assert not job_object.purged, "a purged object never runs again (B7)"
         self._set(
-            o,
+            job_object,
             revived=True,
             cause=None,
             held=False,
             gated=False,
             opened=True,
-            runs=o.runs + 1,
+            runs=job_object.runs + 1,
             stop_requested=False,
             ended_at=None,
             purge_at=None,
             state="pending",  # last: an observer sees only complete objects
         )
 
-    def lose(self, o: BackendObject, now: int) -> None:
+    def lose(self, job_object: BackendObject, now: int) -> None:
         """Lose the node under an execution. slurm ends it; kubeflow still lists it as alive."""
         if self.shape == "slurm":
-            self.end(o, "node_lost", now)
+            self.end(job_object, "node_lost", now)
             return
-        away = self.nature.lost_for_ns(o.obj, o.runs)
-        self._set(o, lost=True, lost_until=None if away is None else now + away)
+        away = self.nature.lost_for_ns(job_object.obj, job_object.runs)
+        self._set(job_object, lost=True, lost_until=None if away is None else now + away)
 
-    def place(self, o: BackendObject) -> None:
+    def place(self, job_object: BackendObject) -> None:
         """Give a pending object its nodes."""
-        self._set(o, state="running")
+        self._set(job_object, state="running")
 
-    def purge(self, o: BackendObject) -> None:
+    def purge(self, job_object: BackendObject) -> None:
         """Collect an ended object, bit and all (B7)."""
-        assert not o.alive, "only what has ended is collected"
-        self._set(o, purge_at=None, bit=False, purged=True)
+        assert not job_object.alive, "only what has ended is collected"
+        self._set(job_object, purge_at=None, bit=False, purged=True)
 
-    def end(self, o: BackendObject, cause: str, at: int) -> None:
+    def end(self, job_object: BackendObject, cause: str, at: int) -> None:
         """End an object, at an instant that may lie before now, for a cause."""
         self._set(
-            o, kill_at=None, lost_until=None, lost=False, stop_requested=False, cause=cause, ended_at=at, state="ended"
+            job_object,
+            kill_at=None,
+            lost_until=None,
+            lost=False,
+            stop_requested=False,
+            cause=cause,
+            ended_at=at,
+            state="ended",
         )
-        after = self.nature.purge_after_ns(o.obj, o.runs)
-        self._set(o, purge_at=None if after is None else at + after)
+        after = self.nature.purge_after_ns(job_object.obj, job_object.runs)
+        self._set(job_object, purge_at=None if after is None else at + after)
 
-    def _set(self, o: BackendObject, **changes: object) -> None:
+    def _set(self, job_object: BackendObject, **changes: object) -> None:
         self.due_ns = 0
         for field, value in changes.items():
-            old = getattr(o, field)
+            old = getattr(job_object, field)
             if old != value:
-                setattr(o, field, value)
+                setattr(job_object, field, value)
                 if self.watch is not None:
-                    self.watch(o, field, old, value)
+                    self.watch(job_object, field, old, value)
 
 
 class Adapter:
@@ -301,55 +325,61 @@ class Adapter:
         """
         if isinstance(call, Start):
             gated = SupervisorBug.UNGATED_START not in self._bugs
-            return Created(obj=self._backend.create(job=self._job, n=call.n, a=call.a, now=now, gated=gated).obj)
+            return Created(
+                obj=self._backend.create(
+                    job=self._job, submission=call.submission, attempt=call.attempt, now=now, gated=gated
+                ).obj
+            )
         if isinstance(call, Find):
             return self.found(now)
-        o = self._backend.get(self._job, call.obj)
-        if o is None:
+        job_object = self._backend.get(self._job, call.obj)
+        if job_object is None:
             return Refused() if isinstance(call, BoundedCall) else Ok()
         match call:
             case Open():
-                self._backend.open(o)
+                self._backend.open(job_object)
             case Stop():
-                self._backend.stop(o, now)
+                self._backend.stop(job_object, now)
             case _:
-                return self._slurm(call, o, steps)
+                return self._slurm(call, job_object, steps)
         return Ok()
 
-    def _slurm(self, call: BoundedCall | ClearBit | Cessation, o: BackendObject, steps: int) -> BackendReply:
+    def _slurm(self, call: BoundedCall | ClearBit | Cessation, job_object: BackendObject, steps: int) -> BackendReply:
         assert self._backend.shape == "slurm", "the other shape has no such call"
         match call:
             case Cessation():
-                busy = o.state in ("running", "stopping")
+                busy = job_object.state in ("running", "stopping")
                 return Ceased(ceased=not busy and not self._backend.nature.processes_left(self._job))
             case ClearBit():
-                self._backend.clear_bit(o)
+                self._backend.clear_bit(job_object)
             case BoundedCall(kind="hold"):
-                self._backend.hold(o)
+                self._backend.hold(job_object)
             case BoundedCall(kind="release"):
-                self._backend.release(o)
+                self._backend.release(job_object)
             case BoundedCall():
-                self._backend.requeue(o, steps=steps)
+                self._backend.requeue(job_object, steps=steps)
         return Ok()
 
     def found(self, now: int) -> Found:
         """Return the objects of the job (B8), except those that are too young to be listed (B5)."""
-        return Found(views=tuple(_view(o) for o in self._backend.of(self._job) if o.visible_at <= now))
+        return Found(
+            views=tuple(_view(job_object) for job_object in self._backend.of(self._job) if job_object.visible_at <= now)
+        )
 
 
-def _view(o: BackendObject) -> View:
+def _view(job_object: BackendObject) -> View:
     return View(
-        obj=o.obj,
-        n=o.n,
-        a=o.a,
-        alive=o.alive,
-        gated=o.gated,
-        state=o.state,
-        cause=o.cause,
-        held=o.held,
-        bit=o.bit,
-        lost=o.lost,
-        runs=o.runs,
+        obj=job_object.obj,
+        submission=job_object.submission,
+        attempt=job_object.attempt,
+        alive=job_object.alive,
+        gated=job_object.gated,
+        state=job_object.state,
+        cause=job_object.cause,
+        held=job_object.held,
+        bit=job_object.bit,
+        lost=job_object.lost,
+        runs=job_object.runs,
     )
 
 
@@ -359,43 +389,45 @@ class Env:
     def __init__(self, backend: MemoryBackend) -> None:
         self._backend = backend
 
-    def possible(self, o: BackendObject, act: Act) -> bool:
+    def possible(self, job_object: BackendObject, act: Act) -> bool:
         """Tell whether `act` is possible in the present state of an object."""
-        if o.purged:
+        if job_object.purged:
             return False
         match act:
             case "place":
-                return o.state == "pending" and not o.gated and not o.held
+                return job_object.state == "pending" and not job_object.gated and not job_object.held
             case "complete" | "fail" | "preempt" | "lose":
-                return o.state == "running" and not o.lost
+                return job_object.state == "running" and not job_object.lost
             case "revive":
                 slurm = self._backend.shape == "slurm"
-                return slurm and not o.alive and o.bit and o.cause in ("preempted", "node_lost")
+                return (
+                    slurm and not job_object.alive and job_object.bit and job_object.cause in ("preempted", "node_lost")
+                )
             case "purge":
-                return not o.alive
+                return not job_object.alive
             case "power_off":
-                return o.alive and o.lost
+                return job_object.alive and job_object.lost
 
-    def do(self, o: BackendObject, act: Act, now: int) -> bool:
+    def do(self, job_object: BackendObject, act: Act, now: int) -> bool:
         """Do it, if it is possible; tell whether it was."""
-        if not self.possible(o, act):
+        if not self.possible(job_object, act):
             return False
         backend = self._backend
         match act:
             case "place":
-                backend.place(o)
+                backend.place(job_object)
             case "complete":
-                backend.end(o, "completed", now)
+                backend.end(job_object, "completed", now)
             case "fail":
-                backend.end(o, "failed", now)
+                backend.end(job_object, "failed", now)
             case "preempt":
-                backend.end(o, "preempted", now)
+                backend.end(job_object, "preempted", now)
             case "lose":
-                backend.lose(o, now)
+                backend.lose(job_object, now)
             case "revive":
-                backend.revive(o)
+                backend.revive(job_object)
             case "purge":
-                backend.purge(o)
+                backend.purge(job_object)
             case "power_off":
-                backend.end(o, "node_lost", now)
+                backend.end(job_object, "node_lost", now)
         return True

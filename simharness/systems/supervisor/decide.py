@@ -15,10 +15,10 @@ from simharness.systems.supervisor.effects import (
     View,
 )
 from simharness.systems.supervisor.events import Batch, CallKind
-from simharness.systems.supervisor.local_view import LocalView, is_news
+from simharness.systems.supervisor.local_view import LocalView, is_unrecorded
 from simharness.systems.supervisor.state import (
-    Obj,
-    State,
+    JobState,
+    KnownObject,
     Submission,
     barring_calls,
     is_clean,
@@ -26,291 +26,335 @@ from simharness.systems.supervisor.state import (
 )
 from simharness.systems.supervisor.steps import (
     GONE,
-    Commit,
+    CommitBatch,
     Decision,
+    DecisionContext,
     Done,
-    Look,
     Resolve,
-    Send,
+    SendCall,
     Wait,
-    bounded,
-    calls,
+    bounded_call,
     clear_bit,
     escalate,
+    escalate_from_record,
+    escalation_events,
     find_if_stale,
-    held_wait,
-    known_question,
-    put_question,
-    rest,
+    send_or_fence_calls,
     stop_and_verify,
+    wait_for_poll,
+    wait_while_held,
 )
 
 UNDECLARED_WAIT_NS: Final = SECOND
 """How long to wait for the declaration of a job: nothing says yet how often to look."""
 
 
-def next_step(s: State, ob: LocalView, now: int, me: str, bugs: Bugs = NO_BUGS) -> Decision:
-    """Return what incarnation `me` does next.
+def next_step(state: JobState, local_view: LocalView, now: int, incarnation: str, bugs: Bugs = NO_BUGS) -> Decision:
+    """Return what an incarnation does next.
 
     Args:
-        s: The record as just read.
-        ob: The incarnation's memory; it is not changed.
+        state: The record as just read.
+        local_view: The incarnation's memory; it is not changed.
         now: The instant, in ns.
-        me: Name of the incarnation.
+        incarnation: Name of the incarnation.
         bugs: Rules switched off.
     """
-    if s.settled:
+    if state.settled:
         return Done()
-    if s.spec is None:
+    if state.spec is None:
         return Wait(now + UNDECLARED_WAIT_NS)
-    facts = tuple(fact for fact in ob.facts if is_news(s, fact))
+    facts = tuple(fact for fact in local_view.facts if is_unrecorded(state, fact))
     if facts:
-        return Commit(facts)
-    evidence = ob.find
-    if evidence and evidence.version != s.version and SupervisorBug.STALE_FIND_EVIDENCE not in bugs:
+        return CommitBatch(facts)
+    evidence = local_view.find
+    if evidence and evidence.version != state.version and SupervisorBug.STALE_FIND_EVIDENCE not in bugs:
         evidence = None
-    look = Look(s, ob, evidence, now, me, bugs)
-    new = _new_objects(look) + _changed_listings(look)
+    context = DecisionContext(state, local_view, evidence, now, incarnation, bugs)
+    new = _new_objects(context) + _changed_listings(context)
     if new:
-        return Commit(new)
-    if s.cancelled_at is not None and s.outcome is None:
-        return Commit((ev.OutcomeDecided(state="cancelled", cause="cancel", at=now),))
-    return known_question(look) or (_cleanup(look) if s.outcome else _running(look))
+        return CommitBatch(new)
+    if state.cancelled_at is not None and state.outcome is None:
+        return CommitBatch((ev.OutcomeDecided(state="cancelled", cause="cancel", at=now),))
+    return escalate_from_record(context) or (_cleanup(context) if state.outcome else _run_job(context))
 
 
-def _new_objects(look: Look) -> Batch:
+def _new_objects(context: DecisionContext) -> Batch:
     """Return what the evidence shows for the first time. The adapter has left out what is not this job's (B8)."""
-    s = look.s
-    views = look.found.views.values() if look.found else ()
+    state = context.state
+    views = context.evidence.views.values() if context.evidence else ()
     return tuple(
-        ev.ObjectSeen(job=s.declared.job, n=view.n, a=view.a, obj=view.obj)
+        ev.ObjectSeen(job=state.declared.job, submission=view.submission, attempt=view.attempt, obj=view.obj)
         for view in views
-        if view.obj not in s.objs and view.n <= len(s.subs) and view.a <= len(s.sub(view.n).attempts)
+        if view.obj not in state.objects
+        and view.submission <= len(state.submissions)
+        and view.attempt <= len(state.submission(view.submission).attempts)
     )
 
 
-def _changed_listings(look: Look) -> Batch:
+def _changed_listings(context: DecisionContext) -> Batch:
     """Return which known objects the evidence lists no more, or again. Absence only times a question (R7)."""
-    if look.found is None:
+    if context.evidence is None:
         return ()
-    changes: list[ev.Event] = []
-    since = look.found.start if SupervisorBug.ABSENT_SINCE_ASKED in look.bugs else look.now
-    remembered = SupervisorBug.ABSENCE_REMEMBERED in look.bugs
-    for o in look.s.objs.values():
-        listed = o.obj in look.found.views
+    changes: list[ev.JobEvent] = []
+    since = context.evidence.start if SupervisorBug.ABSENT_SINCE_ASKED in context.bugs else context.now
+    remembered = SupervisorBug.ABSENCE_REMEMBERED in context.bugs
+    for known in context.state.objects.values():
+        listed = known.obj in context.evidence.views
         # Two sources of listings may never agree, and each change in the record asks for a new Find.
-        if not listed and look.found.start - look.ob.listed.get(o.obj, -look.timing.poll_ns) < look.timing.poll_ns:
+        if (
+            not listed
+            and context.evidence.start - context.local_view.listed.get(known.obj, -context.timing.poll_ns)
+            < context.timing.poll_ns
+        ):
             continue
-        if not o.verified and listed == (o.absent_since is not None) and not (listed and remembered):
-            changes.append(ev.ObjectListed(obj=o.obj) if listed else ev.ObjectAbsent(obj=o.obj, at=since))
+        if not known.verified and listed == (known.absent_since is not None) and not (listed and remembered):
+            changes.append(ev.ObjectListed(obj=known.obj) if listed else ev.ObjectAbsent(obj=known.obj, at=since))
     return tuple(changes)
 
 
 # --- after the outcome -----------------------------------------------------------------------------------------------
 
 
-def _cleanup(look: Look) -> Decision:
+def _cleanup(context: DecisionContext) -> Decision:
     """Stop, verify and fence everything, then close the record (R14)."""
-    s, now = look.s, look.now
-    unwanted = [o for o in s.objs.values() if o.role == "seen"]
+    state, now = context.state, context.now
+    unwanted = [known for known in state.objects.values() if known.role == "seen"]
     if unwanted:
-        return Commit(tuple(ev.ObjectRetired(obj=o.obj, at=now) for o in unwanted))
-    step = calls(look) or find_if_stale(look) or planted.open_in_cleanup(look)
-    step = step or stop_and_verify(look, s.objs.values())
+        return CommitBatch(tuple(ev.ObjectRetired(obj=known.obj, at=now) for known in unwanted))
+    step = send_or_fence_calls(context) or find_if_stale(context) or planted.open_in_cleanup(context)
+    step = step or stop_and_verify(context, state.objects.values())
     if step:
         return step
-    if not (is_clean(s, look.bugs) and _nothing_listed_lives(look)):
-        return rest(look)
-    if s.cancelled_at is None or s.cleanup_completed:
-        return Commit((ev.Settled(at=now),))
-    return _report_cleanup(look)
+    if not (is_clean(state, context.bugs) and _nothing_listed_lives(context)):
+        return wait_for_poll(context)
+    if state.cancelled_at is None or state.cleanup_completed:
+        return CommitBatch((ev.Settled(at=now),))
+    return _report_cleanup(context)
 
 
-def _nothing_listed_lives(look: Look) -> bool:
-    if SupervisorBug.VERIFIED_STOPPED_AS_EVIDENCE in look.bugs:
+def _nothing_listed_lives(context: DecisionContext) -> bool:
+    if SupervisorBug.VERIFIED_STOPPED_AS_EVIDENCE in context.bugs:
         return True
-    assert look.found is not None
-    return all(look.ended(view) and not look.bit(view) for view in look.found.views.values())
+    assert context.evidence is not None
+    return all(
+        context.has_ended(view) and not context.has_requeue_bit(view) for view in context.evidence.views.values()
+    )
 
 
-def _report_cleanup(look: Look) -> Decision:
+def _report_cleanup(context: DecisionContext) -> Decision:
     """Report the clean-up after a second clean Find, far enough from the first for a new object to be listed (R14)."""
-    report = Commit((ev.CleanupCompleted(at=look.now),))
-    if SupervisorBug.SINGLE_CANCEL_SWEEP in look.bugs:
+    report = CommitBatch((ev.CleanupCompleted(at=context.now),))
+    if SupervisorBug.SINGLE_CANCEL_SWEEP in context.bugs:
         return report
-    since = look.waiting_since(look.s.clean_since)
+    since = context.waiting_since(context.state.clean_since)
     if since is None:
-        return Commit((ev.CleanupSeen(at=look.now),))
-    assert look.found is not None
-    return report if look.found.start - since >= look.timing.settle_gap_ns else rest(look)
+        return CommitBatch((ev.CleanupSeen(at=context.now),))
+    assert context.evidence is not None
+    return report if context.evidence.start - since >= context.timing.settle_gap_ns else wait_for_poll(context)
 
 
 # --- while the job is to run -----------------------------------------------------------------------------------------
 
 
-def _running(look: Look) -> Decision:
-    s, now, sub = look.s, look.now, look.s.current
-    if sub is None:
-        first = Commit((ev.SubmissionAuthorised(n=1, resume=0, why="first", at=now),))
-        return find_if_stale(look) or held_wait(look) if s.hold else first
-    step = calls(look) or planted.second_choice(look, sub)
+def _run_job(context: DecisionContext) -> Decision:
+    state, now, submission = context.state, context.now, context.state.current
+    if submission is None:
+        first = CommitBatch((ev.SubmissionAuthorised(submission=1, resume=0, why="first", at=now),))
+        return find_if_stale(context) or wait_while_held(context) if state.hold else first
+    step = send_or_fence_calls(context) or planted.second_choice(context, submission)
     if step:
         return step
-    unwanted = [o for o in s.objs.values() if o.role == "seen" and (o.n != sub.n or sub.over or sub.canon is not None)]
+    unwanted = [
+        known
+        for known in state.objects.values()
+        if known.role == "seen"
+        and (known.submission != submission.number or submission.over or submission.canonical is not None)
+    ]
     if unwanted:  # R4: the record condemns first
-        return Commit(tuple(ev.ObjectRetired(obj=o.obj, at=now) for o in unwanted))
-    if sub.over:
-        return _over(look, sub)
-    return _launch(look, sub) if sub.canon is None else _keep(look, sub, s.objs[sub.canon])
+        return CommitBatch(tuple(ev.ObjectRetired(obj=known.obj, at=now) for known in unwanted))
+    if submission.over:
+        return _after_submission(context, submission)
+    return (
+        _launch(context, submission)
+        if submission.canonical is None
+        else _keep_canonical(context, submission, state.objects[submission.canonical])
+    )
 
 
-def _stop_condemned(look: Look) -> Decision | None:
-    """Look at the backend if that is due, and see to the end of what may be stopped."""
-    condemned = (o for o in look.s.objs.values() if not o.verified and is_condemned(look.s, o, look.bugs))
-    return find_if_stale(look) or stop_and_verify(look, condemned)
+def _stop_condemned(context: DecisionContext) -> Decision | None:
+    """Poll the backend if that is due, then stop and verify the condemned objects."""
+    condemned = (
+        known
+        for known in context.state.objects.values()
+        if not known.verified and is_condemned(context.state, known, context.bugs)
+    )
+    return find_if_stale(context) or stop_and_verify(context, condemned)
 
 
-def _over(look: Look, sub: Submission) -> Decision:
+def _after_submission(context: DecisionContext, submission: Submission) -> Decision:
     """Decide what follows a submission that is over."""
-    s, now = look.s, look.now
-    step = _stop_condemned(look)
+    state, now = context.state, context.now
+    step = _stop_condemned(context)
     if step:
         return step
-    if sub.exhausted_at is not None and not s.resubmit:
-        return rest(look)
-    if s.hold:
-        return held_wait(look)
-    if sub.n == look.timing.max_submissions:
-        return Commit((ev.OutcomeDecided(state="failed", cause="recovery_exhausted", at=now),))
-    if sub.ended is not None and not sub.hold_served and _recovery(s, sub.ended) == "hold":
-        return _policy_hold(look, sub.ended)
-    checkpoint = look.ob.ckpt
-    remembered = SupervisorBug.RESUME_REMEMBERED in look.bugs
-    if checkpoint is None or (checkpoint.version != s.version and not remembered):
+    if submission.exhausted_at is not None and not state.resubmit:
+        return wait_for_poll(context)
+    if state.hold:
+        return wait_while_held(context)
+    if submission.number == context.timing.max_submissions:
+        return CommitBatch((ev.OutcomeDecided(state="failed", cause="recovery_exhausted", at=now),))
+    if submission.ended is not None and not submission.hold_served and _recovery(state, submission.ended) == "hold":
+        return _policy_hold(context, submission.ended)
+    checkpoint = context.local_view.checkpoint
+    remembered = SupervisorBug.RESUME_REMEMBERED in context.bugs
+    if checkpoint is None or (checkpoint.version != state.version and not remembered):
         return Resolve()
-    why = "resubmit" if s.resubmit or sub.ended is None else sub.ended
-    resume = max(checkpoint.step, sub.resume)
-    return Commit((ev.SubmissionAuthorised(n=sub.n + 1, resume=resume, why=why, at=now),))
+    why = "resubmit" if state.resubmit or submission.ended is None else submission.ended
+    resume = max(checkpoint.step, submission.resume)
+    return CommitBatch((ev.SubmissionAuthorised(submission=submission.number + 1, resume=resume, why=why, at=now),))
 
 
-def _recovery(s: State, cause: str) -> str:
+def _recovery(state: JobState, cause: str) -> str:
     """Return the rule for a lost submission. Shared checkpoints make every recovery wait."""
-    if s.declared.shared:
+    if state.declared.shared:
         return "hold"
-    policy = s.declared.policy
+    policy = state.declared.policy
     return policy.preempted if cause == "preempted" else policy.node_lost
 
 
-def _policy_hold(look: Look, cause: str) -> Decision:
-    s, now = look.s, look.now
-    if barring_calls(s, look.bugs, kind="release"):  # R11
-        return rest(look)
-    shared = s.declared.shared
+def _policy_hold(context: DecisionContext, cause: str) -> Decision:
+    state, now = context.state, context.now
+    if barring_calls(state, context.bugs, kind="release"):  # R11
+        return wait_for_poll(context)
+    shared = state.declared.shared
     hold = ev.Hold(by="policy", why="shared" if shared else cause, at=now)
-    waits_for_cessation = shared and s.declared.shape == "slurm"
-    asked = () if waits_for_cessation else put_question(look, "held", str(now))  # R21
-    return Commit((hold, *asked))
+    waits_for_cessation = shared and state.declared.shape == "slurm"
+    asked = () if waits_for_cessation else escalation_events(context, "held", str(now))  # R21
+    return CommitBatch((hold, *asked))
 
 
-def _launch(look: Look, sub: Submission) -> Decision:
+def _launch(context: DecisionContext, submission: Submission) -> Decision:
     """Get one object of the submission created and chosen."""
-    s, now, timing = look.s, look.now, look.timing
-    seen = [o for o in s.objs.values() if o.n == sub.n and o.role == "seen"]
+    state, now, timing = context.state, context.now, context.timing
+    seen = [known for known in state.objects.values() if known.submission == submission.number and known.role == "seen"]
     if seen:  # the object of the lowest attempt becomes canonical (R4)
-        chosen = ev.ObjectChosen(n=sub.n, obj=min(seen, key=lambda o: o.a).obj)
-        return planted.local_choice(look, sub, seen) or Commit((chosen,))
-    attempt = sub.unresolved
+        chosen = ev.ObjectChosen(submission=submission.number, obj=min(seen, key=lambda known: known.attempt).obj)
+        return planted.local_choice(context, submission, seen) or CommitBatch((chosen,))
+    attempt = submission.unresolved
     if attempt is not None:
-        is_unsent = look.is_own(attempt.by) and (attempt.n, attempt.a) not in look.ob.sent  # R2
-        if is_unsent or planted.resends_start(look, attempt):
-            return Send(Start(n=sub.n, a=attempt.a, version=s.version))
-        return _stop_condemned(look) or rest(look, attempt.deadline + 1)
-    if s.hold:
-        return _stop_condemned(look) or held_wait(look)
-    if len(sub.attempts) >= timing.retry_bound and SupervisorBug.UNBOUNDED_ATTEMPTS not in look.bugs:
-        return Commit((ev.LaunchExhausted(n=sub.n, at=now),))
-    if sub.attempts and now <= sub.attempts[-1].deadline:  # it was refused: the scheduler may need some time
-        return rest(look, sub.attempts[-1].deadline + 1)
+        is_unsent = (
+            context.is_own(attempt.by) and (attempt.submission, attempt.number) not in context.local_view.sent
+        )  # R2
+        if is_unsent or planted.resends_start(context, attempt):
+            return SendCall(Start(submission=submission.number, attempt=attempt.number, version=state.version))
+        return _stop_condemned(context) or wait_for_poll(context, attempt.deadline + 1)
+    if state.hold:
+        return _stop_condemned(context) or wait_while_held(context)
+    if len(submission.attempts) >= timing.retry_bound and SupervisorBug.UNBOUNDED_ATTEMPTS not in context.bugs:
+        return CommitBatch((ev.LaunchExhausted(submission=submission.number, at=now),))
+    if (
+        submission.attempts and now <= submission.attempts[-1].deadline
+    ):  # it was refused: the scheduler may need some time
+        return wait_for_poll(context, submission.attempts[-1].deadline + 1)
     deadline = now + timing.start_wait_ns
-    return Commit((ev.AttemptAuthorised(n=sub.n, a=len(sub.attempts) + 1, by=look.me, deadline=deadline),))
+    return CommitBatch(
+        (
+            ev.AttemptAuthorised(
+                submission=submission.number,
+                attempt=len(submission.attempts) + 1,
+                by=context.incarnation,
+                deadline=deadline,
+            ),
+        )
+    )
 
 
-def _keep(look: Look, sub: Submission, canon: Obj) -> Decision:
+def _keep_canonical(context: DecisionContext, submission: Submission, canonical: KnownObject) -> Decision:
     """Open the canonical object, keep it as the record wants it, and see how it ends."""
-    s, now = look.s, look.now
-    step = _stop_condemned(look)
+    state, now = context.state, context.now
+    step = _stop_condemned(context)
     if step:
         return step
     # A fenced object may be verified and then purged before its end is recorded: verified is ended, listed or not (§5.2).
-    view = look.view(canon.obj) or (GONE if canon.verified else None)
+    view = context.view(canonical.obj) or (GONE if canonical.verified else None)
     if view is None:
-        return escalate(look, "object_missing", canon.obj, look.waiting_since(canon.absent_since)) or rest(look)
-    if look.ended(view):
-        return _ended(look, sub, view)
-    if sub.fenced:
-        return rest(look)
-    if view.lost and sub.open_authorised:
-        return planted.early_stop(look, canon) or Commit((ev.FenceAuthorised(n=sub.n, obj=canon.obj, at=now),))
-    if not sub.open_authorised:
-        if s.hold and SupervisorBug.OPEN_WHILE_HELD not in look.bugs:
-            return held_wait(look)
-        return Commit((ev.OpenAuthorised(n=sub.n, obj=canon.obj),)) if _earlier_ended(look, sub) else rest(look)
-    return _serve(look, view) or (held_wait(look) if s.hold else rest(look))
+        return escalate(
+            context, "object_missing", canonical.obj, context.waiting_since(canonical.absent_since)
+        ) or wait_for_poll(context)
+    if context.has_ended(view):
+        return _record_end(context, submission, view)
+    if submission.fenced:
+        return wait_for_poll(context)
+    if view.lost and submission.open_authorised:
+        return planted.early_stop(context, canonical) or CommitBatch(
+            (ev.FenceAuthorised(submission=submission.number, obj=canonical.obj, at=now),)
+        )
+    if not submission.open_authorised:
+        if state.hold and SupervisorBug.OPEN_WHILE_HELD not in context.bugs:
+            return wait_while_held(context)
+        return (
+            CommitBatch((ev.OpenAuthorised(submission=submission.number, obj=canonical.obj),))
+            if _have_earlier_ended(context, submission)
+            else wait_for_poll(context)
+        )
+    return _reconcile(context, view) or (wait_while_held(context) if state.hold else wait_for_poll(context))
 
 
-def _ended(look: Look, sub: Submission, view: View) -> Decision:
+def _record_end(context: DecisionContext, submission: Submission, view: View) -> Decision:
     """Record the end of the canonical object, and the outcome if the job ended with it."""
-    cause = "node_lost" if sub.fenced and view.cause != "completed" else view.cause or "lost"
-    ended = ev.SubmissionEnded(n=sub.n, cause=cause, at=look.now)
+    cause = "node_lost" if submission.fenced and view.cause != "completed" else view.cause or "lost"
+    ended = ev.SubmissionEnded(submission=submission.number, cause=cause, at=context.now)
     if cause in ("preempted", "node_lost"):
-        return Commit((ended,))
+        return CommitBatch((ended,))
     state: ev.OutcomeState = "completed" if cause == "completed" else "failed"
-    return Commit((ended, ev.OutcomeDecided(state=state, cause=cause, at=look.now)))
+    return CommitBatch((ended, ev.OutcomeDecided(state=state, cause=cause, at=context.now)))
 
 
-def _earlier_ended(look: Look, sub: Submission) -> bool:
+def _have_earlier_ended(context: DecisionContext, submission: Submission) -> bool:
     """Tell whether no earlier canonical object can run any more (R10)."""
-    for before in look.s.subs[: sub.n - 1]:
-        if before.canon is None:
+    for before in context.state.submissions[: submission.number - 1]:
+        if before.canonical is None:
             continue
-        if not look.s.objs[before.canon].verified:
+        if not context.state.objects[before.canonical].verified:
             return False
-        view = look.view(before.canon)
-        second_look = SupervisorBug.VERIFIED_STOPPED_AS_EVIDENCE not in look.bugs
-        if second_look and view is not None and not look.ended(view):
+        view = context.view(before.canonical)
+        checks_listing = SupervisorBug.VERIFIED_STOPPED_AS_EVIDENCE not in context.bugs
+        if checks_listing and view is not None and not context.has_ended(view):
             return False
     return True
 
 
-def _serve(look: Look, view: View) -> Decision | None:
+def _reconcile(context: DecisionContext, view: View) -> Decision | None:
     """Bring the opened object in line with the record: its gate, its hold, a requeue, its requeue bit."""
-    s, obj, timing = look.s, view.obj, look.timing
-    if view.gated and not s.hold and look.due("open", obj, timing.open_retry_ns):
-        return Send(Open(obj=obj, version=s.version))
-    if s.declared.shape != "slurm":
+    state, obj, timing = context.state, view.obj, context.timing
+    if view.gated and not state.hold and context.is_due("open", obj, timing.open_retry_ns):
+        return SendCall(Open(obj=obj, version=state.version))
+    if state.declared.shape != "slurm":
         return None
-    if barring_calls(s, look.bugs, obj=obj):
+    if barring_calls(state, context.bugs, obj=obj):
         return None
-    if s.hold and view.state == "pending" and not view.held:
-        return _authorise(look, "hold", view)
-    if not s.hold and view.held:
-        return _authorise(look, "release", view)
-    if not s.hold and s.requeue_requested:
-        return _authorise(look, "requeue", view)
-    return clear_bit(look, view) if look.bit(view) else None  # R22
+    if state.hold and view.state == "pending" and not view.held:
+        return _authorise(context, "hold", view)
+    if not state.hold and view.held:
+        return _authorise(context, "release", view)
+    if not state.hold and state.requeue_requested:
+        return _authorise(context, "requeue", view)
+    return clear_bit(context, view) if context.has_requeue_bit(view) else None  # R22
 
 
-def _authorise(look: Look, kind: CallKind, view: View) -> Decision | None:
+def _authorise(context: DecisionContext, kind: CallKind, view: View) -> Decision | None:
     """Put a bounded call and its deadline in the record, before it is sent (R1, R8). One that was refused is repeated later."""
-    s, obj, deadline = look.s, view.obj, look.now + look.timing.call_window_ns
+    state, obj, deadline = context.state, view.obj, context.now + context.timing.call_window_ns
     refused = [
-        other.deadline for other in s.calls.values() if (other.kind, other.obj, other.closed) == (kind, obj, "refused")
+        other.deadline
+        for other in state.calls.values()
+        if (other.kind, other.obj, other.closed) == (kind, obj, "refused")
     ]
-    if refused and look.now <= refused[-1]:
+    if refused and context.now <= refused[-1]:
         return None
-    cid = f"c{len(s.calls) + 1}"
+    call_id = f"c{len(state.calls) + 1}"
     runs = view.runs if view.state == "running" else None
-    call = ev.CallAuthorised(cid=cid, kind=kind, obj=obj, by=look.me, deadline=deadline, runs=runs)
-    if SupervisorBug.DEADLINE_AFTER_SEND in look.bugs:
-        return Send(bounded(s, call), (call,))
-    return Commit((call,))
+    call = ev.CallAuthorised(call_id=call_id, kind=kind, obj=obj, by=context.incarnation, deadline=deadline, runs=runs)
+    if SupervisorBug.DEADLINE_AFTER_SEND in context.bugs:
+        return SendCall(bounded_call(state, call), (call,))
+    return CommitBatch((call,))

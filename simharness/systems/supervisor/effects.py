@@ -122,10 +122,10 @@ class FsSyncDir(_Value, frozen=True, kw_only=True):
 
 
 class Start(_Value, frozen=True, kw_only=True):
-    """Create the gated object of attempt (n, a). Reply: `Created`, `Refused` (no effect, ever) or `Unknown`."""
+    """Create the gated object of an attempt. Reply: `Created`, `Refused` (no effect, ever) or `Unknown`."""
 
-    n: int
-    a: int
+    submission: int
+    attempt: int
     version: int
 
 
@@ -152,7 +152,7 @@ class Find(_Value, frozen=True, kw_only=True):
 class BoundedCall(_Value, frozen=True, kw_only=True):
     """Hold, release or requeue an object (slurm). Reply: `Ok` (its effects are over), `Refused` (none ever) or `Unknown`."""
 
-    cid: str
+    call_id: str
     kind: CallKind
     obj: str
     deadline_ns: int
@@ -198,8 +198,8 @@ class View(_Value, frozen=True, kw_only=True):
     """One object as a Find shows it. `alive` = its state is not `ended`; `bit` = requeue allowed; `lost` = its node is."""
 
     obj: str
-    n: int
-    a: int
+    submission: int
+    attempt: int
     alive: bool
     gated: bool
     state: ObjectState

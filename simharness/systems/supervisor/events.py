@@ -1,10 +1,11 @@
 """The events of a job's record (§4.2 of the design): constructors, schemas and the one canonical encoding.
 
 An event is a JSON object whose field `event` names its kind; the bytes of a batch are fixed: sorted keys, no spaces. `obj` is
-an object's identity within the job, `n/a/id`; instants and durations are whole nanoseconds.
+an object's identity within the job, `submission/attempt/id`. Instants and durations are whole nanoseconds.
 """
 
 import re
+from types import MappingProxyType
 from typing import Any, Final, Literal, cast
 
 import msgspec
@@ -19,17 +20,28 @@ Answer = Literal[
     "abandon", "moot", "release", "resubmit", "give_up", "node_confirmed_dead", "checked", "confirmed_gone"
 ]
 
+STORED_KEYS: Final = MappingProxyType({"submission": "n", "attempt": "a", "call_id": "cid"})
+"""The JSON keys of the fields that the record's format abbreviates. Submissions and attempts are numbered from 1."""
+
 
 def _kind(name: str) -> str:
     return re.sub(r"(?<!^)(?=[A-Z])", "_", name).lower()
 
 
-class _Event(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="event", tag=_kind):
+class _Event(
+    msgspec.Struct,
+    frozen=True,
+    kw_only=True,
+    forbid_unknown_fields=True,
+    tag_field="event",
+    tag=_kind,
+    rename=STORED_KEYS,
+):
     """Shared settings: immutable, strict, tagged with its name in snake case."""
 
 
 class JobDeclared(_Event, frozen=True, kw_only=True):
-    """The job, and what every reader of its record goes by."""
+    """The job, and the settings that every reader of its record uses."""
 
     job: str
     shape: Shape
@@ -40,19 +52,19 @@ class JobDeclared(_Event, frozen=True, kw_only=True):
 
 
 class SubmissionAuthorised(_Event, frozen=True, kw_only=True):
-    """Try number `n` at running the job, from checkpoint step `resume`."""
+    """A new submission may run the job, from checkpoint step `resume`."""
 
-    n: int
+    submission: int
     resume: int
     why: str
     at: int
 
 
 class AttemptAuthorised(_Event, frozen=True, kw_only=True):
-    """Only incarnation `by` may send the Start of attempt `a`, and only once."""
+    """Only incarnation `by` may send the Start of this attempt, and only once."""
 
-    n: int
-    a: int
+    submission: int
+    attempt: int
     by: str
     deadline: int
 
@@ -61,37 +73,37 @@ class ObjectSeen(_Event, frozen=True, kw_only=True):
     """The scheduler has an object with these labels."""
 
     job: str
-    n: int
-    a: int
+    submission: int
+    attempt: int
     obj: str
 
 
 class AttemptFailed(_Event, frozen=True, kw_only=True):
     """The Start was refused: it has no effect, ever."""
 
-    n: int
-    a: int
+    submission: int
+    attempt: int
 
 
 class AttemptAbandoned(_Event, frozen=True, kw_only=True):
     """The Start is no longer waited for."""
 
-    n: int
-    a: int
+    submission: int
+    attempt: int
     by: Literal["policy", "person"]
 
 
 class LaunchExhausted(_Event, frozen=True, kw_only=True):
-    """Every attempt of `n` is used up."""
+    """Every attempt of the submission is used up."""
 
-    n: int
+    submission: int
     at: int
 
 
 class ObjectChosen(_Event, frozen=True, kw_only=True):
-    """The canonical object of `n`. It never changes."""
+    """The canonical object of the submission. It never changes."""
 
-    n: int
+    submission: int
     obj: str
 
 
@@ -103,24 +115,24 @@ class ObjectRetired(_Event, frozen=True, kw_only=True):
 
 
 class OpenAuthorised(_Event, frozen=True, kw_only=True):
-    """The canonical object of `n` may run."""
+    """The canonical object of the submission may run."""
 
-    n: int
+    submission: int
     obj: str
 
 
 class FenceAuthorised(_Event, frozen=True, kw_only=True):
-    """`n` is given up because its node is lost; its canonical may be stopped."""
+    """The submission is given up because its node is lost; its canonical may be stopped."""
 
-    n: int
+    submission: int
     obj: str
     at: int
 
 
 class SubmissionEnded(_Event, frozen=True, kw_only=True):
-    """The canonical of `n` was seen ended, for this cause."""
+    """The canonical of the submission was seen ended, for this cause."""
 
-    n: int
+    submission: int
     cause: str
     at: int
 
@@ -128,7 +140,7 @@ class SubmissionEnded(_Event, frozen=True, kw_only=True):
 class CallAuthorised(_Event, frozen=True, kw_only=True):
     """A bounded call that may be sent until `deadline` and has no effect after `deadline` + the call bound."""
 
-    cid: str
+    call_id: str
     kind: CallKind
     obj: str
     by: str
@@ -143,7 +155,7 @@ class CallClosed(_Event, frozen=True, kw_only=True):
     `fenced`: it is too late for any further effect. `missed`: and a later Find shows that it had none.
     """
 
-    cid: str
+    call_id: str
     how: CallEnd
 
 
@@ -264,7 +276,7 @@ class EscalationAnswered(_Event, frozen=True, kw_only=True):
     at: int
 
 
-Event = (
+JobEvent = (
     JobDeclared
     | SubmissionAuthorised
     | AttemptAuthorised
@@ -297,13 +309,13 @@ Event = (
     | EscalationRaised
     | EscalationAnswered
 )
-Batch = tuple[Event, ...]
+Batch = tuple[JobEvent, ...]
 
 _ENCODER: Final = msgspec.json.Encoder(order="sorted")
 _DECODER: Final = msgspec.json.Decoder(Batch)
 
 
-def kind_of(event: Event) -> str:
+def kind_of(event: JobEvent) -> str:
     """Return the kind that the record spells, such as `object_seen`."""
     return cast("str", type(event).__struct_config__.tag)
 
@@ -317,7 +329,7 @@ def decode_batch(data: bytes) -> Batch:
     """Return the batch of its JSON form.
 
     Raises:
-        msgspec.DecodeError: If `data` is no JSON, or no array of events to the letter of the schema.
+        msgspec.DecodeError: If `data` is not JSON, or does not match the schema exactly.
     """
     return _DECODER.decode(data)
 

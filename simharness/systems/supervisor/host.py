@@ -32,7 +32,7 @@ from simharness.systems.supervisor.world.invariants import Violation
 from simharness.systems.supervisor.world.params import WorldProfile, draw
 from simharness.systems.supervisor.world.schedule import read
 from simharness.systems.supervisor.world.schedule_source import JOB, Draws, ReplayedSchedule
-from simharness.systems.supervisor.world.trace import Recorded
+from simharness.systems.supervisor.world.trace import RecordingChecker
 from simharness.systems.supervisor.world.world import World
 
 _STEP: Final = 1
@@ -83,8 +83,8 @@ class SupervisorHost:
             return _NOTHING
         self._start_ns = now_ns
         world = self._world = World(self._draws, self._profile, schedule=self._replay, bugs=self._bugs, record=True)
-        assert isinstance(world.checks, Recorded)
-        return [*map(RecordEvent, world.checks.take()), self._timer(world, now_ns)]
+        assert isinstance(world.checker, RecordingChecker)
+        return [*map(RecordEvent, world.checker.take()), self._timer(world, now_ns)]
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
         """Perform one step, and ask for the next."""
@@ -94,21 +94,21 @@ class SupervisorHost:
             raise EngineAbort(rule="supervisor-has-no-messages", detail=detail, host_id=self.id, at_ns=now_ns)
         if self._over:
             return _NOTHING
-        assert isinstance(world.checks, Recorded)
+        assert isinstance(world.checker, RecordingChecker)
         try:
             world.advance(now_ns - self._start_ns)
             records = world.act()
         except Violation as violation:
-            world.checks.note("SupervisorViolation", invariant=violation.invariant, message=violation.message)
-            return self._end(world.checks)
+            world.checker.note("SupervisorViolation", invariant=violation.invariant, message=violation.message)
+            return self._end(world.checker)
         if world.done:
-            world.checks.note(
+            world.checker.note(
                 "SupervisorSettled",
                 steps=world.quiet_steps,
                 tampered=world.ledger.tampered,
                 trace_hash=world.trace_hash(),
             )
-            return [*map(RecordEvent, records), *self._end(world.checks)]
+            return [*map(RecordEvent, records), *self._end(world.checker)]
         return [*map(RecordEvent, records), self._timer(world, now_ns)]
 
     def snapshot(self) -> bytes:
@@ -122,9 +122,9 @@ class SupervisorHost:
     def _timer(self, world: World, now_ns: int) -> ScheduleTimer:
         return ScheduleTimer(now_ns + world.next_dt(), _STEP)
 
-    def _end(self, checks: Recorded) -> list[Action]:
+    def _end(self, checker: RecordingChecker) -> list[Action]:
         self._over = True
-        return [*map(RecordEvent, checks.take()), Halt()]
+        return [*map(RecordEvent, checker.take()), Halt()]
 
 
 class SupervisorKind(Kind):

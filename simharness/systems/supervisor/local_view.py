@@ -17,8 +17,8 @@ from simharness.systems.supervisor.effects import (
     Stop,
     View,
 )
-from simharness.systems.supervisor.events import AttemptFailed, CallClosed, Event, ObjectSeen, StopSent
-from simharness.systems.supervisor.state import State
+from simharness.systems.supervisor.events import AttemptFailed, CallClosed, JobEvent, ObjectSeen, StopSent
+from simharness.systems.supervisor.state import JobState
 
 
 class FindEvidence(NamedTuple):
@@ -47,10 +47,21 @@ class ResolvedCheckpoint(NamedTuple):
 class LocalView:
     """Memory of one incarnation.
 
-    No wait that decides a question or an outcome begins here: a restart would begin it again. Those are in the record.
+    Timeouts that decide a question or an outcome start in the record, not here, because a restart would reset them.
     """
 
-    __slots__ = ("cess", "ckpt", "facts", "find", "first_look", "last", "listed", "sent", "unanswered", "unread")
+    __slots__ = (
+        "cessation",
+        "checkpoint",
+        "facts",
+        "find",
+        "first_find_at",
+        "last",
+        "listed",
+        "sent",
+        "unanswered",
+        "unread",
+    )
 
     def __init__(self) -> None:
         self.find: FindEvidence | None = None
@@ -59,67 +70,67 @@ class LocalView:
         self.unanswered = 0
         """How many Finds in a row got no answer."""
         self.sent: set[tuple[int, int] | str] = set()
-        """Attempts (n, a) and call ids that this incarnation has sent."""
-        self.facts: list[Event] = []
+        """Pairs (submission, attempt) and call ids that this incarnation has sent."""
+        self.facts: list[JobEvent] = []
         """Facts from replies that the record does not have yet."""
         self.last: dict[tuple[str, str], int] = {}
         """(operation, object) -> when it was sent last."""
         self.listed: dict[str, int] = {}
         """When a Find listed each object last."""
-        self.cess: CessationAnswer | None = None
-        self.ckpt: ResolvedCheckpoint | None = None
-        self.first_look: int | None = None
-        """When the first Find was sent: only the bug WAITS_START_ANEW asks."""
+        self.cessation: CessationAnswer | None = None
+        self.checkpoint: ResolvedCheckpoint | None = None
+        self.first_find_at: int | None = None
+        """When the first Find was sent: only the bug WAITS_START_ANEW reads this."""
 
     def sending(self, call: BackendCall, now: int) -> None:
-        """Note that a call goes out now: before it does, so that a reply is not needed to know it was sent (R2)."""
+        """Note a call before it is sent, so that it counts as sent even without a reply (R2)."""
         match call:
-            case Start(n=n, a=a):
-                self.sent.add((n, a))
-                self.last["start", f"{n}/{a}"] = now
-            case BoundedCall(cid=cid):
-                self.sent.add(cid)
+            case Start(submission=submission, attempt=attempt):
+                self.sent.add((submission, attempt))
+                self.last["start", f"{submission}/{attempt}"] = now
+            case BoundedCall(call_id=call_id):
+                self.sent.add(call_id)
             case Find():
-                self.first_look = now if self.first_look is None else self.first_look
+                self.first_find_at = now if self.first_find_at is None else self.first_find_at
             case _:
                 self.last[type(call).__name__.lower(), call.obj] = now
 
-    def learn(self, call: BackendCall, reply: BackendReply, s: State, sent_at: int, now: int) -> None:
+    def learn(self, call: BackendCall, reply: BackendReply, state: JobState, sent_at: int, now: int) -> None:
         """Keep what a reply says. An unknown one says nothing."""
         match call, reply:
-            case Start(n=n, a=a), Created(obj=obj):
-                self.facts.append(ObjectSeen(job=s.declared.job, n=n, a=a, obj=obj))
-            case Start(n=n, a=a), Refused():
-                self.facts.append(AttemptFailed(n=n, a=a))
-            case BoundedCall(cid=cid), Ok():
-                self.facts.append(CallClosed(cid=cid, how="ok"))
-            case BoundedCall(cid=cid), Refused():
-                self.facts.append(CallClosed(cid=cid, how="refused"))
+            case Start(submission=submission, attempt=attempt), Created(obj=obj):
+                self.facts.append(ObjectSeen(job=state.declared.job, submission=submission, attempt=attempt, obj=obj))
+            case Start(submission=submission, attempt=attempt), Refused():
+                self.facts.append(AttemptFailed(submission=submission, attempt=attempt))
+            case BoundedCall(call_id=call_id), Ok():
+                self.facts.append(CallClosed(call_id=call_id, how="ok"))
+            case BoundedCall(call_id=call_id), Refused():
+                self.facts.append(CallClosed(call_id=call_id, how="refused"))
             case Stop(obj=obj), _:
                 self.facts.append(StopSent(obj=obj, at=now))
             case Find(), Found(views=views):
                 self.unread, self.unanswered = True, 0
                 self.listed |= dict.fromkeys((view.obj for view in views), now)
-                self.find = FindEvidence(sent_at, s.version, {view.obj: view for view in views})
+                self.find = FindEvidence(sent_at, state.version, {view.obj: view for view in views})
             case Find(), _:
                 self.unanswered += 1
             case _, Ceased(ceased=ceased) if not isinstance(call, Start):
-                self.cess = CessationAnswer(s.version, call.obj, ceased)
+                self.cessation = CessationAnswer(state.version, call.obj, ceased)
 
-    def drop_old_news(self, s: State) -> None:
+    def drop_recorded_facts(self, state: JobState) -> None:
         """Forget the facts that the record knows by now."""
-        self.facts = [fact for fact in self.facts if is_news(s, fact)]
+        self.facts = [fact for fact in self.facts if is_unrecorded(state, fact)]
 
 
-def is_news(s: State, fact: Event) -> bool:
+def is_unrecorded(state: JobState, fact: JobEvent) -> bool:
     """Tell whether the record does not know a fact yet and can still take it."""
     match fact:
         case ObjectSeen(obj=obj):
-            return obj not in s.objs
-        case AttemptFailed(n=n, a=a):
-            return s.sub(n).attempts[a - 1].status == "authorised"
-        case CallClosed(cid=cid):
-            return cid in s.calls and s.calls[cid].closed is None
+            return obj not in state.objects
+        case AttemptFailed(submission=submission, attempt=attempt):
+            return state.submission(submission).attempts[attempt - 1].status == "authorised"
+        case CallClosed(call_id=call_id):
+            return call_id in state.calls and state.calls[call_id].closed is None
         case StopSent(obj=obj):
-            return not s.objs[obj].verified and s.objs[obj].stopping_since is None
+            return not state.objects[obj].verified and state.objects[obj].stopping_since is None
     return False

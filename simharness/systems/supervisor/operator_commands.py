@@ -10,9 +10,9 @@ import msgspec
 
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, spec_errors
-from simharness.systems.supervisor.events import Answer, Batch, EscalationKind, Event
+from simharness.systems.supervisor.events import Answer, Batch, EscalationKind, JobEvent
 from simharness.systems.supervisor.record_transitions import Illegal, apply
-from simharness.systems.supervisor.state import Escalation, State
+from simharness.systems.supervisor.state import Escalation, JobState
 
 Command = Literal["cancel", "hold", "release", "requeue", "resubmit", "give_up"]
 COMMANDS: Final[tuple[Command, ...]] = ("cancel", "hold", "release", "requeue", "resubmit", "give_up")
@@ -49,9 +49,9 @@ def declare(spec: JobSpec) -> Batch:
     )
 
 
-def command(s: State, asked: Command, now: int, bugs: Bugs = NO_BUGS) -> Batch | Refusal:
-    """Return what a command commits at the version of `s`, or why it is refused."""
-    return _checked(s, asked, _COMMANDS[asked](s, now), bugs)
+def command(state: JobState, asked: Command, now: int, bugs: Bugs = NO_BUGS) -> Batch | Refusal:
+    """Return what a command commits at the version of `state`, or why it is refused."""
+    return _batch_or_refusal(state, asked, _COMMANDS[asked](state, now), bugs)
 
 
 def answers(kind: EscalationKind) -> tuple[Answer, ...]:
@@ -59,9 +59,9 @@ def answers(kind: EscalationKind) -> tuple[Answer, ...]:
     return tuple(_ANSWERS[kind])
 
 
-def answer(s: State, escalation_id: str, given: Answer, now: int, bugs: Bugs = NO_BUGS) -> Batch | Refusal:
-    """Return what an answer commits at the version of `s`, or why it is refused."""
-    question = s.escalations.get(escalation_id)
+def answer(state: JobState, escalation_id: str, given: Answer, now: int, bugs: Bugs = NO_BUGS) -> Batch | Refusal:
+    """Return what an answer commits at the version of `state`, or why it is refused."""
+    question = state.escalations.get(escalation_id)
     asked = f"answer {given} to {escalation_id}"
     if question is None:
         return Refusal(asked=asked, rule="no such question")
@@ -70,66 +70,71 @@ def answer(s: State, escalation_id: str, given: Answer, now: int, bugs: Bugs = N
         return Refusal(
             asked=asked, rule=f"a question of kind {question.kind} takes {', '.join(_ANSWERS[question.kind])}"
         )
-    if given != "moot" and _is_over(s, question):
+    if given != "moot" and _is_over(state, question):
         return Refusal(asked=asked, rule="the question is about something that is over; its answer is moot")
     answered = ev.EscalationAnswered(id=escalation_id, answer=given, at=now)
-    return _checked(s, asked, (answered, *consequence(s, question, now)), bugs)
+    return _batch_or_refusal(state, asked, (answered, *consequence(state, question, now)), bugs)
 
 
-def _is_over(s: State, question: Escalation) -> bool:
+def _is_over(state: JobState, question: Escalation) -> bool:
     """Tell whether a question is about an earlier hold or submission, so that its answer would act on the present one."""
     if question.kind == "held":
-        return s.hold is None or str(s.hold.at) != question.subject
-    return question.kind == "launch_exhausted" and (s.current is None or str(s.current.n) != question.subject)
+        return state.hold is None or str(state.hold.at) != question.subject
+    return question.kind == "launch_exhausted" and (
+        state.current is None or str(state.current.number) != question.subject
+    )
 
 
-def _checked(s: State, asked: str, batch: Batch, bugs: Bugs) -> Batch | Refusal:
+def _batch_or_refusal(state: JobState, asked: str, batch: Batch, bugs: Bugs) -> Batch | Refusal:
     for event in batch:
         try:
-            s = apply(s, event, bugs)
+            state = apply(state, event, bugs)
         except Illegal as illegal:
             return Refusal(asked=asked, rule=illegal.rule)
     return batch
 
 
-def _give_up(s: State, now: int) -> Batch:
-    unresolved = (ev.AttemptAbandoned(n=attempt.n, a=attempt.a, by="person") for attempt in s.unresolved())
+def _give_up(state: JobState, now: int) -> Batch:
+    unresolved = (
+        ev.AttemptAbandoned(submission=attempt.submission, attempt=attempt.number, by="person")
+        for attempt in state.unresolved()
+    )
     return (*unresolved, ev.GiveUp(at=now))
 
 
-_COMMANDS: Final[Mapping[Command, Callable[[State, int], Batch]]] = {
-    "cancel": lambda _s, now: (ev.CancelRequested(at=now),),
-    "hold": lambda _s, now: (ev.Hold(by="person", why="person", at=now),),
-    "release": lambda _s, now: (ev.Release(by="person", at=now),),
-    "requeue": lambda _s, now: (ev.RequeueRequested(at=now),),
-    "resubmit": lambda _s, now: (ev.ResubmitRequested(at=now),),
+_COMMANDS: Final[Mapping[Command, Callable[[JobState, int], Batch]]] = {
+    "cancel": lambda _state, now: (ev.CancelRequested(at=now),),
+    "hold": lambda _state, now: (ev.Hold(by="person", why="person", at=now),),
+    "release": lambda _state, now: (ev.Release(by="person", at=now),),
+    "requeue": lambda _state, now: (ev.RequeueRequested(at=now),),
+    "resubmit": lambda _state, now: (ev.ResubmitRequested(at=now),),
     "give_up": _give_up,
 }
 
 
-def _nothing(_s: State, _question: Escalation, _now: int) -> Batch:
+def _nothing(_state: JobState, _question: Escalation, _now: int) -> Batch:
     return ()
 
 
-def _abandon(_s: State, question: Escalation, _now: int) -> Batch:
-    n, a = question.subject.split("/")
-    return (ev.AttemptAbandoned(n=int(n), a=int(a), by="person"),)
+def _abandon(_state: JobState, question: Escalation, _now: int) -> Batch:
+    submission, attempt = question.subject.split("/")
+    return (ev.AttemptAbandoned(submission=int(submission), attempt=int(attempt), by="person"),)
 
 
-def _gone(_s: State, question: Escalation, now: int) -> Batch:
+def _gone(_state: JobState, question: Escalation, now: int) -> Batch:
     return (ev.ObjectGone(obj=question.subject, at=now),)
 
 
-def _one(event: Callable[[int], Event]) -> Callable[[State, Escalation, int], Batch]:
-    return lambda _s, _question, now: (event(now),)
+def _single_event(event: Callable[[int], JobEvent]) -> Callable[[JobState, Escalation, int], Batch]:
+    return lambda _state, _question, now: (event(now),)
 
 
-_ANSWERS: Final[Mapping[EscalationKind, Mapping[Answer, Callable[[State, Escalation, int], Batch]]]] = {
+_ANSWERS: Final[Mapping[EscalationKind, Mapping[Answer, Callable[[JobState, Escalation, int], Batch]]]] = {
     "start_unresolved": {"abandon": _abandon, "moot": _nothing},
-    "held": {"release": _one(lambda now: ev.Release(by="person", at=now)), "moot": _nothing},
+    "held": {"release": _single_event(lambda now: ev.Release(by="person", at=now)), "moot": _nothing},
     "launch_exhausted": {
-        "resubmit": _one(lambda now: ev.ResubmitRequested(at=now)),
-        "give_up": lambda s, _question, now: _give_up(s, now),
+        "resubmit": _single_event(lambda now: ev.ResubmitRequested(at=now)),
+        "give_up": lambda state, _question, now: _give_up(state, now),
         "moot": _nothing,
     },
     "stop_stuck": {"node_confirmed_dead": _nothing, "checked": _nothing, "moot": _nothing},

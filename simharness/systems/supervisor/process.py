@@ -28,8 +28,8 @@ from simharness.systems.supervisor.effects import (
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.local_view import LocalView, ResolvedCheckpoint
 from simharness.systems.supervisor.record_transitions import extend
-from simharness.systems.supervisor.state import State
-from simharness.systems.supervisor.steps import Commit, Decision, Done, Resolve, Send, Wait
+from simharness.systems.supervisor.state import JobState
+from simharness.systems.supervisor.steps import CommitBatch, Decision, Done, Resolve, SendCall, Wait
 from simharness.systems.supervisor.store.codec import RecordCorrupt
 
 LOCK_RETRY_NS: Final = 3 * SECOND
@@ -71,7 +71,7 @@ class _Incarnation:
 
     def __init__(self, ctx: Context, store: Store, bugs: Bugs) -> None:
         self._ctx, self._store, self._bugs = ctx, store, bugs
-        self._local_view, self._state, self._commits = LocalView(), State(), 0
+        self._local_view, self._state, self._commits = LocalView(), JobState(), 0
 
     def run(self) -> Process[Ending]:
         try:
@@ -88,7 +88,7 @@ class _Incarnation:
                     yield Sleep(until_ns=self._ctx.now() + STORE_RETRY_NS)
                     continue
                 self._state = extend(self._state, reply.batches, self._bugs)
-                self._local_view.drop_old_news(self._state)
+                self._local_view.drop_recorded_facts(self._state)
                 step = next_step(self._state, self._local_view, self._ctx.now(), self._ctx.incarnation, self._bugs)
                 self._local_view.unread = False
                 ending = yield from self._perform(step)
@@ -113,11 +113,11 @@ class _Incarnation:
                 yield Sleep(until_ns=until)
             case Resolve():
                 newest = yield from resolve(self._bugs)
-                self._local_view.ckpt = ResolvedCheckpoint(self._state.version, newest)
-            case Send(call=call, then=then):
+                self._local_view.checkpoint = ResolvedCheckpoint(self._state.version, newest)
+            case SendCall(call=call, then=then):
                 yield from self._send(call)
                 return (yield from self._commit(then)) if then else None
-            case Commit(batch=batch):
+            case CommitBatch(batch=batch):
                 return (yield from self._commit(batch))
         return None
 

@@ -1,7 +1,7 @@
 """The fold of a record: which event is legal where, and what it changes (§4.2 of the design, one function a row).
 
 `apply` gives the state after one event or raises `Illegal`; the state it was given is untouched either way. With a bug on,
-the row that keeps the reverted rule is relaxed too, so that it is the world that shows the damage and not the fold.
+the row that enforces the broken rule is relaxed too. Then the world's invariants must find the bug, not the fold.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -11,16 +11,16 @@ from msgspec.structs import replace
 
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, SupervisorBug
-from simharness.systems.supervisor.events import Batch, Event
+from simharness.systems.supervisor.events import Batch, JobEvent
 from simharness.systems.supervisor.state import (
     Attempt,
     AttemptStatus,
     Call,
     Escalation,
     HoldState,
-    Obj,
+    JobState,
+    KnownObject,
     Outcome,
-    State,
     Submission,
     barring_calls,
     is_clean,
@@ -37,309 +37,382 @@ class Illegal(Exception):  # noqa: N818 - the design's word: a verdict on an eve
         self.kind, self.rule = kind, rule
 
 
-def _no(event: Event, rule: str) -> NoReturn:
+def _refuse(event: JobEvent, rule: str) -> NoReturn:
     raise Illegal(ev.kind_of(event), rule)
 
 
-def _need(event: Event, rule: str, *, holds: bool) -> None:
+def _require(event: JobEvent, rule: str, *, holds: bool) -> None:
     if not holds:
         raise Illegal(ev.kind_of(event), rule)
 
 
-def _open_ended(s: State, event: Event) -> None:
-    _need(event, "no cancel, no outcome", holds=s.cancelled_at is None and s.outcome is None)
+def _require_undecided(state: JobState, event: JobEvent) -> None:
+    _require(event, "no cancel, no outcome", holds=state.cancelled_at is None and state.outcome is None)
 
 
-def _launch(s: State, event: Event) -> None:
-    _need(event, "no cancel, no outcome, not held", holds=s.launching)
+def _require_launching(state: JobState, event: JobEvent) -> None:
+    _require(event, "no cancel, no outcome, not held", holds=state.launching)
 
 
-def _running(s: State, event: Event, n: int) -> Submission:
-    """Return submission `n`, which must be the current one and not over."""
-    if not s.subs or n != s.subs[-1].n or s.subs[-1].over:
-        _no(event, "the submission is current and not over")
-    return s.subs[-1]
+def _running_submission(state: JobState, event: JobEvent, submission: int) -> Submission:
+    """Return the submission, which must be the current one and not over."""
+    if not state.submissions or submission != state.submissions[-1].number or state.submissions[-1].over:
+        _refuse(event, "the submission is current and not over")
+    return state.submissions[-1]
 
 
-def _known(s: State, event: Event, obj: str) -> Obj:
-    if obj not in s.objs:
-        _no(event, "the object is known")
-    return s.objs[obj]
+def _known_object(state: JobState, event: JobEvent, obj: str) -> KnownObject:
+    if obj not in state.objects:
+        _refuse(event, "the object is known")
+    return state.objects[obj]
 
 
-def _with_sub(s: State, sub: Submission, **changes: Any) -> State:
-    subs = (*s.subs[: sub.n - 1], sub, *s.subs[sub.n :])
-    return replace(s, subs=subs, **changes)
+def _with_submission(state: JobState, submission: Submission, **changes: Any) -> JobState:
+    submissions = (*state.submissions[: submission.number - 1], submission, *state.submissions[submission.number :])
+    return replace(state, submissions=submissions, **changes)
 
 
-def _with_attempt(s: State, event: Event, n: int, a: int, status: AttemptStatus, **changes: Any) -> State:
-    """Resolve attempt (n, a), which must be authorised."""
-    if not (1 <= n <= len(s.subs) and 1 <= a <= len(s.sub(n).attempts)):
-        _no(event, "the attempt exists")
-    sub = s.sub(n)
-    attempt = sub.attempts[a - 1]
-    _need(event, "the attempt is authorised and unresolved", holds=attempt.status == "authorised")
-    attempts = (*sub.attempts[: a - 1], replace(attempt, status=status), *sub.attempts[a:])
-    return _with_sub(s, replace(sub, attempts=attempts), **changes)
+def _with_attempt(
+    state: JobState, event: JobEvent, submission_number: int, attempt_number: int, status: AttemptStatus, **changes: Any
+) -> JobState:
+    """Resolve an attempt, which must be authorised."""
+    if not (
+        1 <= submission_number <= len(state.submissions)
+        and 1 <= attempt_number <= len(state.submission(submission_number).attempts)
+    ):
+        _refuse(event, "the attempt exists")
+    submission = state.submission(submission_number)
+    attempt = submission.attempts[attempt_number - 1]
+    _require(event, "the attempt is authorised and unresolved", holds=attempt.status == "authorised")
+    attempts = (
+        *submission.attempts[: attempt_number - 1],
+        replace(attempt, status=status),
+        *submission.attempts[attempt_number:],
+    )
+    return _with_submission(state, replace(submission, attempts=attempts), **changes)
 
 
-def _with_obj(s: State, o: Obj, **changes: Any) -> State:
-    return replace(s, objs={**s.objs, o.obj: o}, **changes)
+def _with_object(state: JobState, known: KnownObject, **changes: Any) -> JobState:
+    return replace(state, objects={**state.objects, known.obj: known}, **changes)
 
 
-def _job_declared(s: State, e: ev.JobDeclared, _bugs: Bugs) -> State:
-    _need(e, "the first event, once", holds=s.spec is None)
-    spec = JobSpec(job=e.job, shape=e.shape, policy=e.policy, shared=e.shared, abandon=e.abandon, timing=e.timing)
-    return replace(s, spec=spec)
+def _job_declared(state: JobState, event: ev.JobDeclared, _bugs: Bugs) -> JobState:
+    _require(event, "the first event, once", holds=state.spec is None)
+    spec = JobSpec(
+        job=event.job,
+        shape=event.shape,
+        policy=event.policy,
+        shared=event.shared,
+        abandon=event.abandon,
+        timing=event.timing,
+    )
+    return replace(state, spec=spec)
 
 
-def _submission_authorised(s: State, e: ev.SubmissionAuthorised, _bugs: Bugs) -> State:
-    _launch(s, e)
-    _need(e, "submissions are numbered in order", holds=e.n == len(s.subs) + 1)
-    _need(e, "no more submissions than MAX", holds=e.n <= s.declared.timing.max_submissions)
-    last = s.current
-    _need(e, "the previous submission is over", holds=last is None or last.over)
-    _need(e, "the resume point never drops", holds=e.resume >= (0 if last is None else last.resume))
-    sub = Submission(n=e.n, resume=e.resume, why=e.why, at=e.at)
-    return replace(s, subs=(*s.subs, sub), requeue_requested=False, resubmit=False)
+def _submission_authorised(state: JobState, event: ev.SubmissionAuthorised, _bugs: Bugs) -> JobState:
+    _require_launching(state, event)
+    _require(event, "submissions are numbered in order", holds=event.submission == len(state.submissions) + 1)
+    _require(event, "no more submissions than MAX", holds=event.submission <= state.declared.timing.max_submissions)
+    last = state.current
+    _require(event, "the previous submission is over", holds=last is None or last.over)
+    _require(event, "the resume point never drops", holds=event.resume >= (0 if last is None else last.resume))
+    submission = Submission(number=event.submission, resume=event.resume, why=event.why, at=event.at)
+    return replace(state, submissions=(*state.submissions, submission), requeue_requested=False, resubmit=False)
 
 
-def _attempt_authorised(s: State, e: ev.AttemptAuthorised, bugs: Bugs) -> State:
-    _launch(s, e)
-    sub = _running(s, e, e.n)
-    _need(e, "the submission has no canonical", holds=sub.canon is None)
-    _need(e, "attempts are numbered in order", holds=e.a == len(sub.attempts) + 1)
-    bound = s.declared.timing.retry_bound
-    _need(e, "no more attempts than the bound", holds=SupervisorBug.UNBOUNDED_ATTEMPTS in bugs or e.a <= bound)
-    _need(e, "no attempt of the submission is unresolved", holds=sub.unresolved is None)
-    attempt = Attempt(n=e.n, a=e.a, by=e.by, deadline=e.deadline)
-    return _with_sub(s, replace(sub, attempts=(*sub.attempts, attempt)))
+def _attempt_authorised(state: JobState, event: ev.AttemptAuthorised, bugs: Bugs) -> JobState:
+    _require_launching(state, event)
+    submission = _running_submission(state, event, event.submission)
+    _require(event, "the submission has no canonical", holds=submission.canonical is None)
+    _require(event, "attempts are numbered in order", holds=event.attempt == len(submission.attempts) + 1)
+    bound = state.declared.timing.retry_bound
+    _require(
+        event,
+        "no more attempts than the bound",
+        holds=SupervisorBug.UNBOUNDED_ATTEMPTS in bugs or event.attempt <= bound,
+    )
+    _require(event, "no attempt of the submission is unresolved", holds=submission.unresolved is None)
+    attempt = Attempt(submission=event.submission, number=event.attempt, by=event.by, deadline=event.deadline)
+    return _with_submission(state, replace(submission, attempts=(*submission.attempts, attempt)))
 
 
-def _object_seen(s: State, e: ev.ObjectSeen, _bugs: Bugs) -> State:
-    _need(e, "the attempt exists", holds=1 <= e.n <= len(s.subs) and 1 <= e.a <= len(s.sub(e.n).attempts))
-    _need(e, "the object is new", holds=e.obj not in s.objs)
-    labelled = e.job == s.declared.job and e.obj.startswith(f"{e.n}/{e.a}/")
-    _need(e, "its labels are this job, n, a", holds=labelled)
-    if s.sub(e.n).attempts[e.a - 1].status == "authorised":
-        s = _with_attempt(s, e, e.n, e.a, "seen")
-    return _with_obj(s, Obj(obj=e.obj, n=e.n, a=e.a), clean_since=None)
+def _object_seen(state: JobState, event: ev.ObjectSeen, _bugs: Bugs) -> JobState:
+    _require(
+        event,
+        "the attempt exists",
+        holds=1 <= event.submission <= len(state.submissions)
+        and 1 <= event.attempt <= len(state.submission(event.submission).attempts),
+    )
+    _require(event, "the object is new", holds=event.obj not in state.objects)
+    labelled = event.job == state.declared.job and event.obj.startswith(f"{event.submission}/{event.attempt}/")
+    _require(event, "its labels are this job, n, a", holds=labelled)
+    if state.submission(event.submission).attempts[event.attempt - 1].status == "authorised":
+        state = _with_attempt(state, event, event.submission, event.attempt, "seen")
+    return _with_object(
+        state, KnownObject(obj=event.obj, submission=event.submission, attempt=event.attempt), clean_since=None
+    )
 
 
-def _attempt_failed(s: State, e: ev.AttemptFailed, _bugs: Bugs) -> State:
-    return _with_attempt(s, e, e.n, e.a, "failed")
+def _attempt_failed(state: JobState, event: ev.AttemptFailed, _bugs: Bugs) -> JobState:
+    return _with_attempt(state, event, event.submission, event.attempt, "failed")
 
 
-def _attempt_abandoned(s: State, e: ev.AttemptAbandoned, _bugs: Bugs) -> State:
-    return _with_attempt(s, e, e.n, e.a, "abandoned", any_abandon=True)
+def _attempt_abandoned(state: JobState, event: ev.AttemptAbandoned, _bugs: Bugs) -> JobState:
+    return _with_attempt(state, event, event.submission, event.attempt, "abandoned", any_abandon=True)
 
 
-def _launch_exhausted(s: State, e: ev.LaunchExhausted, _bugs: Bugs) -> State:
-    sub = _running(s, e, e.n)
-    _need(e, "the submission has no canonical", holds=sub.canon is None)
-    _need(e, "every attempt is used", holds=len(sub.attempts) >= s.declared.timing.retry_bound)
-    _need(e, "no attempt is unresolved", holds=sub.unresolved is None)
-    _need(e, "all its objects are retired", holds=all(o.role == "retired" for o in s.objs.values() if o.n == e.n))
-    return _with_sub(s, replace(sub, exhausted_at=e.at))
+def _launch_exhausted(state: JobState, event: ev.LaunchExhausted, _bugs: Bugs) -> JobState:
+    submission = _running_submission(state, event, event.submission)
+    _require(event, "the submission has no canonical", holds=submission.canonical is None)
+    _require(event, "every attempt is used", holds=len(submission.attempts) >= state.declared.timing.retry_bound)
+    _require(event, "no attempt is unresolved", holds=submission.unresolved is None)
+    _require(
+        event,
+        "all its objects are retired",
+        holds=all(known.role == "retired" for known in state.objects.values() if known.submission == event.submission),
+    )
+    return _with_submission(state, replace(submission, exhausted_at=event.at))
 
 
-def _object_chosen(s: State, e: ev.ObjectChosen, bugs: Bugs) -> State:
-    _open_ended(s, e)
-    sub = _running(s, e, e.n)
-    again = SupervisorBug.RECHOOSE_CANONICAL in bugs and not sub.open_authorised
-    _need(e, "the submission has no canonical", holds=sub.canon is None or again)
-    o = _known(s, e, e.obj)
-    _need(e, "an object of the submission that was only seen", holds=o.n == e.n and o.role == "seen")
-    if sub.canon is not None:  # only with RECHOOSE_CANONICAL
-        s = _with_obj(s, replace(s.objs[sub.canon], role="seen"))
-    return _with_obj(_with_sub(s, replace(sub, canon=e.obj)), replace(o, role="canonical"))
+def _object_chosen(state: JobState, event: ev.ObjectChosen, bugs: Bugs) -> JobState:
+    _require_undecided(state, event)
+    submission = _running_submission(state, event, event.submission)
+    again = SupervisorBug.RECHOOSE_CANONICAL in bugs and not submission.open_authorised
+    _require(event, "the submission has no canonical", holds=submission.canonical is None or again)
+    known = _known_object(state, event, event.obj)
+    _require(
+        event,
+        "an object of the submission that was only seen",
+        holds=known.submission == event.submission and known.role == "seen",
+    )
+    if submission.canonical is not None:  # only with RECHOOSE_CANONICAL
+        state = _with_object(state, replace(state.objects[submission.canonical], role="seen"))
+    return _with_object(
+        _with_submission(state, replace(submission, canonical=event.obj)), replace(known, role="canonical")
+    )
 
 
-def _object_retired(s: State, e: ev.ObjectRetired, bugs: Bugs) -> State:
-    o = _known(s, e, e.obj)
-    sub = s.sub(o.n)
-    unwanted = sub.canon is not None or o.n != len(s.subs) or sub.over or s.outcome is not None
-    canonical = SupervisorBug.RETIRE_CANONICAL in bugs and o.role == "canonical"
-    _need(e, "the object was only seen", holds=o.role == "seen" or canonical)
-    _need(e, "another is canonical, or nothing of it runs", holds=unwanted)
-    return _with_obj(s, replace(o, role="retired", retired_at=e.at))
+def _object_retired(state: JobState, event: ev.ObjectRetired, bugs: Bugs) -> JobState:
+    known = _known_object(state, event, event.obj)
+    submission = state.submission(known.submission)
+    unwanted = (
+        submission.canonical is not None
+        or known.submission != len(state.submissions)
+        or submission.over
+        or state.outcome is not None
+    )
+    canonical = SupervisorBug.RETIRE_CANONICAL in bugs and known.role == "canonical"
+    _require(event, "the object was only seen", holds=known.role == "seen" or canonical)
+    _require(event, "another is canonical, or nothing of it runs", holds=unwanted)
+    return _with_object(state, replace(known, role="retired", retired_at=event.at))
 
 
-def _open_authorised(s: State, e: ev.OpenAuthorised, bugs: Bugs) -> State:
-    opened = _open_ended if SupervisorBug.OPEN_WHILE_HELD in bugs else _launch
-    opened(s, e)
-    sub = _running(s, e, e.n)
-    _need(e, "the submission is not fenced", holds=not sub.fenced)
-    _need(e, "the object is its canonical", holds=sub.canon == e.obj)
-    earlier = [s.objs[before.canon] for before in s.subs[:-1] if before.canon is not None]
-    _need(e, "every earlier canonical is verified", holds=all(o.verified for o in earlier))
-    return _with_sub(s, replace(sub, open_authorised=True))
+def _open_authorised(state: JobState, event: ev.OpenAuthorised, bugs: Bugs) -> JobState:
+    require_open = _require_undecided if SupervisorBug.OPEN_WHILE_HELD in bugs else _require_launching
+    require_open(state, event)
+    submission = _running_submission(state, event, event.submission)
+    _require(event, "the submission is not fenced", holds=not submission.fenced)
+    _require(event, "the object is its canonical", holds=submission.canonical == event.obj)
+    earlier = [state.objects[before.canonical] for before in state.submissions[:-1] if before.canonical is not None]
+    _require(event, "every earlier canonical is verified", holds=all(known.verified for known in earlier))
+    return _with_submission(state, replace(submission, open_authorised=True))
 
 
-def _fence_authorised(s: State, e: ev.FenceAuthorised, _bugs: Bugs) -> State:
-    _open_ended(s, e)
-    _need(e, "kubeflow only", holds=s.declared.shape == "kubeflow")
-    sub = _running(s, e, e.n)
-    _need(e, "not fenced yet", holds=not sub.fenced)
-    _need(e, "its canonical, with Open authorised", holds=sub.canon == e.obj and sub.open_authorised)
-    return _with_sub(s, replace(sub, fenced_at=e.at))
+def _fence_authorised(state: JobState, event: ev.FenceAuthorised, _bugs: Bugs) -> JobState:
+    _require_undecided(state, event)
+    _require(event, "kubeflow only", holds=state.declared.shape == "kubeflow")
+    submission = _running_submission(state, event, event.submission)
+    _require(event, "not fenced yet", holds=not submission.fenced)
+    _require(
+        event,
+        "its canonical, with Open authorised",
+        holds=submission.canonical == event.obj and submission.open_authorised,
+    )
+    return _with_submission(state, replace(submission, fenced_at=event.at))
 
 
-def _submission_ended(s: State, e: ev.SubmissionEnded, _bugs: Bugs) -> State:
-    sub = _running(s, e, e.n)
-    _need(e, "the submission has a canonical", holds=sub.canon is not None)
-    return _with_sub(s, replace(sub, ended=e.cause, ended_at=e.at), requeue_requested=False)
+def _submission_ended(state: JobState, event: ev.SubmissionEnded, _bugs: Bugs) -> JobState:
+    submission = _running_submission(state, event, event.submission)
+    _require(event, "the submission has a canonical", holds=submission.canonical is not None)
+    return _with_submission(state, replace(submission, ended=event.cause, ended_at=event.at), requeue_requested=False)
 
 
-def _call_authorised(s: State, e: ev.CallAuthorised, bugs: Bugs) -> State:
-    _open_ended(s, e)
-    _need(e, "slurm only", holds=s.declared.shape == "slurm")
-    _need(e, "the call is new", holds=e.cid not in s.calls)
-    sub = s.current
-    _need(e, "the canonical of a current submission", holds=sub is not None and sub.canon == e.obj and not sub.over)
-    assert sub is not None
-    _need(e, "no other open call on the object", holds=not barring_calls(s, bugs, obj=e.obj))
-    _need(e, "hold while held, release and requeue while not", holds=(e.kind == "hold") == (s.hold is not None))
-    _need(e, "a requeue needs Open authorised", holds=e.kind != "requeue" or sub.open_authorised)
-    call = Call(cid=e.cid, kind=e.kind, obj=e.obj, by=e.by, deadline=e.deadline, runs=e.runs)
-    pending = s.requeue_requested and e.kind != "requeue"
-    return replace(s, calls={**s.calls, e.cid: call}, requeue_requested=pending)
+def _call_authorised(state: JobState, event: ev.CallAuthorised, bugs: Bugs) -> JobState:
+    _require_undecided(state, event)
+    _require(event, "slurm only", holds=state.declared.shape == "slurm")
+    _require(event, "the call is new", holds=event.call_id not in state.calls)
+    submission = state.current
+    _require(
+        event,
+        "the canonical of a current submission",
+        holds=submission is not None and submission.canonical == event.obj and not submission.over,
+    )
+    assert submission is not None
+    _require(event, "no other open call on the object", holds=not barring_calls(state, bugs, obj=event.obj))
+    _require(
+        event,
+        "hold while held, release and requeue while not",
+        holds=(event.kind == "hold") == (state.hold is not None),
+    )
+    _require(event, "a requeue needs Open authorised", holds=event.kind != "requeue" or submission.open_authorised)
+    call = Call(
+        call_id=event.call_id, kind=event.kind, obj=event.obj, by=event.by, deadline=event.deadline, runs=event.runs
+    )
+    pending = state.requeue_requested and event.kind != "requeue"
+    return replace(state, calls={**state.calls, event.call_id: call}, requeue_requested=pending)
 
 
-def _call_closed(s: State, e: ev.CallClosed, bugs: Bugs) -> State:
-    _need(e, "the call is open", holds=e.cid in s.calls and s.calls[e.cid].closed is None)
-    call = replace(s.calls[e.cid], closed=e.how)
+def _call_closed(state: JobState, event: ev.CallClosed, bugs: Bugs) -> JobState:
+    _require(
+        event, "the call is open", holds=event.call_id in state.calls and state.calls[event.call_id].closed is None
+    )
+    call = replace(state.calls[event.call_id], closed=event.how)
     # A request of the operator stays until it is carried out.
-    again = call.kind == "requeue" and call.runs is not None and e.how in ("refused", "missed") and s.keeps(call.obj)
+    again = (
+        call.kind == "requeue"
+        and call.runs is not None
+        and event.how in ("refused", "missed")
+        and state.keeps(call.obj)
+    )
     again = again and SupervisorBug.REQUEUE_FORGOTTEN not in bugs
-    return replace(s, calls={**s.calls, e.cid: call}, requeue_requested=s.requeue_requested or again)
+    return replace(
+        state, calls={**state.calls, event.call_id: call}, requeue_requested=state.requeue_requested or again
+    )
 
 
-def _stop_sent(s: State, e: ev.StopSent, _bugs: Bugs) -> State:
-    o = _unverified(s, e, e.obj)
-    _need(e, "the first one", holds=o.stopping_since is None)
-    return _with_obj(s, replace(o, stopping_since=e.at))
+def _stop_sent(state: JobState, event: ev.StopSent, _bugs: Bugs) -> JobState:
+    known = _unverified_object(state, event, event.obj)
+    _require(event, "the first one", holds=known.stopping_since is None)
+    return _with_object(state, replace(known, stopping_since=event.at))
 
 
-def _unverified(s: State, event: Event, obj: str) -> Obj:
-    o = _known(s, event, obj)
-    _need(event, "not verified yet", holds=not o.verified)
-    return o
+def _unverified_object(state: JobState, event: JobEvent, obj: str) -> KnownObject:
+    known = _known_object(state, event, obj)
+    _require(event, "not verified yet", holds=not known.verified)
+    return known
 
 
-def _object_absent(s: State, e: ev.ObjectAbsent, _bugs: Bugs) -> State:
-    o = _unverified(s, e, e.obj)
-    _need(e, "listed until now", holds=o.absent_since is None)
-    return _with_obj(s, replace(o, absent_since=e.at))
+def _object_absent(state: JobState, event: ev.ObjectAbsent, _bugs: Bugs) -> JobState:
+    known = _unverified_object(state, event, event.obj)
+    _require(event, "listed until now", holds=known.absent_since is None)
+    return _with_object(state, replace(known, absent_since=event.at))
 
 
-def _object_listed(s: State, e: ev.ObjectListed, _bugs: Bugs) -> State:
-    o = _unverified(s, e, e.obj)
-    _need(e, "absent until now", holds=o.absent_since is not None)
-    return _with_obj(s, replace(o, absent_since=None))
+def _object_listed(state: JobState, event: ev.ObjectListed, _bugs: Bugs) -> JobState:
+    known = _unverified_object(state, event, event.obj)
+    _require(event, "absent until now", holds=known.absent_since is not None)
+    return _with_object(state, replace(known, absent_since=None))
 
 
-def _stop_verified(s: State, e: ev.StopVerified, bugs: Bugs) -> State:
-    o = _unverified(s, e, e.obj)
-    _need(e, "no open requeue call on the object", holds=not requeue_in_flight(s, e.obj, bugs))
-    _need(e, "the object is condemned", holds=is_condemned(s, o, bugs))
-    return _with_obj(s, replace(o, verified=True))
+def _stop_verified(state: JobState, event: ev.StopVerified, bugs: Bugs) -> JobState:
+    known = _unverified_object(state, event, event.obj)
+    _require(event, "no open requeue call on the object", holds=not requeue_in_flight(state, event.obj, bugs))
+    _require(event, "the object is condemned", holds=is_condemned(state, known, bugs))
+    return _with_object(state, replace(known, verified=True))
 
 
-def _object_gone(s: State, e: ev.ObjectGone, bugs: Bugs) -> State:
-    o = _unverified(s, e, e.obj)
-    _need(e, "no open requeue call on the object", holds=not requeue_in_flight(s, e.obj, bugs))
-    _need(e, "no Find lists it", holds=o.absent_since is not None)
-    return _with_obj(s, replace(o, verified=True, gone=True))
+def _object_gone(state: JobState, event: ev.ObjectGone, bugs: Bugs) -> JobState:
+    known = _unverified_object(state, event, event.obj)
+    _require(event, "no open requeue call on the object", holds=not requeue_in_flight(state, event.obj, bugs))
+    _require(event, "no Find lists it", holds=known.absent_since is not None)
+    return _with_object(state, replace(known, verified=True, gone=True))
 
 
-def _hold(s: State, e: ev.Hold, bugs: Bugs) -> State:
-    _need(e, "not held", holds=s.hold is None)
-    _open_ended(s, e)
-    _need(e, "no open release call", holds=not barring_calls(s, bugs, kind="release"))
-    if e.by == "policy" and s.subs:
-        s = _with_sub(s, replace(s.subs[-1], hold_served=True))
-    return replace(s, hold=HoldState(by=e.by, why=e.why, at=e.at), requeue_requested=False)
+def _hold(state: JobState, event: ev.Hold, bugs: Bugs) -> JobState:
+    _require(event, "not held", holds=state.hold is None)
+    _require_undecided(state, event)
+    _require(event, "no open release call", holds=not barring_calls(state, bugs, kind="release"))
+    if event.by == "policy" and state.submissions:
+        state = _with_submission(state, replace(state.submissions[-1], hold_served=True))
+    return replace(state, hold=HoldState(by=event.by, why=event.why, at=event.at), requeue_requested=False)
 
 
-def _release(s: State, e: ev.Release, _bugs: Bugs) -> State:
-    _need(e, "held", holds=s.hold is not None)
-    _open_ended(s, e)
-    return replace(s, hold=None)
+def _release(state: JobState, event: ev.Release, _bugs: Bugs) -> JobState:
+    _require(event, "held", holds=state.hold is not None)
+    _require_undecided(state, event)
+    return replace(state, hold=None)
 
 
-def _requeue_requested(s: State, e: ev.RequeueRequested, _bugs: Bugs) -> State:
-    _need(e, "slurm only", holds=s.declared.shape == "slurm")
-    _launch(s, e)
-    sub = s.current
-    _need(e, "an opened canonical that is not over", holds=sub is not None and sub.open_authorised and not sub.over)
-    _need(e, "none pending", holds=not s.requeue_requested)
-    return replace(s, requeue_requested=True)
+def _requeue_requested(state: JobState, event: ev.RequeueRequested, _bugs: Bugs) -> JobState:
+    _require(event, "slurm only", holds=state.declared.shape == "slurm")
+    _require_launching(state, event)
+    submission = state.current
+    _require(
+        event,
+        "an opened canonical that is not over",
+        holds=submission is not None and submission.open_authorised and not submission.over,
+    )
+    _require(event, "none pending", holds=not state.requeue_requested)
+    return replace(state, requeue_requested=True)
 
 
-def _resubmit_requested(s: State, e: ev.ResubmitRequested, _bugs: Bugs) -> State:
-    sub = s.current
-    if sub is None or not sub.over:
-        _no(e, "the current submission is over")
-    _open_ended(s, e)
-    _need(e, "a further submission is left", holds=sub.n < s.declared.timing.max_submissions)
-    return _with_sub(s, replace(sub, hold_served=True), resubmit=True, hold=None)
+def _resubmit_requested(state: JobState, event: ev.ResubmitRequested, _bugs: Bugs) -> JobState:
+    submission = state.current
+    if submission is None or not submission.over:
+        _refuse(event, "the current submission is over")
+    _require_undecided(state, event)
+    _require(event, "a further submission is left", holds=submission.number < state.declared.timing.max_submissions)
+    return _with_submission(state, replace(submission, hold_served=True), resubmit=True, hold=None)
 
 
-def _cancel_requested(s: State, e: ev.CancelRequested, _bugs: Bugs) -> State:
-    _open_ended(s, e)
-    return replace(s, cancelled_at=e.at, requeue_requested=False)
+def _cancel_requested(state: JobState, event: ev.CancelRequested, _bugs: Bugs) -> JobState:
+    _require_undecided(state, event)
+    return replace(state, cancelled_at=event.at, requeue_requested=False)
 
 
-def _give_up(s: State, e: ev.GiveUp, _bugs: Bugs) -> State:
-    _open_ended(s, e)
-    sub = s.current
-    _need(e, "nothing is opened", holds=sub is None or sub.over or not sub.open_authorised)
-    return replace(s, outcome=Outcome(state="gave_up", cause="person", at=e.at))
+def _give_up(state: JobState, event: ev.GiveUp, _bugs: Bugs) -> JobState:
+    _require_undecided(state, event)
+    submission = state.current
+    _require(event, "nothing is opened", holds=submission is None or submission.over or not submission.open_authorised)
+    return replace(state, outcome=Outcome(state="gave_up", cause="person", at=event.at))
 
 
-def _outcome_decided(s: State, e: ev.OutcomeDecided, _bugs: Bugs) -> State:
-    _need(e, "no outcome yet", holds=s.outcome is None)
-    _need(e, "cancelled if and only if cancelled", holds=(e.state == "cancelled") == (s.cancelled_at is not None))
-    return replace(s, outcome=Outcome(state=e.state, cause=e.cause, at=e.at))
+def _outcome_decided(state: JobState, event: ev.OutcomeDecided, _bugs: Bugs) -> JobState:
+    _require(event, "no outcome yet", holds=state.outcome is None)
+    _require(
+        event,
+        "cancelled if and only if cancelled",
+        holds=(event.state == "cancelled") == (state.cancelled_at is not None),
+    )
+    return replace(state, outcome=Outcome(state=event.state, cause=event.cause, at=event.at))
 
 
-def _cleanup_seen(s: State, e: ev.CleanupSeen, bugs: Bugs) -> State:
-    _need(e, "cancelled, with its outcome", holds=s.cancelled_at is not None and s.outcome is not None)
-    _need(e, "once, until a new object is seen", holds=s.clean_since is None)
-    _need(e, "clean", holds=is_clean(s, bugs))
-    return replace(s, clean_since=e.at)
+def _cleanup_seen(state: JobState, event: ev.CleanupSeen, bugs: Bugs) -> JobState:
+    _require(event, "cancelled, with its outcome", holds=state.cancelled_at is not None and state.outcome is not None)
+    _require(event, "once, until a new object is seen", holds=state.clean_since is None)
+    _require(event, "clean", holds=is_clean(state, bugs))
+    return replace(state, clean_since=event.at)
 
 
-def _cleanup_completed(s: State, e: ev.CleanupCompleted, bugs: Bugs) -> State:
-    _need(e, "cancelled, with its outcome", holds=s.cancelled_at is not None and s.outcome is not None)
-    _need(e, "once", holds=not s.cleanup_completed)
-    _need(e, "clean", holds=is_clean(s, bugs))
-    return replace(s, cleanup_completed=True)
+def _cleanup_completed(state: JobState, event: ev.CleanupCompleted, bugs: Bugs) -> JobState:
+    _require(event, "cancelled, with its outcome", holds=state.cancelled_at is not None and state.outcome is not None)
+    _require(event, "once", holds=not state.cleanup_completed)
+    _require(event, "clean", holds=is_clean(state, bugs))
+    return replace(state, cleanup_completed=True)
 
 
-def _settled(s: State, e: ev.Settled, bugs: Bugs) -> State:
-    _need(e, "the job has an outcome", holds=s.outcome is not None)
-    _need(e, "clean", holds=is_clean(s, bugs))
-    _need(e, "a cancel reports its clean-up first", holds=s.cancelled_at is None or s.cleanup_completed)
-    return replace(s, settled=True)
+def _settled(state: JobState, event: ev.Settled, bugs: Bugs) -> JobState:
+    _require(event, "the job has an outcome", holds=state.outcome is not None)
+    _require(event, "clean", holds=is_clean(state, bugs))
+    _require(event, "a cancel reports its clean-up first", holds=state.cancelled_at is None or state.cleanup_completed)
+    return replace(state, settled=True)
 
 
-def _escalation_raised(s: State, e: ev.EscalationRaised, _bugs: Bugs) -> State:
-    _need(e, "the escalation is new", holds=e.id not in s.escalations)
-    question = Escalation(id=e.id, kind=e.kind, subject=e.subject, at=e.at)
-    return replace(s, escalations={**s.escalations, e.id: question})
+def _escalation_raised(state: JobState, event: ev.EscalationRaised, _bugs: Bugs) -> JobState:
+    _require(event, "the escalation is new", holds=event.id not in state.escalations)
+    question = Escalation(id=event.id, kind=event.kind, subject=event.subject, at=event.at)
+    return replace(state, escalations={**state.escalations, event.id: question})
 
 
-def _escalation_answered(s: State, e: ev.EscalationAnswered, _bugs: Bugs) -> State:
-    question = s.escalations.get(e.id)
+def _escalation_answered(state: JobState, event: ev.EscalationAnswered, _bugs: Bugs) -> JobState:
+    question = state.escalations.get(event.id)
     if question is None or question.answer is not None:
-        _no(e, "the escalation is open")
-    answered = replace(question, answer=e.answer, answered_at=e.at)
-    return replace(s, escalations={**s.escalations, e.id: answered})
+        _refuse(event, "the escalation is open")
+    answered = replace(question, answer=event.answer, answered_at=event.at)
+    return replace(state, escalations={**state.escalations, event.id: answered})
 
 
-ROWS: Final[Mapping[type[Any], Callable[[State, Any, Bugs], State]]] = {
+ROWS: Final[Mapping[type[Any], Callable[[JobState, Any, Bugs], JobState]]] = {
     ev.JobDeclared: _job_declared,
     ev.SubmissionAuthorised: _submission_authorised,
     ev.AttemptAuthorised: _attempt_authorised,
@@ -374,25 +447,25 @@ ROWS: Final[Mapping[type[Any], Callable[[State, Any, Bugs], State]]] = {
 }
 
 
-def apply(s: State, event: Event, bugs: Bugs = NO_BUGS) -> State:
+def apply(state: JobState, event: JobEvent, bugs: Bugs = NO_BUGS) -> JobState:
     """Return the state after `event`. Raises: Illegal."""
-    if s.settled:
-        _no(event, "nothing follows the settlement")
-    if s.spec is None and not isinstance(event, ev.JobDeclared):
-        _no(event, "the job is declared first")
-    return ROWS[type(event)](s, event, bugs)
+    if state.settled:
+        _refuse(event, "nothing follows the settlement")
+    if state.spec is None and not isinstance(event, ev.JobDeclared):
+        _refuse(event, "the job is declared first")
+    return ROWS[type(event)](state, event, bugs)
 
 
-def extend(s: State, batches: Iterable[Batch], bugs: Bugs = NO_BUGS) -> State:
+def extend(state: JobState, batches: Iterable[Batch], bugs: Bugs = NO_BUGS) -> JobState:
     """Return the state after further batches, one version each. Raises: Illegal."""
     for batch in batches:
-        version = s.version + 1
+        version = state.version + 1
         for event in batch:
-            s = apply(s, event, bugs)
-        s = replace(s, version=version)
-    return s
+            state = apply(state, event, bugs)
+        state = replace(state, version=version)
+    return state
 
 
-def fold(batches: Iterable[Batch], bugs: Bugs = NO_BUGS) -> State:
+def fold(batches: Iterable[Batch], bugs: Bugs = NO_BUGS) -> JobState:
     """Return what a record says. Raises: Illegal."""
-    return extend(State(), batches, bugs)
+    return extend(JobState(), batches, bugs)

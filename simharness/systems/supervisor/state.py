@@ -1,37 +1,39 @@
 """The state of a job's record as immutable data, and queries on it. `fold` builds it, event by event."""
 
 from collections.abc import Mapping
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
 
 from simharness.systems.supervisor.config import NO_BUGS, Bugs, JobSpec, SupervisorBug
-from simharness.systems.supervisor.events import Answer, CallEnd, CallKind, EscalationKind, OutcomeState
+from simharness.systems.supervisor.events import STORED_KEYS, Answer, CallEnd, CallKind, EscalationKind, OutcomeState
 
 Role = Literal["seen", "canonical", "retired"]
 AttemptStatus = Literal["authorised", "seen", "failed", "abandoned"]
+_SNAPSHOT_KEYS: Final = STORED_KEYS | {"submissions": "subs", "objects": "objs", "canonical": "canon"}
+"""The JSON keys under which the snapshots of a bundle abbreviate fields."""
 
 
-class _Part(msgspec.Struct, frozen=True, kw_only=True):
+class _Part(msgspec.Struct, frozen=True, kw_only=True, rename=_SNAPSHOT_KEYS):
     """Shared settings: immutable, compared by value."""
 
 
 class Attempt(_Part, frozen=True, kw_only=True):
     """One try to create the object of a submission. Unresolved while `authorised`."""
 
-    n: int
-    a: int
+    submission: int
+    number: int = msgspec.field(name="a")
     by: str
     deadline: int
     status: AttemptStatus = "authorised"
 
 
-class Obj(_Part, frozen=True, kw_only=True):
+class KnownObject(_Part, frozen=True, kw_only=True):
     """A known object. `gone`: verified by the operator, who found that it no longer exists."""
 
     obj: str
-    n: int
-    a: int
+    submission: int
+    attempt: int
     role: Role = "seen"
     retired_at: int | None = None
     verified: bool = False
@@ -43,9 +45,9 @@ class Obj(_Part, frozen=True, kw_only=True):
 
 
 class Call(_Part, frozen=True, kw_only=True):
-    """A bounded call. Open until it is known how it went."""
+    """A bounded call. It is open until its result is known."""
 
-    cid: str
+    call_id: str
     kind: CallKind
     obj: str
     by: str
@@ -58,12 +60,12 @@ class Call(_Part, frozen=True, kw_only=True):
 class Submission(_Part, frozen=True, kw_only=True):
     """One authorised try at running the job."""
 
-    n: int
+    number: int = msgspec.field(name="n")
     resume: int
     why: str
     at: int
     attempts: tuple[Attempt, ...] = ()
-    canon: str | None = None
+    canonical: str | None = None
     open_authorised: bool = False
     fenced_at: int | None = None
     ended: str | None = None
@@ -71,7 +73,7 @@ class Submission(_Part, frozen=True, kw_only=True):
     ended_at: int | None = None
     exhausted_at: int | None = None
     hold_served: bool = False
-    """The hold that the policy asks for after this end has been put, or the operator waived it."""
+    """The hold that the policy asks for after this end has been recorded, or the operator waived it."""
 
     @property
     def over(self) -> bool:
@@ -116,13 +118,13 @@ class Escalation(_Part, frozen=True, kw_only=True):
     answered_at: int | None = None
 
 
-class State(_Part, frozen=True, kw_only=True):
+class JobState(_Part, frozen=True, kw_only=True):
     """A record of `version` batches. Mappings are in record order and never changed in place."""
 
     version: int = 0
     spec: JobSpec | None = None
-    subs: tuple[Submission, ...] = ()
-    objs: Mapping[str, Obj] = {}
+    submissions: tuple[Submission, ...] = ()
+    objects: Mapping[str, KnownObject] = {}
     calls: Mapping[str, Call] = {}
     hold: HoldState | None = None
     cancelled_at: int | None = None
@@ -138,27 +140,27 @@ class State(_Part, frozen=True, kw_only=True):
 
     @property
     def declared(self) -> JobSpec:
-        """The job's declaration. An undeclared record has none: our own bug."""
+        """The job's declaration. Call this only after the job was declared."""
         assert self.spec is not None
         return self.spec
 
     @property
     def current(self) -> Submission | None:
         """The last submission."""
-        return self.subs[-1] if self.subs else None
+        return self.submissions[-1] if self.submissions else None
 
     @property
     def launching(self) -> bool:
-        """Open launch: no cancel, no outcome, not held."""
+        """Whether objects may be launched: no cancel, no outcome, not held."""
         return self.cancelled_at is None and self.outcome is None and self.hold is None
 
     def keeps(self, obj: str) -> bool:
         """Tell whether an object is to run: the canonical one of a submission that is not over, without cancel, outcome or hold."""
-        return self.launching and self.current is not None and self.current.canon == obj and not self.current.over
+        return self.launching and self.current is not None and self.current.canonical == obj and not self.current.over
 
-    def sub(self, n: int) -> Submission:
-        """Return submission `n`, which exists."""
-        return self.subs[n - 1]
+    def submission(self, number: int) -> Submission:
+        """Return an existing submission by its number, from 1."""
+        return self.submissions[number - 1]
 
     def open_calls(self, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
         """Return the calls still open, in record order, of one object or kind if given."""
@@ -170,44 +172,52 @@ class State(_Part, frozen=True, kw_only=True):
 
     def unresolved(self) -> list[Attempt]:
         """Return the attempts whose Start has no known result yet, in record order."""
-        return [attempt for sub in self.subs for attempt in sub.attempts if attempt.status == "authorised"]
+        return [
+            attempt
+            for submission in self.submissions
+            for attempt in submission.attempts
+            if attempt.status == "authorised"
+        ]
 
 
-def is_clean(s: State, bugs: Bugs = NO_BUGS) -> bool:
+def is_clean(state: JobState, bugs: Bugs = NO_BUGS) -> bool:
     """Tell whether every attempt is resolved, every call closed and every known object verified (R14)."""
-    resolved = SupervisorBug.SETTLE_UNRESOLVED in bugs or not s.unresolved()
-    fenced = SupervisorBug.SETTLE_BEFORE_FENCE in bugs or not s.open_calls()
-    return resolved and fenced and all(o.verified for o in s.objs.values())
+    resolved = SupervisorBug.SETTLE_UNRESOLVED in bugs or not state.unresolved()
+    fenced = SupervisorBug.SETTLE_BEFORE_FENCE in bugs or not state.open_calls()
+    return resolved and fenced and all(known.verified for known in state.objects.values())
 
 
-def condemned_at(s: State, o: Obj) -> int | None:
+def condemned_at(state: JobState, known: KnownObject) -> int | None:
     """Return since when an object may be stopped (R4), or None if it may not."""
-    sub = s.sub(o.n)
-    since = [o.retired_at, sub.fenced_at, sub.ended_at, sub.exhausted_at]
-    since.append(s.sub(o.n + 1).at if o.n < len(s.subs) else None)
-    since.append(None if s.outcome is None else s.outcome.at)
+    submission = state.submission(known.submission)
+    since = [known.retired_at, submission.fenced_at, submission.ended_at, submission.exhausted_at]
+    since.append(state.submission(known.submission + 1).at if known.submission < len(state.submissions) else None)
+    since.append(None if state.outcome is None else state.outcome.at)
     return min((at for at in since if at is not None), default=None)
 
 
-def is_condemned(s: State, o: Obj, bugs: Bugs) -> bool:
+def is_condemned(state: JobState, known: KnownObject, bugs: Bugs) -> bool:
     """Tell whether an object may be stopped (R4)."""
-    if SupervisorBug.ABANDONED_IS_CONDEMNED in bugs and s.sub(o.n).attempts[o.a - 1].status == "abandoned":
+    if (
+        SupervisorBug.ABANDONED_IS_CONDEMNED in bugs
+        and state.submission(known.submission).attempts[known.attempt - 1].status == "abandoned"
+    ):
         return True
-    return condemned_at(s, o) is not None
+    return condemned_at(state, known) is not None
 
 
-def barring_calls(s: State, bugs: Bugs, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
-    """Return the open calls that stand in the way of another call on the object, or of a hold (R8, R11)."""
-    pending = s.open_calls(obj=obj, kind=kind)
+def barring_calls(state: JobState, bugs: Bugs, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
+    """Return the open calls that block another call on the object, or a hold (R8, R11)."""
+    pending = state.open_calls(obj=obj, kind=kind)
     if SupervisorBug.HOLD_DURING_RELEASE in bugs:
         return [call for call in pending if call.kind != "release"]
     return pending
 
 
-def requeue_in_flight(s: State, obj: str, bugs: Bugs) -> bool:
+def requeue_in_flight(state: JobState, obj: str, bugs: Bugs) -> bool:
     """Tell whether an open requeue call can still bring the object back (R9)."""
     if SupervisorBug.OPEN_DURING_REQUEUE in bugs:
         return False
-    if SupervisorBug.SETTLE_BEFORE_FENCE in bugs and s.outcome is not None:
+    if SupervisorBug.SETTLE_BEFORE_FENCE in bugs and state.outcome is not None:
         return False
-    return bool(s.open_calls(obj=obj, kind="requeue"))
+    return bool(state.open_calls(obj=obj, kind="requeue"))

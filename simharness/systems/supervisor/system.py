@@ -6,9 +6,9 @@ from simharness.system import Option, Subcommand, System
 
 SYSTEM: Final = System(
     kinds={"supervisor": "simharness.systems.supervisor.host:KIND"},
-    checks={
-        "supervisor_invariants_hold": "simharness.systems.supervisor.checks:SupervisorInvariantsHold",
-        "supervisor_settles_within": "simharness.systems.supervisor.checks:SupervisorSettlesWithin",
+    assertions={
+        "supervisor_invariants_hold": "simharness.systems.supervisor.assertions:SupervisorInvariantsHold",
+        "supervisor_settles_within": "simharness.systems.supervisor.assertions:SupervisorSettlesWithin",
     },
     targets={"supervisor": "simharness.systems.supervisor.sweep:Worlds"},
     bugs="simharness.systems.supervisor.planted_bugs:BUGS",

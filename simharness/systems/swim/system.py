@@ -7,7 +7,7 @@ from simharness.system import Option, Subcommand, System
 
 SYSTEM: Final = System(
     kinds={"stage": "simharness.systems.swim.stage.kind:KIND", "swim": "simharness.systems.swim.kind:KIND"},
-    checks={
+    assertions={
         "all_alive_at": "simharness.systems.swim.assertions:AllAliveAt",
         "all_alive_throughout": "simharness.systems.swim.assertions:AllAliveThroughout",
         "convergence_after": "simharness.systems.swim.assertions:ConvergenceAfter",

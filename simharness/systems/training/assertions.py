@@ -1,6 +1,6 @@
 """The assertions about a training job (training design, section 13).
 
-Each imports its checker from `checks/` when a run needs it.
+Each imports its checker from `checkers/` when a run needs it.
 Those modules are too slow to load for `simharness check`.
 """
 # ruff: noqa: PLC0415  # see the docstring
@@ -20,7 +20,7 @@ class TrainUpdateMatchesReference(SafetyAssertion, frozen=True, kw_only=True, ta
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        from simharness.systems.training.checks.update import TrainUpdateMatchesReferenceChecker
+        from simharness.systems.training.checkers.update import TrainUpdateMatchesReferenceChecker
 
         return TrainUpdateMatchesReferenceChecker(scenario, self.min_discriminating or 0)
 
@@ -30,7 +30,7 @@ class TrainReplicasIdentical(SafetyAssertion, frozen=True, kw_only=True, tag="tr
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        from simharness.systems.training.checks.replicas import TrainReplicasIdenticalChecker
+        from simharness.systems.training.checkers.replicas import TrainReplicasIdenticalChecker
 
         return TrainReplicasIdenticalChecker(scenario)
 
@@ -40,7 +40,7 @@ class TrainSampleAccounting(SafetyAssertion, frozen=True, kw_only=True, tag="tra
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        from simharness.systems.training.checks.samples import TrainSampleAccountingChecker
+        from simharness.systems.training.checkers.samples import TrainSampleAccountingChecker
 
         return TrainSampleAccountingChecker(scenario)
 
@@ -50,7 +50,7 @@ class TrainStepOrder(SafetyAssertion, frozen=True, kw_only=True, tag="train_step
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        from simharness.systems.training.checks.step_order import TrainStepOrderChecker
+        from simharness.systems.training.checkers.step_order import TrainStepOrderChecker
 
         return TrainStepOrderChecker(scenario)
 
@@ -60,7 +60,7 @@ class TrainWeights(SafetyAssertion, frozen=True, kw_only=True, tag="train_weight
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        from simharness.systems.training.checks.samples import TrainWeightsChecker
+        from simharness.systems.training.checkers.samples import TrainWeightsChecker
 
         return TrainWeightsChecker(scenario)
 
@@ -70,7 +70,7 @@ class TrainProvenance(SafetyAssertion, frozen=True, kw_only=True, tag="train_pro
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        from simharness.systems.training.checks.provenance import TrainProvenanceChecker
+        from simharness.systems.training.checkers.provenance import TrainProvenanceChecker
 
         return TrainProvenanceChecker(scenario)
 
@@ -84,7 +84,7 @@ class TrainProgress(SafetyAssertion, frozen=True, kw_only=True, tag="train_progr
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        from simharness.systems.training.checks.step_order import TrainProgressChecker
+        from simharness.systems.training.checkers.step_order import TrainProgressChecker
 
         return TrainProgressChecker(scenario, self.after_ns, self.within_ns, self.min_steps)
 

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 from simharness.checks.checker import mutation_of
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.systems.training.checks.common import JobRecord, handlers_of
-from simharness.systems.training.checks.job_facts import TrainingFacts
-from simharness.systems.training.checks.record_fields import consumed, mask
+from simharness.systems.training.checkers.common import JobRecord, handlers_of
+from simharness.systems.training.checkers.job_facts import TrainingFacts
+from simharness.systems.training.checkers.record_fields import consumed, mask
 
 _BOTH: Final = ("ring", "ps")
 _RING: Final = ("ring",)

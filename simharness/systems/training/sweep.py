@@ -19,9 +19,9 @@ from simharness.run import Run, evaluate, simulate
 from simharness.scenario.emit import emit
 from simharness.sweep.scenario_targets import ScenarioTarget
 from simharness.sweep.target import Case, Row, Totals
-from simharness.systems.training.checks.job_facts import job_of
-from simharness.systems.training.checks.samples import orphans_in
-from simharness.systems.training.checks.update import TrainUpdateMatchesReferenceChecker
+from simharness.systems.training.checkers.job_facts import job_of
+from simharness.systems.training.checkers.samples import orphans_in
+from simharness.systems.training.checkers.update import TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.commands.inputs import require_numpy
 from simharness.systems.training.config import POLICIES, STRATEGIES, Policy, Strategy
 from simharness.systems.training.coverage import covered, missing

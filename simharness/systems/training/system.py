@@ -10,7 +10,7 @@ SYSTEM: Final = System(
         "train_hub": "simharness.systems.training.kind:KIND_HUB",
         "train_worker": "simharness.systems.training.kind:KIND_WORKER",
     },
-    checks={
+    assertions={
         "train_update_matches_reference": "simharness.systems.training.assertions:TrainUpdateMatchesReference",
         "train_replicas_identical": "simharness.systems.training.assertions:TrainReplicasIdentical",
         "train_sample_accounting": "simharness.systems.training.assertions:TrainSampleAccounting",

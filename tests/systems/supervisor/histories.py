@@ -2,12 +2,12 @@
 
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import NO_BUGS, Abandon, Bugs, JobSpec, Policy, Shape
-from simharness.systems.supervisor.events import Event
+from simharness.systems.supervisor.events import JobEvent
 from simharness.systems.supervisor.operator_commands import declare
 from simharness.systems.supervisor.record_transitions import fold
-from simharness.systems.supervisor.state import State
+from simharness.systems.supervisor.state import JobState
 
-History = tuple[Event, ...]
+History = tuple[JobEvent, ...]
 
 
 def declared(
@@ -17,76 +17,76 @@ def declared(
     return declare(JobSpec(job="job", shape=shape, shared=shared, abandon=abandon, policy=policy or Policy()))
 
 
-def submission(n: int, resume: int = 0, at: int = 0) -> Event:
-    """Submission `n`."""
-    return ev.SubmissionAuthorised(n=n, resume=resume, why="test", at=at)
+def submission(n: int, resume: int = 0, at: int = 0) -> JobEvent:
+    """Submission `submission`."""
+    return ev.SubmissionAuthorised(submission=n, resume=resume, why="test", at=at)
 
 
-def attempt(n: int, a: int, by: str = "sup0.0", deadline: int = 45) -> Event:
+def attempt(n: int, a: int, by: str = "sup0.0", deadline: int = 45) -> JobEvent:
     """Attempt (n, a)."""
-    return ev.AttemptAuthorised(n=n, a=a, by=by, deadline=deadline)
+    return ev.AttemptAuthorised(submission=n, attempt=a, by=by, deadline=deadline)
 
 
-def seen(n: int, a: int, number: int) -> Event:
+def seen(n: int, a: int, number: int) -> JobEvent:
     """An object of attempt (n, a)."""
-    return ev.ObjectSeen(job="job", n=n, a=a, obj=f"{n}/{a}/{number}")
+    return ev.ObjectSeen(job="job", submission=n, attempt=a, obj=f"{n}/{a}/{number}")
 
 
-def chosen(obj: str) -> Event:
+def chosen(obj: str) -> JobEvent:
     """The canonical object of its submission."""
-    return ev.ObjectChosen(n=int(obj[0]), obj=obj)
+    return ev.ObjectChosen(submission=int(obj[0]), obj=obj)
 
 
-def retired(obj: str) -> Event:
+def retired(obj: str) -> JobEvent:
     """An object condemned."""
     return ev.ObjectRetired(obj=obj, at=0)
 
 
-def opened(obj: str) -> Event:
+def opened(obj: str) -> JobEvent:
     """An object that may be opened."""
-    return ev.OpenAuthorised(n=int(obj[0]), obj=obj)
+    return ev.OpenAuthorised(submission=int(obj[0]), obj=obj)
 
 
-def fenced(obj: str) -> Event:
+def fenced(obj: str) -> JobEvent:
     """An object given up with its node."""
-    return ev.FenceAuthorised(n=int(obj[0]), obj=obj, at=0)
+    return ev.FenceAuthorised(submission=int(obj[0]), obj=obj, at=0)
 
 
-def ended(n: int, cause: str = "preempted", at: int = 0) -> Event:
-    """The end of submission `n`."""
-    return ev.SubmissionEnded(n=n, cause=cause, at=at)
+def ended(n: int, cause: str = "preempted", at: int = 0) -> JobEvent:
+    """The end of submission `submission`."""
+    return ev.SubmissionEnded(submission=n, cause=cause, at=at)
 
 
 def call(
     kind: ev.CallKind,
     obj: str = "1/1/1",
-    cid: str = "c1",
+    call_id: str = "c1",
     deadline: int = 20,
     by: str = "sup0.0",
     runs: int | None = None,
-) -> Event:
+) -> JobEvent:
     """A bounded call."""
-    return ev.CallAuthorised(cid=cid, kind=kind, obj=obj, by=by, deadline=deadline, runs=runs)
+    return ev.CallAuthorised(call_id=call_id, kind=kind, obj=obj, by=by, deadline=deadline, runs=runs)
 
 
-def closed(cid: str = "c1", how: str = "ok") -> Event:
+def closed(call_id: str = "c1", how: str = "ok") -> JobEvent:
     """The end of a bounded call."""
-    return ev.CallClosed(cid=cid, how=how)  # type: ignore[arg-type]
+    return ev.CallClosed(call_id=call_id, how=how)  # type: ignore[arg-type]
 
 
-def verified(obj: str) -> Event:
+def verified(obj: str) -> JobEvent:
     """An object that ended for good."""
     return ev.StopVerified(obj=obj, at=0)
 
 
-def outcome(state: ev.OutcomeState = "completed") -> Event:
+def outcome(state: ev.OutcomeState = "completed") -> JobEvent:
     """How the job ended."""
     return ev.OutcomeDecided(state=state, cause="test", at=0)
 
 
-def abandoned(n: int, a: int) -> Event:
+def abandoned(n: int, a: int) -> JobEvent:
     """An attempt nobody waits for."""
-    return ev.AttemptAbandoned(n=n, a=a, by="policy")
+    return ev.AttemptAbandoned(submission=n, attempt=a, by="policy")
 
 
 HOLD = ev.Hold(by="person", why="person", at=0)
@@ -97,7 +97,7 @@ RESUBMIT = ev.ResubmitRequested(at=0)
 GIVE_UP = ev.GiveUp(at=0)
 CLEANED = ev.CleanupCompleted(at=0)
 SETTLED = ev.Settled(at=0)
-EXHAUSTED = ev.LaunchExhausted(n=1, at=0)
+EXHAUSTED = ev.LaunchExhausted(submission=1, at=0)
 ASKED = ev.EscalationRaised(id="held/0/1", kind="held", subject="0", at=0)
 ANSWERED = ev.EscalationAnswered(id="held/0/1", answer="moot", at=0)
 
@@ -119,6 +119,6 @@ TWO_SEEN = (*A1, abandoned(1, 1), attempt(1, 2), seen(1, 1, 1), seen(1, 2, 2))
 OVER_2 = (*V1, submission(2), attempt(2, 1), seen(2, 1, 2), chosen("2/1/2"))
 
 
-def state(*events: Event, bugs: Bugs = NO_BUGS) -> State:
+def state(*events: JobEvent, bugs: Bugs = NO_BUGS) -> JobState:
     """Checker a history, one event a batch."""
     return fold(((event,) for event in events), bugs)

@@ -14,7 +14,7 @@ from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, JobSpec
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.process import Ending, supervisor
 from simharness.systems.supervisor.record_transitions import fold
-from simharness.systems.supervisor.state import State
+from simharness.systems.supervisor.state import JobState
 from simharness.systems.supervisor.store.files import FileStore
 from simharness.systems.supervisor.store.memory import MemoryRecord, MemoryStore
 from simharness.systems.supervisor.store.port import perform
@@ -168,7 +168,7 @@ class Rig:
         assert isinstance(reply, effects.Batches)
         return reply.batches
 
-    def state(self) -> State:
+    def state(self) -> JobState:
         """Return what the record says."""
         return fold(self.batches(), self.bugs)
 
@@ -207,7 +207,7 @@ def drive(process: "effects.Process[T]", answer: Callable[[effects.SeamCall], ef
         return stop.value
 
 
-def wander(seed: int, spec: JobSpec, *, files: bool, steps: int, on_batch: Callable[[State, Batch], None]) -> Rig:
+def wander(seed: int, spec: JobSpec, *, files: bool, steps: int, on_batch: Callable[[JobState, Batch], None]) -> Rig:
     """Run two supervisors, an environment and an operator with faults of every kind, all drawn from `seed`.
 
     Args:
@@ -267,7 +267,7 @@ def _nature(rig: Rig, draw: random.Random) -> None:
             rig.env.do(o, draw.choice(("complete", "fail", "preempt", "preempt", "lose", "lose", "revive")), rig.now)
 
 
-def _command_weights(rig: Rig, draw: random.Random, on_batch: Callable[[State, Batch], None]) -> None:
+def _command_weights(rig: Rig, draw: random.Random, on_batch: Callable[[JobState, Batch], None]) -> None:
     state = rig.state()
     asked = [question for question in state.escalations.values() if question.answer is None]
     if asked:

@@ -32,7 +32,7 @@ class Scene:
         self.backend = MemoryBackend(shape=shape, nature=self.nature)
         self.adapter = Adapter(self.backend, job="job", timing=TIMING, bugs=bugs)
         self.env = Env(self.backend)
-        given = {"job": "job", "n": 1, "a": 1, "id": 1, "created_at": 0, "visible_at": 0, **fields}
+        given = {"job": "job", "submission": 1, "attempt": 1, "id": 1, "created_at": 0, "visible_at": 0, **fields}
         self.o = self.backend.plant(BackendObject(**given))
         self.backend.watch = lambda _o, field, old, new: self.log.append((field, old, new))
 
@@ -42,7 +42,7 @@ class Scene:
 
 
 def bounded(kind: str, deadline: int = NOW, obj: str = OBJ) -> effects.BoundedCall:
-    return effects.BoundedCall(cid="c1", kind=kind, obj=obj, deadline_ns=deadline, version=3)  # type: ignore[arg-type]
+    return effects.BoundedCall(call_id="c1", kind=kind, obj=obj, deadline_ns=deadline, version=3)  # type: ignore[arg-type]
 
 
 OPEN, STOP = effects.Open(obj=OBJ, version=3), effects.Stop(obj=OBJ, version=3)
@@ -107,14 +107,14 @@ def test_kubeflow_has_no_bounded_calls(call: effects.BackendCall) -> None:
 def test_b1_a_start_is_atomic_and_gated(shape: Shape) -> None:
     """B1: there is no transition at which the new object is not gated; it is pending, unheld and was never opened."""
     scene = Scene(shape, **ENDED)
-    assert scene.adapter.execute(effects.Start(n=2, a=3, version=1), NOW) == effects.Created(obj="2/3/2")
+    assert scene.adapter.execute(effects.Start(submission=2, attempt=3, version=1), NOW) == effects.Created(obj="2/3/2")
     assert scene.log == [("created", None, "2/3/2")]
     o = scene.backend.get("job", "2/3/2")
     assert o is not None
     assert (o.gated, o.opened, o.held, o.state, o.runs) == (True, False, False, "pending", 0)
     assert not scene.env.do(o, "place", NOW)
     mutant = Scene(shape, bugs=frozenset({SupervisorBug.UNGATED_START}), **ENDED)
-    mutant.adapter.execute(effects.Start(n=2, a=3, version=1), NOW)
+    mutant.adapter.execute(effects.Start(submission=2, attempt=3, version=1), NOW)
     assert [o.opened for o in mutant.backend.objects] == [True, True]
 
 
@@ -165,7 +165,7 @@ def test_b5_a_find_is_a_snapshot_without_the_youngest(shape: Shape) -> None:
     """B5: an object may be missing from Finds for its visibility lag, to the nanosecond, and is listed from then on."""
     scene = Scene(shape, **RUNNING)
     scene.nature.lag_ns = 25 * SECOND
-    scene.adapter.execute(effects.Start(n=1, a=2, version=1), NOW)
+    scene.adapter.execute(effects.Start(submission=1, attempt=2, version=1), NOW)
     find = effects.Find(version=1)
 
     def listed(now: int) -> list[str]:
@@ -231,11 +231,15 @@ def test_b8_identity_is_job_labels_and_id(shape: Shape) -> None:
     """B8, D05: the same id under other labels is another object; other jobs' are not listed and not touched by any call."""
     scene = Scene(shape, **{**GATED, "id": 42})
     other = scene.backend.plant(
-        BackendObject(job="other", n=1, a=1, id=42, created_at=0, visible_at=0, state="ended", cause="completed")
+        BackendObject(
+            job="other", submission=1, attempt=1, id=42, created_at=0, visible_at=0, state="ended", cause="completed"
+        )
     )
     scene.nature.ids[1, 2] = 42
     scene.nature.lag_ns = 24 * SECOND
-    assert scene.adapter.execute(effects.Start(n=1, a=2, version=1), NOW) == effects.Created(obj="1/2/42")
+    assert scene.adapter.execute(effects.Start(submission=1, attempt=2, version=1), NOW) == effects.Created(
+        obj="1/2/42"
+    )
 
     def views(now: int) -> list[tuple[str, str | None]]:
         reply = scene.adapter.execute(effects.Find(version=1), now)
@@ -250,7 +254,7 @@ def test_b8_identity_is_job_labels_and_id(shape: Shape) -> None:
     assert scene.adapter.execute(effects.Stop(obj="2/1/42", version=1), NOW) == effects.Ok()
     assert scene.o.alive
     with pytest.raises(AssertionError, match="B8"):
-        scene.adapter.execute(effects.Start(n=1, a=2, version=1), NOW)
+        scene.adapter.execute(effects.Start(submission=1, attempt=2, version=1), NOW)
 
 
 def test_cessation() -> None:

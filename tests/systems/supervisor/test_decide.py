@@ -12,11 +12,11 @@ from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import SECOND, JobSpec, Policy, SupervisorBug, Timing
 from simharness.systems.supervisor.decide import next_step
-from simharness.systems.supervisor.events import Batch, Event
+from simharness.systems.supervisor.events import Batch, JobEvent
 from simharness.systems.supervisor.local_view import CessationAnswer, FindEvidence, LocalView, ResolvedCheckpoint
 from simharness.systems.supervisor.record_transitions import extend
-from simharness.systems.supervisor.state import State
-from simharness.systems.supervisor.steps import Commit, Decision, Done, Send, Wait
+from simharness.systems.supervisor.state import JobState
+from simharness.systems.supervisor.steps import CommitBatch, Decision, Done, SendCall, Wait
 from tests.systems.supervisor.histories import (
     A1,
     C1,
@@ -65,7 +65,7 @@ LAST_OVER = (  # the last submission that is allowed, over and verified
         for event in (
             submission(n),
             attempt(n, 1),
-            ev.ObjectSeen(job="job", n=n, a=1, obj=f"{n}/1/{n}"),
+            ev.ObjectSeen(job="job", submission=n, attempt=1, obj=f"{n}/1/{n}"),
             chosen(f"{n}/1/{n}"),
             opened(f"{n}/1/{n}"),
             ended(n),
@@ -79,7 +79,7 @@ def view(obj: str = OBJ, **fields: Any) -> effects.View:
     """An object as a Find shows it, running unless told otherwise."""
     n, a, _ = map(int, obj.split("/"))
     given = {"alive": True, "gated": False, "state": "running", **fields}
-    return effects.View(obj=obj, n=n, a=a, **given)
+    return effects.View(obj=obj, submission=n, attempt=a, **given)
 
 
 def absent(at: int) -> ev.ObjectAbsent:
@@ -128,18 +128,18 @@ def decide(
     return step
 
 
-def commits(step: Decision) -> tuple[Event, ...]:
+def commits(step: Decision) -> tuple[JobEvent, ...]:
     """Return the events that a decision proposes."""
-    assert isinstance(step, Commit), step
+    assert isinstance(step, CommitBatch), step
     return step.batch
 
 
 def kinds(step: Decision) -> list[str]:
     """Return the kinds of events that a decision proposes, or the name of the call it makes, or of itself."""
     match step:
-        case Commit(batch=batch):
+        case CommitBatch(batch=batch):
             return [ev.kind_of(event) for event in batch]
-        case Send(call=sent):
+        case SendCall(call=sent):
             return [type(sent).__name__]
     return [type(step).__name__]
 
@@ -156,16 +156,20 @@ def test_before_and_after_everything() -> None:
 
 def test_replies_first() -> None:
     """Facts are committed before anything else, but only those that the record does not know."""
-    news = [ev.ObjectSeen(job="job", n=1, a=1, obj=OBJ), ev.AttemptFailed(n=1, a=1), ev.CallClosed(cid="c9", how="ok")]
+    news = [
+        ev.ObjectSeen(job="job", submission=1, attempt=1, obj=OBJ),
+        ev.AttemptFailed(submission=1, attempt=1),
+        ev.CallClosed(call_id="c9", how="ok"),
+    ]
     assert commits(decide(A1, age=None, facts=news)) == tuple(news[:2])
     assert kinds(decide(O1, age=None, facts=news)) == ["object_chosen"]
     assert kinds(decide((*A1, CANCEL), age=None, facts=news[:1])) == ["object_seen"]
-    assert kinds(decide((*P1, call("requeue", cid="c9")), age=None, facts=news[2:], sent={"c9"})) == ["call_closed"]
+    assert kinds(decide((*P1, call("requeue", call_id="c9")), age=None, facts=news[2:], sent={"c9"})) == ["call_closed"]
 
 
 def test_new_objects_are_recorded() -> None:
     """What a valid Find shows for the first time is recorded, unless no attempt of ours has these labels."""
-    assert commits(decide(A1, view(OBJ, **GATED))) == (ev.ObjectSeen(job="job", n=1, a=1, obj=OBJ),)
+    assert commits(decide(A1, view(OBJ, **GATED))) == (ev.ObjectSeen(job="job", submission=1, attempt=1, obj=OBJ),)
     assert kinds(decide(A1, view("9/1/1", **ENDED), last={})) != ["object_seen"]
     assert kinds(decide(A1, view("1/2/1", **ENDED), last={})) != ["object_seen"]
 
@@ -174,7 +178,7 @@ def test_evidence_counts_at_its_own_version_only() -> None:
     """R6: evidence of an earlier version is no evidence; nor is evidence older than POLL. What the knob does is O5."""
     gone = view(**ENDED)
     assert kinds(decide(P1, gone)) == ["submission_ended"]
-    assert decide(P1, gone, behind=1) == Send(effects.Find(version=version(P1)))
+    assert decide(P1, gone, behind=1) == SendCall(effects.Find(version=version(P1)))
     assert kinds(decide(P1, gone, age=5 * SECOND)) == ["Find"]
     for off in ({"behind": 1}, {"age": 5 * SECOND}):
         assert kinds(decide(P1, gone, **off, bug=SupervisorBug.STALE_FIND_EVIDENCE)) == ["submission_ended"]
@@ -215,13 +219,13 @@ def test_launch(history: History, how: dict[str, Any], does: list[str]) -> None:
 def test_the_lowest_attempt_is_chosen() -> None:
     """R4: of several the one of the lowest attempt, though a later one was seen first."""
     late_first = (*A1, abandoned(1, 1), attempt(1, 2), *TWO_SEEN[-1:], TWO_SEEN[-2])
-    assert commits(decide(late_first, age=None)) == (ev.ObjectChosen(n=1, obj=OBJ),)
+    assert commits(decide(late_first, age=None)) == (ev.ObjectChosen(submission=1, obj=OBJ),)
 
 
 def test_an_attempt_waits_for_its_deadline() -> None:
     """It is authorised for START_WAIT, and waited for until a Find begins after its deadline."""
     authorised = commits(decide((*D, submission(1))))[0]
-    assert authorised == ev.AttemptAuthorised(n=1, a=1, by=ME, deadline=NOW + 45 * SECOND)
+    assert authorised == ev.AttemptAuthorised(submission=1, attempt=1, by=ME, deadline=NOW + 45 * SECOND)
     waiting = (*D, submission(1), attempt(1, 1, deadline=NOW + SECOND))
     assert decide(waiting, sent={(1, 1)}) == Wait(NOW + SECOND + 1)
     assert kinds(decide(waiting, sent={(1, 1)}, now=NOW + SECOND)) == ["Wait"]
@@ -236,9 +240,9 @@ def test_a_requeue_without_effect_is_repeated() -> None:
     assert kinds(decide(requeued, view(), now=past + 5 * SECOND, age=5 * SECOND + 1)) == ["Find"]
     for runs, how in ((0, "missed"), (1, "fenced")):
         step = commits(decide(requeued, view(runs=runs), now=past + SECOND, age=0))
-        assert step == (ev.CallClosed(cid="c1", how=how),)
+        assert step == (ev.CallClosed(call_id="c1", how=how),)
         assert state(*requeued, *step).requeue_requested == (how == "missed")
-    assert not state(*requeued, HOLD, ev.CallClosed(cid="c1", how="missed")).requeue_requested
+    assert not state(*requeued, HOLD, ev.CallClosed(call_id="c1", how="missed")).requeue_requested
 
 
 def test_questions_that_an_answer_may_end_wait_for_one() -> None:
@@ -329,7 +333,7 @@ def test_causes() -> None:
     """A fenced object that in truth completed is recorded as completed; any other end of it is its node's."""
     both = (*PK, fenced(OBJ), verified(OBJ))
     lost = commits(decide(both, view(**{**ENDED, "cause": "stopped"})))
-    assert lost == (ev.SubmissionEnded(n=1, cause="node_lost", at=NOW),)
+    assert lost == (ev.SubmissionEnded(submission=1, cause="node_lost", at=NOW),)
     done = commits(decide(both, view(**{**ENDED, "cause": "completed"})))
     assert done[1] == ev.OutcomeDecided(state="completed", cause="completed", at=NOW)
 
@@ -348,8 +352,8 @@ AFTER: list[tuple[History, tuple[effects.View, ...], dict[str, Any], list[str]]]
         ["stop_verified"],
     ),
     (V1, (), {}, ["Resolve"]),
-    (V1, (), {"ckpt": ResolvedCheckpoint(len(V1), 7)}, ["submission_authorised"]),
-    (V1, (), {"ckpt": ResolvedCheckpoint(len(V1) - 1, 7)}, ["Resolve"]),
+    (V1, (), {"checkpoint": ResolvedCheckpoint(len(V1), 7)}, ["submission_authorised"]),
+    (V1, (), {"checkpoint": ResolvedCheckpoint(len(V1) - 1, 7)}, ["Resolve"]),
     (LAST_OVER, (), {}, ["outcome_decided"]),
     ((*V1, HOLD), (), {"now": SECOND}, ["Wait"]),
     (EXHAUSTED_1, (), {"now": SECOND}, ["Wait"]),
@@ -370,8 +374,8 @@ def test_after_a_submission(
 def test_resume_point() -> None:
     """The next submission resumes from the greatest checkpoint, never from an earlier one than the last did (R19)."""
     later = (*D, submission(1, resume=9), *E1[2:], verified(OBJ))
-    step = commits(decide(later, ckpt=ResolvedCheckpoint(len(later), 7)))
-    assert step == (ev.SubmissionAuthorised(n=2, resume=9, why="preempted", at=NOW),)
+    step = commits(decide(later, checkpoint=ResolvedCheckpoint(len(later), 7)))
+    assert step == (ev.SubmissionAuthorised(submission=2, resume=9, why="preempted", at=NOW),)
 
 
 def _with_spec(history: History, **fields: Any) -> History:
@@ -409,10 +413,10 @@ def test_cessation() -> None:
     assert kinds(decide(closed)) == ["Cessation"]
     assert kinds(decide(closed, last={("cessation", OBJ): 4 * SECOND})) == ["Wait"]
     fresh, old = CessationAnswer(len(closed), OBJ, ceased=True), CessationAnswer(len(closed) - 1, OBJ, ceased=True)
-    assert kinds(decide(closed, cess=fresh)) == ["release"]
-    assert kinds(decide(closed, cess=CessationAnswer(len(closed), OBJ, ceased=False))) == ["Cessation"]
-    assert kinds(decide(closed, cess=old)) == ["Cessation"]
-    assert kinds(decide(closed, cess=old, bug=early)) == ["release"]
+    assert kinds(decide(closed, cessation=fresh)) == ["release"]
+    assert kinds(decide(closed, cessation=CessationAnswer(len(closed), OBJ, ceased=False))) == ["Cessation"]
+    assert kinds(decide(closed, cessation=old)) == ["Cessation"]
+    assert kinds(decide(closed, cessation=old, bug=early)) == ["release"]
 
 
 FAILED = (*E1, outcome("failed"))
@@ -503,7 +507,7 @@ def test_retired_objects_are_stopped_while_another_runs() -> None:
     """R4: a condemned duplicate is stopped; the canonical is not."""
     both = (*TWO_SEEN, chosen(OBJ), retired("1/2/2"), opened(OBJ))
     step = decide(both, view(), view("1/2/2", **GATED))
-    assert step == Send(effects.Stop(obj="1/2/2", version=len(both)))
+    assert step == SendCall(effects.Stop(obj="1/2/2", version=len(both)))
     assert kinds(decide(both, view(), view("1/2/2", **ENDED))) == ["stop_verified"]
 
 
@@ -525,7 +529,7 @@ def test_every_proposed_commit_is_legal(seed: int, shape: str, shared: bool, man
     )
     proposed = 0
 
-    def on_batch(s: State, batch: Batch) -> None:
+    def on_batch(s: JobState, batch: Batch) -> None:
         nonlocal proposed
         proposed += 1
         extend(s, (batch,))

@@ -6,9 +6,9 @@ import pytest
 
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import NO_BUGS, SupervisorBug
-from simharness.systems.supervisor.events import Event
+from simharness.systems.supervisor.events import JobEvent
 from simharness.systems.supervisor.record_transitions import ROWS, Illegal, apply
-from simharness.systems.supervisor.state import State, condemned_at, is_clean
+from simharness.systems.supervisor.state import JobState, condemned_at, is_clean
 from tests.systems.supervisor.histories import (
     A1,
     ANSWERED,
@@ -53,7 +53,7 @@ from tests.systems.supervisor.histories import (
 )
 
 CLOSED = (*V1, outcome(), SETTLED)
-FAILED_1 = ev.AttemptFailed(n=1, a=1)
+FAILED_1 = ev.AttemptFailed(submission=1, attempt=1)
 GONE = ev.ObjectGone(obj=OBJ, at=0)
 POLICY_HOLD = ev.Hold(by="policy", why="node_lost", at=0)
 MAX_OVER: History = (
@@ -74,7 +74,7 @@ MAX_OVER: History = (
 )
 
 ABSENT = ev.ObjectAbsent(obj=OBJ, at=0)
-LEGAL: list[tuple[History, Event]] = [
+LEGAL: list[tuple[History, JobEvent]] = [
     ((), D[0]),
     (D, submission(1)),
     (V1, submission(2)),
@@ -152,7 +152,7 @@ LEGAL: list[tuple[History, Event]] = [
 
 OPEN_ENDED, LAUNCH = "no cancel, no outcome", "no cancel, no outcome, not held"
 RUNNING = "the submission is current and not over"
-ILLEGAL: list[tuple[History, Event, str]] = [
+ILLEGAL: list[tuple[History, JobEvent, str]] = [
     (D, D[0], "the first event, once"),
     (CLOSED, D[0], "nothing follows the settlement"),
     ((), submission(1), "the job is declared first"),
@@ -170,8 +170,8 @@ ILLEGAL: list[tuple[History, Event, str]] = [
     (A1, attempt(1, 2), "no attempt of the submission is unresolved"),
     (S1, seen(1, 1, 1), "the attempt exists"),
     (O1, seen(1, 1, 1), "the object is new"),
-    (A1, ev.ObjectSeen(job="job", n=1, a=1, obj="1/2/1"), "its labels are this job, n, a"),
-    (A1, ev.ObjectSeen(job="other", n=1, a=1, obj=OBJ), "its labels are this job, n, a"),
+    (A1, ev.ObjectSeen(job="job", submission=1, attempt=1, obj="1/2/1"), "its labels are this job, n, a"),
+    (A1, ev.ObjectSeen(job="other", submission=1, attempt=1, obj=OBJ), "its labels are this job, n, a"),
     (CLOSED, seen(1, 1, 9), "nothing follows the settlement"),
     (O1, FAILED_1, "the attempt is authorised and unresolved"),
     (S1, FAILED_1, "the attempt exists"),
@@ -206,7 +206,7 @@ ILLEGAL: list[tuple[History, Event, str]] = [
     ((*P1, call("release"), closed()), call("release"), "the call is new"),
     (E1, call("release"), "the canonical of a current submission"),
     (O1, call("release"), "the canonical of a current submission"),
-    ((*P1, call("requeue")), call("release", cid="c2"), "no other open call on the object"),
+    ((*P1, call("requeue")), call("release", call_id="c2"), "no other open call on the object"),
     (P1, call("hold"), "hold while held, release and requeue while not"),
     ((*P1, HOLD), call("requeue"), "hold while held, release and requeue while not"),
     ((*P1, HOLD), call("release"), "hold while held, release and requeue while not"),
@@ -277,14 +277,14 @@ def _name(value: Any) -> str | None:
 
 
 @pytest.mark.parametrize(("history", "event"), LEGAL, ids=_name)
-def test_legal(history: History, event: Event) -> None:
+def test_legal(history: History, event: JobEvent) -> None:
     """The row lets the event pass, and the state says something else afterwards."""
     before = state(*history)
     assert apply(before, event) != before
 
 
 @pytest.mark.parametrize(("history", "event", "rule"), ILLEGAL, ids=_name)
-def test_illegal(history: History, event: Event, rule: str) -> None:
+def test_illegal(history: History, event: JobEvent, rule: str) -> None:
     """The row refuses the event, names the rule, and leaves the state as it was."""
     before = state(*history)
     with pytest.raises(Illegal) as caught:
@@ -296,7 +296,7 @@ def test_illegal(history: History, event: Event, rule: str) -> None:
 def test_the_table_is_complete() -> None:
     """Every kind of event has a row, a legal case and two illegal ones; every row is of a kind."""
     kinds = set(ROWS)
-    assert kinds == set(ev.Event.__args__)
+    assert kinds == set(ev.JobEvent.__args__)
     assert {type(event) for _, event in LEGAL} == kinds
     refused = [type(event) for _, event, _ in ILLEGAL]
     assert {kind for kind in kinds if refused.count(kind) < 2} == set()
@@ -311,35 +311,35 @@ def test_effects_on_requests() -> None:
     assert state(*pending, call("release")).requeue_requested
     again = state(*E1, HOLD, RESUBMIT)
     assert (again.resubmit, again.hold) == (True, None)
-    assert again.sub(1).hold_served
+    assert again.submission(1).hold_served
     assert not state(*E1, RESUBMIT, submission(2)).resubmit
 
 
 def test_policy_hold_is_served_once() -> None:
     """A hold by the policy counts as served for the submission that ended; an operator's does not."""
-    assert state(*E1, POLICY_HOLD).sub(1).hold_served
-    assert not state(*E1, HOLD).sub(1).hold_served
+    assert state(*E1, POLICY_HOLD).submission(1).hold_served
+    assert not state(*E1, HOLD).submission(1).hold_served
 
 
 def test_late_object_of_an_abandoned_attempt() -> None:
     """It is known, and the attempt stays abandoned."""
     late = state(*A1, abandoned(1, 1), seen(1, 1, 1))
-    assert late.objs[OBJ].role == "seen"
-    assert late.sub(1).attempts[0].status == "abandoned"
+    assert late.objects[OBJ].role == "seen"
+    assert late.submission(1).attempts[0].status == "abandoned"
     assert late.any_abandon
-    assert state(*O1).sub(1).attempts[0].status == "seen"
+    assert state(*O1).submission(1).attempts[0].status == "seen"
 
 
 def test_condemned() -> None:
     """An object may be stopped once it is retired, its submission is over, fenced or not current, or there is an outcome (R4)."""
 
-    def since(s: State) -> int | None:
-        return condemned_at(s, s.objs[OBJ])
+    def since(s: JobState) -> int | None:
+        return condemned_at(s, s.objects[OBJ])
 
     assert since(state(*P1)) is None
     assert since(state(*P1, CANCEL)) is None
     assert since(state(*P1, ended(1, at=7))) == 7
-    assert since(state(*PK, ev.FenceAuthorised(n=1, obj=OBJ, at=8), ended(1, at=9))) == 8
+    assert since(state(*PK, ev.FenceAuthorised(submission=1, obj=OBJ, at=8), ended(1, at=9))) == 8
     assert since(state(*P1, ev.OutcomeDecided(state="failed", cause="x", at=5))) == 5
     assert since(state(*TWO_SEEN, chosen("1/2/2"), ev.ObjectRetired(obj=OBJ, at=3))) == 3
     assert since(state(*EXHAUSTED_1, seen(1, 1, 1))) == 0
@@ -353,20 +353,20 @@ def test_clean() -> None:
     assert not is_clean(state(*P1, call("release"), ended(1), verified(OBJ)))
 
 
-RELAXED: list[tuple[SupervisorBug, History, Event]] = [
+RELAXED: list[tuple[SupervisorBug, History, JobEvent]] = [
     (SupervisorBug.UNBOUNDED_ATTEMPTS, EXHAUSTED_1[:-1], attempt(1, 4)),
     (SupervisorBug.OPEN_DURING_REQUEUE, (*P1, call("requeue"), ended(1)), verified(OBJ)),
     (SupervisorBug.SETTLE_BEFORE_FENCE, (*P1, call("requeue"), ended(1), outcome("failed")), verified(OBJ)),
     (SupervisorBug.SETTLE_UNRESOLVED, (*A1, outcome("failed")), SETTLED),
     (SupervisorBug.HOLD_DURING_RELEASE, (*P1, call("release")), HOLD),
-    (SupervisorBug.HOLD_DURING_RELEASE, (*P1, call("release")), call("requeue", cid="c2")),
+    (SupervisorBug.HOLD_DURING_RELEASE, (*P1, call("release")), call("requeue", call_id="c2")),
     (SupervisorBug.RETIRE_CANONICAL, C1, retired(OBJ)),
     (SupervisorBug.RECHOOSE_CANONICAL, (*TWO_SEEN, chosen(OBJ)), chosen("1/2/2")),
 ]
 
 
 @pytest.mark.parametrize(("bug", "history", "event"), RELAXED, ids=str)
-def test_a_bug_relaxes_its_row(bug: SupervisorBug, history: History, event: Event) -> None:
+def test_a_bug_relaxes_its_row(bug: SupervisorBug, history: History, event: JobEvent) -> None:
     """With the bug on the fold lets pass what its rule forbids, so that the world shows the damage (K1)."""
     before = state(*history)
     with pytest.raises(Illegal):
@@ -386,5 +386,5 @@ def test_wrong_labels_are_never_this_jobs() -> None:
     s = state(*A1, abandoned(1, 1))
     second = apply(apply(s, attempt(1, 2)), seen(1, 2, 1))
     both = apply(second, seen(1, 1, 1))
-    assert list(both.objs) == ["1/2/1", "1/1/1"]
-    assert both.objs["1/2/1"] != both.objs["1/1/1"]
+    assert list(both.objects) == ["1/2/1", "1/1/1"]
+    assert both.objects["1/2/1"] != both.objects["1/1/1"]

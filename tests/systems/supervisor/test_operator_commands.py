@@ -5,7 +5,7 @@ import pytest
 from simharness.systems.supervisor import effects, operator_commands
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import JobSpec, Timing
-from simharness.systems.supervisor.events import Event
+from simharness.systems.supervisor.events import JobEvent
 from simharness.systems.supervisor.operator_commands import COMMANDS, Command, Refusal
 from tests.systems.supervisor.histories import (
     A1,
@@ -38,10 +38,10 @@ AT = 7
         (P1, "requeue", (ev.RequeueRequested(at=AT),)),
         (E1, "resubmit", (ev.ResubmitRequested(at=AT),)),
         (C1, "give_up", (ev.GiveUp(at=AT),)),
-        (A1, "give_up", (ev.AttemptAbandoned(n=1, a=1, by="person"), ev.GiveUp(at=AT))),
+        (A1, "give_up", (ev.AttemptAbandoned(submission=1, attempt=1, by="person"), ev.GiveUp(at=AT))),
     ],
 )
-def test_obeyed(history: History, command: Command, batch: tuple[Event, ...]) -> None:
+def test_obeyed(history: History, command: Command, batch: tuple[JobEvent, ...]) -> None:
     """Each command commits its batch."""
     assert operator_commands.command(state(*history), command, AT) == batch
 
@@ -85,7 +85,7 @@ def test_a_refused_command_changes_no_byte() -> None:
     assert {name: disk.read(name) for name in disk.list()} == before
 
 
-def _asked(kind: ev.EscalationKind, subject: str) -> Event:
+def _asked(kind: ev.EscalationKind, subject: str) -> JobEvent:
     return ev.EscalationRaised(id=f"{kind}/{subject}/1", kind=kind, subject=subject, at=0)
 
 
@@ -96,7 +96,7 @@ NO_LAUNCH, MISSING = _asked("launch_exhausted", "1"), _asked("object_missing", O
 @pytest.mark.parametrize(
     ("history", "question", "given", "more"),
     [
-        (A1, UNRESOLVED, "abandon", (ev.AttemptAbandoned(n=1, a=1, by="person"),)),
+        (A1, UNRESOLVED, "abandon", (ev.AttemptAbandoned(submission=1, attempt=1, by="person"),)),
         (A1, UNRESOLVED, "moot", ()),
         ((*P1, HOLD), HELD, "release", (ev.Release(by="person", at=AT),)),
         (P1, HELD, "moot", ()),
@@ -109,7 +109,7 @@ NO_LAUNCH, MISSING = _asked("launch_exhausted", "1"), _asked("object_missing", O
         (E1, MISSING, "checked", ()),
     ],
 )
-def test_answers(history: History, question: Event, given: ev.Answer, more: tuple[Event, ...]) -> None:
+def test_answers(history: History, question: JobEvent, given: ev.Answer, more: tuple[JobEvent, ...]) -> None:
     """An answer closes its question and carries what follows from it, in one batch; `moot` only closes it (O4)."""
     assert isinstance(question, ev.EscalationRaised)
     answered = ev.EscalationAnswered(id=question.id, answer=given, at=AT)

@@ -89,7 +89,7 @@ def test_d01_a_start_that_was_accepted_and_looked_lost(spec: JobSpec) -> None:
     assert [o.obj for o in made.backend.objects] == [OBJ]
     state = made.state()
     assert state.settled
-    assert len(state.sub(1).attempts) == 1
+    assert len(state.submission(1).attempts) == 1
 
 
 def test_d03a_nobody_saw_the_end() -> None:
@@ -117,7 +117,7 @@ def test_d03b_a_poll_saw_the_end() -> None:
     o = made.object_of(OBJ)
     o.bit = True
     made.env.do(o, "preempt", made.now)
-    made.run(lambda: made.state().subs[0].ended is not None)
+    made.run(lambda: made.state().submissions[0].ended is not None)
     made.env.do(o, "revive", made.now)
     made.env.do(o, "place", made.now)
     overlap = []
@@ -129,12 +129,16 @@ def test_d03b_a_poll_saw_the_end() -> None:
     made.backend.watch = watch
     until_opened(made, "2/1/2")
     assert not made.object_of(OBJ).alive
-    assert made.state().objs[OBJ].verified
+    assert made.state().objects[OBJ].verified
     made.env.do(made.object_of("2/1/2"), "complete", made.now)
     made.run(lambda: settled(made))
     state = made.state()
     assert state.outcome is not None
-    assert (state.outcome.state, state.sub(1).canon, state.sub(2).canon) == ("completed", OBJ, "2/1/2")
+    assert (state.outcome.state, state.submission(1).canonical, state.submission(2).canonical) == (
+        "completed",
+        OBJ,
+        "2/1/2",
+    )
     assert all(len(opened) <= 1 for opened in overlap)
     assert kinds(made).count("outcome_decided") == 1
 
@@ -177,13 +181,21 @@ def test_d05_a_reused_id(spec: JobSpec, job: str) -> None:
     made.nature.ids[1, 1] = 42
     made.backend.plant(
         BackendObject(
-            job=job, n=9, a=1, id=42, created_at=0, visible_at=0, state="ended", cause="completed", ended_at=0
+            job=job,
+            submission=9,
+            attempt=1,
+            id=42,
+            created_at=0,
+            visible_at=0,
+            state="ended",
+            cause="completed",
+            ended_at=0,
         )
     )
     made.spawn()
     made.run(lambda: made.now > 20 * SECOND)
     state = made.state()
-    assert (state.outcome, list(state.objs)) == (None, ["1/1/42"])  # known from the Start's own reply
+    assert (state.outcome, list(state.objects)) == (None, ["1/1/42"])  # known from the Start's own reply
     until_opened(made, "1/1/42")
     made.env.do(made.object_of("1/1/42"), "fail", made.now)
     made.run(lambda: settled(made))
@@ -279,11 +291,11 @@ def test_a_lost_node_is_fenced_before_it_is_stopped() -> None:
     made.nature.lost_ns = 60 * SECOND
     made.env.do(made.object_of(OBJ), "lose", made.now)
     made.run(lambda: "Stop" in made.kinds())
-    assert made.state().sub(1).fenced
+    assert made.state().submission(1).fenced
     made.run(lambda: any(o.obj == "2/1/2" for o in made.backend.objects))
     assert made.now >= 60 * SECOND
     state = made.state()
-    assert (state.sub(1).ended, state.objs[OBJ].verified) == ("node_lost", True)
+    assert (state.submission(1).ended, state.objects[OBJ].verified) == ("node_lost", True)
 
 
 def test_what_a_cancel_waits_for() -> None:
@@ -291,7 +303,7 @@ def test_what_a_cancel_waits_for() -> None:
     made = rig()
     until_opened(made)
     person(made, "cancel")
-    made.run(lambda: made.state().objs[OBJ].verified)
+    made.run(lambda: made.state().objects[OBJ].verified)
     since = made.now
     made.run(lambda: settled(made))
     assert made.now - since >= SLURM.timing.settle_gap_ns
@@ -306,7 +318,7 @@ def test_single_sweep_is_quicker() -> None:
     made = rig(bugs=frozenset({SupervisorBug.SINGLE_CANCEL_SWEEP}))
     until_opened(made)
     person(made, "cancel")
-    made.run(lambda: made.state().objs[OBJ].verified)
+    made.run(lambda: made.state().objects[OBJ].verified)
     since = made.now
     made.run(lambda: settled(made))
     assert made.now - since < SLURM.timing.settle_gap_ns
@@ -324,7 +336,7 @@ def test_holds_and_releases_reach_the_object() -> None:
     calls = [call for _, call in made.sent if isinstance(call, effects.BoundedCall)]
     assert [call.kind for call in calls] == ["hold", "release"]
     for call in calls:
-        assert made.state().calls[call.cid].deadline == call.deadline_ns
+        assert made.state().calls[call.call_id].deadline == call.deadline_ns
 
 
 def test_deadline_after_send() -> None:
@@ -349,8 +361,8 @@ def test_shared_checkpoints_wait_for_the_old_run() -> None:
     assert made.state().hold is not None
     assert not made.state().escalations
     made.nature.processes = False
-    made.run(lambda: len(made.state().subs) == 2)
-    assert made.state().sub(2).resume == 17
+    made.run(lambda: len(made.state().submissions) == 2)
+    assert made.state().submission(2).resume == 17
     assert [event.by for batch in made.batches() for event in batch if isinstance(event, ev.Release)] == ["cessation"]
 
 
@@ -398,7 +410,7 @@ def test_a_slow_backend_does_not_put_off_a_question() -> None:
         return made.answer(call)
 
     made.fault = slowly
-    made.run(lambda: made.state().sub(1).fenced)
+    made.run(lambda: made.state().submission(1).fenced)
     fenced_ns = made.now
     made.run(lambda: bool(made.state().escalations), most=500)
     (question,) = made.state().escalations.values()

@@ -8,20 +8,20 @@ from hypothesis import strategies as st
 
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import JobSpec
-from simharness.systems.supervisor.events import Batch, Event, decode_batch, encode_batch, kind_of, raw
+from simharness.systems.supervisor.events import Batch, JobEvent, decode_batch, encode_batch, kind_of, raw
 from simharness.systems.supervisor.operator_commands import declare
 from simharness.systems.supervisor.record_transitions import ROWS, Illegal, apply, extend, fold
-from simharness.systems.supervisor.state import State
+from simharness.systems.supervisor.state import JobState
 from tests.systems.supervisor.histories import P1, call, state
 
 
-def _candidates(s: State, at: int) -> list[Event]:
+def _candidates(s: JobState, at: int) -> list[JobEvent]:
     """Return events of every kind with fields that fit the state, legal or not."""
-    n = len(s.subs)
-    found: list[Event] = [
-        ev.SubmissionAuthorised(n=n + 1, resume=at, why="test", at=at),
-        ev.LaunchExhausted(n=n, at=at),
-        ev.SubmissionEnded(n=n, cause="preempted", at=at),
+    n = len(s.submissions)
+    found: list[JobEvent] = [
+        ev.SubmissionAuthorised(submission=n + 1, resume=at, why="test", at=at),
+        ev.LaunchExhausted(submission=n, at=at),
+        ev.SubmissionEnded(submission=n, cause="preempted", at=at),
         ev.Hold(by="person", why="person", at=at),
         ev.Release(by="person", at=at),
         ev.RequeueRequested(at=at),
@@ -33,31 +33,31 @@ def _candidates(s: State, at: int) -> list[Event]:
     if at > 20:  # what ends a job comes late, or every history would be short
         found += [ev.CancelRequested(at=at), ev.GiveUp(at=at)]
         found += [ev.OutcomeDecided(state=how, cause="test", at=at) for how in ("completed", "cancelled")]
-    attempts = s.subs[-1].attempts if s.subs else ()
-    found.append(ev.AttemptAuthorised(n=n, a=len(attempts) + 1, by="sup0.0", deadline=at))
+    attempts = s.submissions[-1].attempts if s.submissions else ()
+    found.append(ev.AttemptAuthorised(submission=n, attempt=len(attempts) + 1, by="sup0.0", deadline=at))
     for attempt in attempts:
-        a = attempt.a
+        a = attempt.number
         found += [
-            ev.ObjectSeen(job="job", n=n, a=a, obj=f"{n}/{a}/{at}"),
-            ev.AttemptFailed(n=n, a=a),
-            ev.AttemptAbandoned(n=n, a=a, by="policy"),
+            ev.ObjectSeen(job="job", submission=n, attempt=a, obj=f"{n}/{a}/{at}"),
+            ev.AttemptFailed(submission=n, attempt=a),
+            ev.AttemptAbandoned(submission=n, attempt=a, by="policy"),
         ]
-    for o in s.objs.values():
+    for o in s.objects.values():
         found += [
-            ev.ObjectChosen(n=o.n, obj=o.obj),
+            ev.ObjectChosen(submission=o.submission, obj=o.obj),
             ev.ObjectRetired(obj=o.obj, at=at),
-            ev.OpenAuthorised(n=o.n, obj=o.obj),
-            ev.FenceAuthorised(n=o.n, obj=o.obj, at=at),
+            ev.OpenAuthorised(submission=o.submission, obj=o.obj),
+            ev.FenceAuthorised(submission=o.submission, obj=o.obj, at=at),
             ev.StopVerified(obj=o.obj, at=at),
             ev.ObjectGone(obj=o.obj, at=at),
             *(call(kind, o.obj, f"c{at}", at) for kind in ("hold", "release", "requeue")),
         ]
-    found += [ev.CallClosed(cid=cid, how="ok") for cid in s.calls]
+    found += [ev.CallClosed(call_id=call_id, how="ok") for call_id in s.calls]
     found += [ev.EscalationAnswered(id=asked, answer="moot", at=at) for asked in s.escalations]
     return found
 
 
-def _legal(s: State, event: Event) -> bool:
+def _legal(s: JobState, event: JobEvent) -> bool:
     try:
         apply(s, event)
     except Illegal:
@@ -90,7 +90,7 @@ def records(draw: st.DrawFn) -> tuple[Batch, ...]:
 @pytest.mark.slow
 def test_fold_is_its_steps(record: tuple[Batch, ...]) -> None:
     """Every prefix of a record has a state, the one that single steps lead to, and its bytes fold to the same."""
-    s = State()
+    s = JobState()
     for count, batch in enumerate(record, start=1):
         before = msgspec.structs.replace(s)
         for event in batch:

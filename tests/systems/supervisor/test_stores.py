@@ -219,7 +219,7 @@ def _swap(files: Files) -> None:
 
 def _recompute(files: Files) -> None:
     entry = codec.decode_entry(record_name(3), files.disk.read(record_name(3)))
-    files.put(record_name(3), codec.encode_entry(codec.chain(entry.p, batch(99), entry.m)))
+    files.put(record_name(3), codec.encode_entry(codec.chain(entry.previous, batch(99), entry.mutation_id)))
 
 
 def _reformat(files: Files) -> None:

@@ -22,7 +22,7 @@ from simharness.systems.supervisor.decide import next_step
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.local_view import LocalView
 from simharness.systems.supervisor.record_transitions import extend
-from simharness.systems.supervisor.steps import Commit, Decision, Send, Wait, bounded
+from simharness.systems.supervisor.steps import CommitBatch, Decision, SendCall, Wait, bounded_call
 from tests.systems.supervisor.histories import OBJ, P1, state
 from tests.systems.supervisor.rig import Calm
 
@@ -46,7 +46,7 @@ class Verified(RuleBasedStateMachine):
         """Calls that were sent and may still land."""
         self.ready: list[tuple[int, Batch]] = []
         """Commits that were decided and not made: version and batch."""
-        for call in (effects.Start(n=1, a=1, version=0), effects.Open(obj=OBJ, version=0)):
+        for call in (effects.Start(submission=1, attempt=1, version=0), effects.Open(obj=OBJ, version=0)):
             self.adapter.execute(call, self.now)
         self.env.do(self.backend.objects[0], "place", self.now)
 
@@ -59,33 +59,33 @@ class Verified(RuleBasedStateMachine):
         """A requeue may be in flight from the start: most of what can go wrong goes wrong around one."""
         if requeue:
             deadline = self.now + SPEC.timing.call_window_ns
-            call = ev.CallAuthorised(cid="c1", kind="requeue", obj=OBJ, by="sup2.0", deadline=deadline)
+            call = ev.CallAuthorised(call_id="c1", kind="requeue", obj=OBJ, by="sup2.0", deadline=deadline)
             self._commit(self.record.version, (call,))
-            self.out.append(bounded(self.record, call))
+            self.out.append(bounded_call(self.record, call))
 
     @rule(who=st.integers(0, 1), count=st.integers(1, 8))
     def supervise(self, who: int, count: int) -> None:
         """One supervisor does what it should, several times; what it sends lands at once, but for bounded calls."""
         for _ in range(count):
             step = self._decide(who)
-            if isinstance(step, Commit):
+            if isinstance(step, CommitBatch):
                 self._commit(self.record.version, step.batch)
-            elif isinstance(step, Send) and not isinstance(step.call, effects.Find | effects.BoundedCall):
+            elif isinstance(step, SendCall) and not isinstance(step.call, effects.Find | effects.BoundedCall):
                 self.adapter.land(self.out.pop(), self.now)
 
     @rule(who=st.integers(0, 1))
     def decide(self, who: int) -> None:
         """One supervisor does one thing; a commit is made later, or never, and a call lands later, or never."""
         step = self._decide(who)
-        if isinstance(step, Commit):
+        if isinstance(step, CommitBatch):
             self.ready.append((self.record.version, step.batch))
 
     def _decide(self, who: int) -> Decision:
         step = next_step(self.record, self.local_view[who], self.now, f"sup{who}.0", self.bugs)
         match step:
-            case Send(call=effects.Find() as call):
+            case SendCall(call=effects.Find() as call):
                 self.local_view[who].learn(call, self.adapter.execute(call, self.now), self.record, self.now, self.now)
-            case Send(call=call):
+            case SendCall(call=call):
                 self.local_view[who].sending(call, self.now)
                 if self.adapter.admit(call, self.now) is None:
                     self.out.append(call)
@@ -137,7 +137,7 @@ class Verified(RuleBasedStateMachine):
     @invariant()
     def never_again(self) -> None:
         """What the record calls verified has ended, by ground truth."""
-        for o in self.record.objs.values():
+        for o in self.record.objects.values():
             if o.verified:
                 scheduler = self.backend.get("job", o.obj)
                 assert scheduler is not None
@@ -184,13 +184,15 @@ def test_the_machine_has_teeth(bug: str) -> None:
 
 def test_ended_with_the_bit_set_is_not_verified() -> None:
     """D03: an object that ended with its requeue bit set is never verified: the bit is cleared, and seen clear, first (R22)."""
-    s = extend(state(*P1), ((ev.SubmissionEnded(n=1, cause="preempted", at=0),),))
+    s = extend(state(*P1), ((ev.SubmissionEnded(submission=1, cause="preempted", at=0),),))
     local_view, now = LocalView(), 100 * SECOND
-    view = effects.View(obj=OBJ, n=1, a=1, alive=False, gated=False, state="ended", cause="preempted", bit=True)
+    view = effects.View(
+        obj=OBJ, submission=1, attempt=1, alive=False, gated=False, state="ended", cause="preempted", bit=True
+    )
     local_view.learn(effects.Find(version=s.version), effects.Found(views=(view,)), s, now, now)
     step = next_step(s, local_view, now, "sup0.0")
-    assert step == Send(effects.ClearBit(obj=OBJ, version=s.version))
-    assert isinstance(step, Send)
+    assert step == SendCall(effects.ClearBit(obj=OBJ, version=s.version))
+    assert isinstance(step, SendCall)
     local_view.sending(step.call, now)
     later = next_step(s, local_view, now + SECOND, "sup0.0")
-    assert not (isinstance(later, Commit) and any(isinstance(event, ev.StopVerified) for event in later.batch))
+    assert not (isinstance(later, CommitBatch) and any(isinstance(event, ev.StopVerified) for event in later.batch))

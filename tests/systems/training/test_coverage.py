@@ -11,7 +11,7 @@ from simharness.model.records import EventRecord, MutationRecord, Record
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.run import Run, simulate
-from simharness.systems.training.checks.job_facts import job_of
+from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.config import Strategy
 from simharness.systems.training.coverage import REQUIRED, covered, missing
 from simharness.systems.training.schedules import JobSeed, Mix, scenario_of

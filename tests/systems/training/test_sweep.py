@@ -18,7 +18,7 @@ from simharness.scenario.loader import load, loads
 from simharness.sweep.target import Row, Totals
 from simharness.systems.training import sweep
 from simharness.systems.training.assertions import TrainProgress
-from simharness.systems.training.checks.update import JudgedStep, TrainUpdateMatchesReferenceChecker
+from simharness.systems.training.checkers.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.config import STRATEGIES
 from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.reference.update import Worst

@@ -32,12 +32,12 @@ class RecordForeign(RecordCorrupt):
 
 
 class StoredBatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One file: batch, its digest, its mutation id, the digest before."""
+    """The content of one file. `previous` is the digest of the batch before it."""
 
-    e: Batch
-    h: str
-    m: str
-    p: str
+    batch: Batch = msgspec.field(name="e")
+    digest: str = msgspec.field(name="h")
+    mutation_id: str = msgspec.field(name="m")
+    previous: str = msgspec.field(name="p")
 
 
 class Tombstone(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -78,7 +78,7 @@ def chain(previous: str, batch: Batch, mutation_id: str) -> StoredBatch:
     digest = hashlib.blake2b(previous.encode(), digest_size=16)
     digest.update(encode_batch(batch))
     digest.update(mutation_id.encode())
-    return StoredBatch(e=batch, h=digest.hexdigest(), m=mutation_id, p=previous)
+    return StoredBatch(batch=batch, digest=digest.hexdigest(), mutation_id=mutation_id, previous=previous)
 
 
 def encode_entry(entry: StoredBatch) -> bytes:
@@ -104,9 +104,9 @@ def verify_entry(name: str, data: bytes, entry: StoredBatch, previous: str) -> N
     Raises:
         RecordCorrupt: If it is not.
     """
-    if entry.p != previous:
+    if entry.previous != previous:
         raise RecordCorrupt(file=name, rule="a batch names the digest of the batch before it")
-    if encode_entry(chain(previous, entry.e, entry.m)) != data:
+    if encode_entry(chain(previous, entry.batch, entry.mutation_id)) != data:
         raise RecordCorrupt(file=name, rule="a batch's bytes are canonical and match its digest")
 
 
@@ -129,7 +129,7 @@ def check_owner(name: str, entry: StoredBatch, job: str) -> None:
         RecordForeign: If it declares another.
         RecordCorrupt: If it declares none.
     """
-    first = entry.e[0] if entry.e else None
+    first = entry.batch[0] if entry.batch else None
     if not isinstance(first, JobDeclared):
         raise RecordCorrupt(file=name, rule="a record begins with its job's declaration")
     if first.job != job:

@@ -79,7 +79,7 @@ class FileStore:
     @property
     def head(self) -> str:
         """Digest of the last batch that was verified."""
-        return self._known[-1][2].h if self._known else GENESIS
+        return self._known[-1][2].digest if self._known else GENESIS
 
     def read(self, have: int) -> Process[ReadReply]:
         """Read the batches after the first `have`: list, verify, and make durable what was listed (R16, R17).
@@ -98,7 +98,7 @@ class FileStore:
             if not isinstance(barrier, FsDone):
                 return Down()
             self._durable = len(entries)
-        return Batches(version=len(entries), batches=tuple([entry.e for entry in entries[have:]]))
+        return Batches(version=len(entries), batches=tuple([entry.batch for entry in entries[have:]]))
 
     def commit(self, expected: int, batch: Batch, mutation_id: str) -> Process[CommitReply]:
         """Append `batch` if the record is at version `expected`.
@@ -112,13 +112,13 @@ class FileStore:
             return Tombstoned()
         epoch = _epoch(listing)
         for version, entry in enumerate(entries, start=1):
-            if entry.m == mutation_id:
+            if entry.mutation_id == mutation_id:
                 return (yield from self._barrier(version, epoch))
         if len(entries) < expected:
             raise RecordCorrupt(file=record_name(expected), rule="a batch that was read once stays")
         if len(entries) > expected:
             return Conflict()
-        previous = entries[-1].h if entries else GENESIS
+        previous = entries[-1].digest if entries else GENESIS
         temporary = temporary_name(mutation_id)
         data = encode_entry(chain(previous, batch, mutation_id))
         for call in (

@@ -37,7 +37,11 @@ def env(state: WorldState, stream: Stream, *, quiet: bool) -> Generator[effects.
             continue
         if slurm and not quiet and _revive(state, stream, objects):
             continue
-        waiting = [o for o in objects if o.state == "pending" and state.scheduler.env.possible(o, "place")]
+        waiting = [
+            job_object
+            for job_object in objects
+            if job_object.state == "pending" and state.scheduler.env.possible(job_object, "place")
+        ]
         if waiting and happens(stream, _PLACE_PPM):
             chosen = pick(stream, waiting)
             if (
@@ -55,12 +59,14 @@ def _act(state: WorldState, obj: str, act: Act) -> bool:
 
 
 def _revive(state: WorldState, stream: Stream, objects: list[BackendObject]) -> bool:
-    revivable = [o for o in objects if o.bit and state.scheduler.env.possible(o, "revive")]
+    revivable = [
+        job_object for job_object in objects if job_object.bit and state.scheduler.env.possible(job_object, "revive")
+    ]
     return bool(revivable) and happens(stream, _REVIVE_PPM) and _act(state, pick(stream, revivable).obj, "revive")
 
 
 def _end(state: WorldState, stream: Stream, objects: list[BackendObject], *, storm: bool, quiet: bool) -> None:
-    running = [o for o in objects if o.state == "running" and not o.lost]
+    running = [job_object for job_object in objects if job_object.state == "running" and not job_object.lost]
     if not running:
         return
     ppm = _END_PPM
@@ -129,7 +135,7 @@ def sweeper(state: WorldState) -> Generator[effects.SeamCall, Any, None]:
     """Every 20 s after the record has settled, stop the objects of the job that are still alive."""
     while True:
         yield effects.Sleep(until_ns=state.now + _SWEEPER_PERIOD_NS)
-        if not state.checks.settled:
+        if not state.checker.settled:
             continue
         version = state.ledger.state.version
         listing = yield effects.Find(version=version)
@@ -145,7 +151,7 @@ _PRUNER_PERIOD_NS: Final = 20 * NS_PER_S
 def pruner(state: WorldState) -> Body:
     """Replace the record by a tombstone once PRUNE_AFTER has passed since the settlement (file store)."""
     after_ns = state.spec.timing.prune_after_ns
-    while not state.checks.settled:
+    while not state.checker.settled:
         yield effects.Sleep(until_ns=state.now + _PRUNER_PERIOD_NS)
     yield effects.Sleep(until_ns=state.now + after_ns)
     while True:

@@ -75,7 +75,11 @@ class TargetedFaults:
             if isinstance(event, _SETTLING):
                 self._maybe_freeze(process, "freeze_before_settle", SETTLE_PPM, _SETTLE)
             elif isinstance(event, ev.SubmissionAuthorised):
-                if event.n > 1 and "ckpt_cut_at_resolve" in kinds and draws.ppm(RESOLVE_PPM, f"resolve/{address}"):
+                if (
+                    event.submission > 1
+                    and "ckpt_cut_at_resolve" in kinds
+                    and draws.ppm(RESOLVE_PPM, f"resolve/{address}")
+                ):
                     self._faults.cut("checkpoint")
             elif (
                 isinstance(event, ev.CallAuthorised)

@@ -8,7 +8,7 @@ from simharness.systems.supervisor.store.codec import TOMBSTONE
 from simharness.systems.supervisor.store.memory import MemoryRecord
 from simharness.systems.supervisor.world.fault_modes import OUTAGE_NS, POSSIBLE, CallFaults
 from simharness.systems.supervisor.world.files import Files
-from simharness.systems.supervisor.world.invariants import Checks
+from simharness.systems.supervisor.world.invariants import InvariantChecker
 from simharness.systems.supervisor.world.processes import LockTable, SimProcess
 from simharness.systems.supervisor.world.record import Ledger
 from simharness.systems.supervisor.world.schedule_source import Draws
@@ -35,7 +35,7 @@ class Calls:
         *,
         draws: Draws,
         scheduler: SchedulerModel,
-        checks: Checks,
+        checker: InvariantChecker,
         ledger: Ledger,
         memory: MemoryRecord,
         record: Files,
@@ -45,7 +45,7 @@ class Calls:
         faults: dict[str, CallFaults],
         note: "Callable[[str, str, str], None]",
     ) -> None:
-        self._draws, self._scheduler, self._checks, self._ledger = draws, scheduler, checks, ledger
+        self._draws, self._scheduler, self._checker, self._ledger = draws, scheduler, checker, ledger
         self._memory, self._record, self._checkpoints, self._lock = memory, record, checkpoints, lock
         self._seen, self._note = seen, note
         self.faults = faults
@@ -132,7 +132,7 @@ class Calls:
     # --- the record --------------------------------------------------------------------------------------------------
 
     def _mem_read(self, process: SimProcess, call: effects.MemRead, _mode: str | None) -> effects.ReadReply:
-        self._checks.read_begins(process.name)
+        self._checker.read_begins(process.name)
         return self._memory.read(call)
 
     def _mem_commit(self, process: SimProcess, call: effects.MemCommit, given: str | None) -> effects.CommitReply:
@@ -151,7 +151,7 @@ class Calls:
         if call.fs == "checkpoint":
             return self._checkpoint(process, call)
         if isinstance(call, effects.FsList):
-            self._checks.read_begins(process.name)
+            self._checker.read_begins(process.name)
             return self._record.listing()
         reply = self._record.execute(call)
         if isinstance(call, effects.FsLink) and call.new == TOMBSTONE and isinstance(reply, effects.FsDone):
@@ -170,11 +170,11 @@ class Calls:
         disk = self._checkpoints
         if isinstance(call, effects.FsList):
             if process.supervises:
-                self._checks.resolves(process.name)
+                self._checker.resolves(process.name)
             return disk.listing()
         reply = disk.execute(call)
         if isinstance(call, effects.FsSync | effects.FsSyncDir) and isinstance(reply, effects.FsDone):
-            self._checks.durable(steps_of(disk.durable()))
+            self._checker.durable(steps_of(disk.durable()))
         return reply
 
 

@@ -29,18 +29,18 @@ class CauseLog:
     def __init__(self) -> None:
         self.lines: list[str] = []
         self.faults: list[str] = []
-        self.doing: list[ScheduleEntry] = []
+        self.drawn: list[ScheduleEntry] = []
         """Drawn events of this step, as entries of a schedule."""
-        self.deeds: dict[int, list[ScheduleEntry]] = {}
-        """Step -> its drawn events."""
+        self.drawn_by_step: dict[int, list[ScheduleEntry]] = {}
+        """The drawn events of each step."""
 
     def add(self, step: int, now_ns: int, actor: str, records: Sequence[Mapping[str, Any]]) -> None:
         """Add what one step caused."""
         for fault in self.faults:
             self._line(step, now_ns, "fault", fault)
         self.faults.clear()
-        if self.doing:
-            self.deeds[step], self.doing = self.doing, []
+        if self.drawn:
+            self.drawn_by_step[step], self.drawn = self.drawn, []
         for record in records:
             for says in _sentences(record):
                 self._line(step, now_ns, record.get("incarnation", actor), says)

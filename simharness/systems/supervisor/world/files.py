@@ -107,5 +107,5 @@ def batches_of(files: Mapping[str, bytes]) -> list[Batch]:
     """Return the batches of a record's files, in order, up to the first that is missing."""
     batches: list[Batch] = []
     while (data := files.get(record_name(len(batches) + 1))) is not None:
-        batches.append(decode_entry("", data).e)
+        batches.append(decode_entry("", data).batch)
     return batches

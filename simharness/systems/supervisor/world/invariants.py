@@ -8,11 +8,11 @@ what must hold at any time.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-Event = Mapping[str, Any]
+PlainEvent = Mapping[str, Any]
 Batch = Any
 """A batch as the record keeps it: compared, never looked into."""
 
-Plain = Callable[[Batch], Sequence[Event]]
+Plain = Callable[[Batch], Sequence[PlainEvent]]
 
 KIND: Final = "event"
 """The field of a record event that names what happened."""
@@ -55,10 +55,10 @@ class Violation(Exception):  # noqa: N818  # what the design calls it
 class Watched:
     """The state of one object of the job."""
 
-    __slots__ = ("alive", "bit", "gated", "held", "n", "name", "opened", "revived", "running")
+    __slots__ = ("alive", "bit", "gated", "held", "name", "opened", "revived", "running", "submission")
 
     def __init__(self, name: str) -> None:
-        self.name, self.n = name, int(name.split("/", 1)[0])
+        self.name, self.submission = name, int(name.split("/", 1)[0])
         self.alive = self.gated = True
         self.opened = self.held = self.bit = self.revived = self.running = False
 
@@ -68,7 +68,7 @@ class Watched:
         return self.alive and (self.opened or not self.gated)
 
 
-class Checks:
+class InvariantChecker:
     """Keeps the shadow of the acknowledged record and a mirror of ground truth; raises `Violation`.
 
     Args:
@@ -111,7 +111,7 @@ class Checks:
         self._refused: set[str] = set()
         self._tampered = False
         self._late_reads: set[str] = set()
-        self._apply: dict[str, Callable[[Event, int], None]] = {
+        self._apply: dict[str, Callable[[PlainEvent, int], None]] = {
             "job_declared": self._on_declared,
             "submission_authorised": self._on_submission,
             "attempt_authorised": self._on_attempt,
@@ -195,50 +195,54 @@ class Checks:
         batch = self.acknowledged[version - 1]
         return [basis for basis in self._rests_on.get(version, ()) if basis.batch == batch]
 
-    def _on_declared(self, event: Event, _version: int) -> None:
+    def _on_declared(self, event: PlainEvent, _version: int) -> None:
         self.manual = event["abandon"] == "manual"
         self._retry_bound = event["timing"]["retry_bound"]
 
-    def _on_submission(self, event: Event, version: int) -> None:
-        n, resume = event["n"], event["resume"]
-        self._current = n
-        if n > 1:
+    def _on_submission(self, event: PlainEvent, version: int) -> None:
+        submission, resume = event["n"], event["resume"]
+        self._current = submission
+        if submission > 1:
             least = min([basis.resolving for basis in self._bases(version)], default=0)
             if resume < least:
-                self.fail("10", f"submission {n} resumes at {resume}, below the durable publication {least}")
+                self.fail("10", f"submission {submission} resumes at {resume}, below the durable publication {least}")
             before = min([basis.proposing for basis in self._bases(version - 1)], default=0)
             if resume < before:
                 self.fail(
-                    "10", f"submission {n} resumes at {resume}, {before} was durable before version {version - 1}"
+                    "10",
+                    f"submission {submission} resumes at {resume}, {before} was durable before version {version - 1}",
                 )
             if resume not in self._durable:
-                self.fail("10", f"submission {n} resumes at {resume}, which is not durable")
+                self.fail("10", f"submission {submission} resumes at {resume}, which is not durable")
 
-    def _on_attempt(self, event: Event, _version: int) -> None:
+    def _on_attempt(self, event: PlainEvent, _version: int) -> None:
         self._attempts.add((event["n"], event["a"]))
 
-    def _on_abandoned(self, _event: Event, _version: int) -> None:
+    def _on_abandoned(self, _event: PlainEvent, _version: int) -> None:
         self.any_abandon = True
 
-    def _on_seen(self, event: Event, _version: int) -> None:
+    def _on_seen(self, event: PlainEvent, _version: int) -> None:
         self._known.add(event["obj"])
 
-    def _on_chosen(self, event: Event, _version: int) -> None:
-        n, obj = event["n"], event["obj"]
-        if self._canonical.setdefault(n, obj) != obj:
-            self.fail("12", f"submission {n} had the canonical object {self._canonical[n]} and now has {obj}")
+    def _on_chosen(self, event: PlainEvent, _version: int) -> None:
+        submission, obj = event["n"], event["obj"]
+        if self._canonical.setdefault(submission, obj) != obj:
+            self.fail(
+                "12",
+                f"submission {submission} had the canonical object {self._canonical[submission]} and now has {obj}",
+            )
 
-    def _on_retired(self, event: Event, _version: int) -> None:
+    def _on_retired(self, event: PlainEvent, _version: int) -> None:
         self._retired.add(event["obj"])
         self._look_at(event["obj"])
 
-    def _on_fence(self, event: Event, _version: int) -> None:
+    def _on_fence(self, event: PlainEvent, _version: int) -> None:
         self._fenced.add(event["n"])
 
-    def _on_over(self, event: Event, _version: int) -> None:
+    def _on_over(self, event: PlainEvent, _version: int) -> None:
         self.over.add(event["n"])
 
-    def _on_verified(self, event: Event, _version: int) -> None:
+    def _on_verified(self, event: PlainEvent, _version: int) -> None:
         obj = event["obj"]
         self._verified.add(obj)
         seen = self.objects.get(obj)
@@ -246,30 +250,30 @@ class Checks:
             self.fail("X1", f"{obj} is recorded as stopped while its requeue bit is set")
         self._look_at(obj)
 
-    def _on_hold(self, _event: Event, _version: int) -> None:
+    def _on_hold(self, _event: PlainEvent, _version: int) -> None:
         self.held = True
 
-    def _on_release(self, event: Event, _version: int) -> None:
+    def _on_release(self, event: PlainEvent, _version: int) -> None:
         self.held = False
         if event["by"] == "cessation":
             if self._trainers:
                 self.fail("X2", f"released by cessation while {', '.join(sorted(self._trainers))} is alive")
             self._ceased.add(self._current)
 
-    def _on_resubmit(self, _event: Event, _version: int) -> None:
+    def _on_resubmit(self, _event: PlainEvent, _version: int) -> None:
         self.held = False
 
-    def _on_cancel(self, _event: Event, version: int) -> None:
+    def _on_cancel(self, _event: PlainEvent, version: int) -> None:
         if self._cancel_version is None:
             self._cancel_version = version
 
-    def _on_outcome(self, event: Event, version: int) -> None:
+    def _on_outcome(self, event: PlainEvent, version: int) -> None:
         outcome = "gave_up" if event[KIND] == "give_up" else event["state"]
         if self.outcome is not None:
             self.fail("1", f"outcome {outcome} at version {version}; it was {self.outcome} already")
         self.outcome = outcome
 
-    def _on_cleanup(self, _event: Event, version: int) -> None:
+    def _on_cleanup(self, _event: PlainEvent, version: int) -> None:
         self.cleaned = True
         for obj in sorted(self._known.union(*[basis.listed for basis in self._bases(version)])):
             seen = self.objects.get(obj)
@@ -277,7 +281,7 @@ class Checks:
                 self.fail("16", f"clean-up is complete while {obj} is alive")
         self._look_at_loose()
 
-    def _on_settled(self, _event: Event, _version: int) -> None:
+    def _on_settled(self, _event: PlainEvent, _version: int) -> None:
         self.settled = True
         self._look_at_loose()
         self._look_at_alive()
@@ -299,7 +303,7 @@ class Checks:
         if field == "state":
             seen.running = new == "running"
             alive = new != "ended"
-            if seen.n in self._ceased and (alive and (not seen.alive or seen.running)) and old != "stopping":
+            if seen.submission in self._ceased and (alive and (not seen.alive or seen.running)) and old != "stopping":
                 self.fail("X2", f"{obj} lives on after its submission was released by cessation")
             seen.alive = alive
         elif field == "held":
@@ -338,10 +342,15 @@ class Checks:
 
     def running_canonical(self) -> str | None:
         """Return the canonical object of the running submission, if there is one."""
-        n = self._current
-        if self._cancel_version is not None or self.outcome is not None or n in self._fenced or n in self.over:
+        submission = self._current
+        if (
+            self._cancel_version is not None
+            or self.outcome is not None
+            or submission in self._fenced
+            or submission in self.over
+        ):
             return None
-        return self._canonical.get(n)
+        return self._canonical.get(submission)
 
     # --- calls and reads -----------------------------------------------------------------------------------------
 
@@ -354,14 +363,14 @@ class Checks:
             if self._cancel_version is not None and self._cancel_version <= version:
                 self.fail("13", f"Open of {subject} from version {version}, the cancel is at {self._cancel_version}")
         elif call == "Start":
-            n, a = map(int, subject.split("/"))
-            if (n, a) in self._started:
+            submission, attempt = map(int, subject.split("/"))
+            if (submission, attempt) in self._started:
                 self.fail("14", f"a second Start of attempt {subject}")
-            if (n, a) not in self._attempts:
+            if (submission, attempt) not in self._attempts:
                 self.fail("14", f"Start of attempt {subject}, which is not authorised")
-            if a > self._retry_bound:
+            if attempt > self._retry_bound:
                 self.fail("14", f"Start of attempt {subject}, beyond the bound of {self._retry_bound}")
-            self._started.add((n, a))
+            self._started.add((submission, attempt))
 
     def found(self, incarnation: str, objs: Sequence[str]) -> None:
         """A Find of the incarnation has listed these objects."""

@@ -76,24 +76,27 @@ class _Search:
         for kind in self.best.profile.kinds:
             self._fails({"kinds": tuple([other for other in self.best.profile.kinds if other != kind])})
 
-    def write_out(self) -> None:
-        """Write drawn faults, and what env, person and chaos do, into the schedule, so that removing a step changes no other."""
-        if not self._write_out((*SUPERVISORS, *OWN_FORMS), {"kinds": ()}):
-            for process in OWN_FORMS:
-                self._write_out((process,), {})
+    def make_draws_explicit(self) -> None:
+        """Make the random choices explicit in the schedule, so that removing a step changes no other.
 
-    def _write_out(self, processes: Collection[str], fields: dict[str, Any]) -> bool:
+        These are the faults of calls, and the actions of the scheduler (`env`), operator (`person`) and fault injector (`chaos`).
+        """
+        if not self._make_explicit((*SUPERVISORS, *OWN_FORMS), {"kinds": ()}):
+            for process in OWN_FORMS:
+                self._make_explicit((process,), {})
+
+    def _make_explicit(self, processes: Collection[str], fields: dict[str, Any]) -> bool:
         causes = CauseLog()
         self._run({}, self.entries, causes)
         entries: list[ScheduleEntry] = []
         waited_ns = 0
         for step, entry in enumerate(self.best.schedule, 1):
-            deeds = causes.deeds.get(step, []) if entry.target in processes else [entry]
-            if entry.target in SUPERVISORS and not any(deed.verb == "run" for deed in deeds):
-                deeds = [entry, *deeds]
+            actions = causes.drawn_by_step.get(step, []) if entry.target in processes else [entry]
+            if entry.target in SUPERVISORS and not any(action.verb == "run" for action in actions):
+                actions = [entry, *actions]
             waited_ns += entry.dt_ns
-            for deed in deeds:
-                entries.append(deed._replace(dt_ns=waited_ns))
+            for action in actions:
+                entries.append(action._replace(dt_ns=waited_ns))
                 waited_ns = 0
         return self._fails(fields, entries)
 
@@ -105,8 +108,11 @@ class _Search:
             for start, end in chunks(lambda: len(self.entries)):
                 self._without(start, end)
 
-    def make_equal(self) -> None:
-        """Replace parts by equal steps of one process, which are one line: overlapping parts, from the whole down to pairs."""
+    def merge_into_repeats(self) -> None:
+        """Replace a slice of the schedule by repeats of one step, because a file writes repeats as one line.
+
+        The slices overlap, and shrink from the whole schedule down to pairs.
+        """
         size = len(self.entries)
         while size > 1:
             start = 0
@@ -118,7 +124,7 @@ class _Search:
                 start += max(1, size // 2)
             size = size * 2 // 3
 
-    def stop_clock(self) -> None:
+    def remove_clock_moves(self) -> None:
         """Remove clock moves, or join each with the one before it."""
         for index in range(len(self.entries) - 1, 0, -1):
             if index < len(self.entries) and self.entries[index].dt_ns:
@@ -180,10 +186,10 @@ def minimise(failure: WorldRun, *, bugs: Bugs = NO_BUGS, skip: tuple[str, ...] =
     assert failure.violated is not None, "there is something to minimise"
     search = _Search(failure, bugs, skip)
     search.simplify_world()
-    search.write_out()
+    search.make_draws_explicit()
     search.shorten()
-    search.make_equal()
-    search.stop_clock()
+    search.merge_into_repeats()
+    search.remove_clock_moves()
     search.shorten()
     small = msgspec.structs.replace(search.best, schedule=tuple(search.entries))
     return Minimised(run=small, before=len(failure.schedule), runs=search.runs)

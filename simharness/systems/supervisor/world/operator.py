@@ -7,7 +7,7 @@ from simharness.model.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.operator_commands import COMMANDS, Command, Refusal, answer, command
-from simharness.systems.supervisor.state import Escalation, State
+from simharness.systems.supervisor.state import Escalation, JobState
 from simharness.systems.supervisor.store.codec import RecordCorrupt
 from simharness.systems.supervisor.world.fault_modes import CLASSES
 from simharness.systems.supervisor.world.schedule_source import JOB, happens, pick, span_ns, weighted
@@ -36,7 +36,7 @@ class Operator:
     def __init__(self, world: WorldState) -> None:
         self._world = world
         self._class = CLASSES[world.profile.seed_class]
-        self._judged: State | None = None
+        self._judged: JobState | None = None
         self._possible: list[Command] = []
         """The commands that the record takes as it was judged last."""
 
@@ -87,7 +87,7 @@ class Operator:
         reply = yield from store.commit(state.version, batch, f"{process.name}#1")
         return isinstance(reply, effects.Committed)
 
-    def _look(self, store: "WatchedStore", have: int) -> "effects.Process[State | None]":
+    def _look(self, store: "WatchedStore", have: int) -> "effects.Process[JobState | None]":
         """Read the record; None if it cannot be read any more."""
         ledger = self._world.ledger
         while True:
@@ -101,7 +101,7 @@ class Operator:
                 return None
             yield effects.Sleep(until_ns=self._world.now + NS_PER_S)
 
-    def _wish(self, state: State, stream: Stream, *, quiet: bool) -> ev.Batch:
+    def _wish(self, state: JobState, stream: Stream, *, quiet: bool) -> ev.Batch:
         """Return what the operator commits now; empty for nothing."""
         if state.settled:
             return ()
@@ -122,7 +122,7 @@ class Operator:
         wish = command(state, chosen, self._world.now, self._world.bugs) if chosen in possible else ()
         return () if isinstance(wish, Refusal) else wish
 
-    def _commands(self, state: State) -> list[Command]:
+    def _commands(self, state: JobState) -> list[Command]:
         """Return the commands that are legal; the same record is not judged twice, for no rule of theirs asks the time."""
         if state is not self._judged:
             now, bugs = self._world.now, self._world.bugs
@@ -130,7 +130,7 @@ class Operator:
             self._judged = state
         return self._possible
 
-    def _answer(self, state: State, question: Escalation, *, resubmit: bool) -> ev.Batch:
+    def _answer(self, state: JobState, question: Escalation, *, resubmit: bool) -> ev.Batch:
         """Answer a question as an operator would who looks at what it is about."""
         world, subject = self._world, question.subject
         wanted: ev.Answer
@@ -140,13 +140,13 @@ class Operator:
             case "held":
                 wanted = "release" if state.hold is not None and str(state.hold.at) == subject else "moot"
             case "launch_exhausted":
-                last = len(state.subs) >= state.declared.timing.max_submissions
+                last = len(state.submissions) >= state.declared.timing.max_submissions
                 wanted = "resubmit" if resubmit and not last else "give_up"
             case "stop_stuck":
                 wanted = "node_confirmed_dead" if world.scheduler.act(subject, "power_off") else "checked"
             case "object_missing":
                 gone = world.scheduler.backend.get(JOB, subject) is None
-                wanted = "moot" if state.objs[subject].verified else "confirmed_gone" if gone else "checked"
+                wanted = "moot" if state.objects[subject].verified else "confirmed_gone" if gone else "checked"
         choices: tuple[ev.Answer, ...] = (wanted, "moot")
         for attempt in choices:
             given = answer(state, question.id, attempt, world.now, world.bugs)

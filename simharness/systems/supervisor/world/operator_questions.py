@@ -12,9 +12,9 @@ import msgspec
 
 from simharness.systems.supervisor.backend import BackendObject
 from simharness.systems.supervisor.effects import Stop
-from simharness.systems.supervisor.events import CallClosed, CleanupCompleted, EscalationRaised, Event
-from simharness.systems.supervisor.state import Call, Obj, State, is_clean
-from simharness.systems.supervisor.world.invariants import Checks
+from simharness.systems.supervisor.events import CallClosed, CleanupCompleted, EscalationRaised, JobEvent
+from simharness.systems.supervisor.state import Call, JobState, KnownObject, is_clean
+from simharness.systems.supervisor.world.invariants import InvariantChecker
 
 MAX_ROUNDS: Final = 20
 """How many rounds may pass while a question is due. Commits that fail or collide and other work to do take some."""
@@ -51,12 +51,12 @@ class Waits:
     """Judges the questions of one run.
 
     Args:
-        checks: Is told what is wrong.
+        checker: Is told what is wrong.
         objects: Returns the objects of the job as the scheduler has them.
     """
 
-    def __init__(self, checks: Checks, objects: Callable[[], Iterable[BackendObject]]) -> None:
-        self._checks, self._objects = checks, objects
+    def __init__(self, checker: InvariantChecker, objects: Callable[[], Iterable[BackendObject]]) -> None:
+        self._checker, self._objects = checker, objects
         self.asked: list[Asked] = []
         self._absent: dict[str, _Absence] = {}
         self._clean_ns: int | None = None
@@ -78,25 +78,25 @@ class Waits:
         if isinstance(call, Stop):
             self._stopped_ns.setdefault(call.obj, now)
 
-    def answered(self, incarnation: str, listed: Sequence[str], state: State, now: int) -> None:
+    def answered(self, incarnation: str, listed: Sequence[str], state: JobState, now: int) -> None:
         """An incarnation learns what its Find has listed, while the record is as it was before the Find."""
         looked_ns = self._looked_ns[incarnation]
-        for o in state.objs.values():
-            if o.verified:
-                self._absent.pop(o.obj, None)
+        for known in state.objects.values():
+            if known.verified:
+                self._absent.pop(known.obj, None)
             else:
-                self._note(o.obj, looked_ns, now, listed=o.obj in listed)
+                self._note(known.obj, looked_ns, now, listed=known.obj in listed)
         if state.cancelled_at is None or not is_clean(state):
             self._clean_ns = None
         elif self._clean_ns is None:
             self._clean_ns = now
         self._count_rounds(state, now, answered=True)
 
-    def unanswered(self, state: State, now: int) -> None:
+    def unanswered(self, state: JobState, now: int) -> None:
         """The Find of an incarnation gets no answer, or the incarnation ends before. The record still shows some causes."""
         self._count_rounds(state, now, answered=False)
 
-    def _count_rounds(self, state: State, now: int, *, answered: bool) -> None:
+    def _count_rounds(self, state: JobState, now: int, *, answered: bool) -> None:
         """Count a Find for each question that is due, and that can be asked after it."""
         before = self._rounds
         due = [*self._due(state, now)]
@@ -104,7 +104,7 @@ class Waits:
         for (kind, subject), rounds in self._rounds.items():
             self.most_rounds[kind] = max(rounds, self.most_rounds.get(kind, 0))
             if rounds > MAX_ROUNDS:
-                self._checks.fail("L", f"{kind} {subject} is due, and {rounds} Finds later it has not come")
+                self._checker.fail("L", f"{kind} {subject} is due, and {rounds} Finds later it has not come")
 
     def _note(self, obj: str, looked_ns: int, now: int, *, listed: bool) -> None:
         absence = self._absent.get(obj)
@@ -119,7 +119,7 @@ class Waits:
 
     # --- what the record says ----------------------------------------------------------------------------------------
 
-    def recorded(self, state: State, event: Event) -> None:
+    def recorded(self, state: JobState, event: JobEvent) -> None:
         """Judge an event of the record. `state` is the record with the event.
 
         Raises:
@@ -130,9 +130,9 @@ class Waits:
         elif isinstance(event, CleanupCompleted):
             self._cleaned(state, event.at)
         elif isinstance(event, CallClosed):
-            self._closed(state, state.calls[event.cid])
+            self._closed(state, state.calls[event.call_id])
 
-    def _closed(self, state: State, call: Call) -> None:
+    def _closed(self, state: JobState, call: Call) -> None:
         """Judge the end of a call: a requeue that had no effect is still wanted (R8)."""
         wanted = (
             call.kind == "requeue" and call.closed != "ok" and state.keeps(call.obj) and call.obj not in self._absent
@@ -140,38 +140,38 @@ class Waits:
         if (
             wanted
             and not state.requeue_requested
-            and (call.obj, call.runs) in {(o.obj, o.runs) for o in self._objects()}
+            and (call.obj, call.runs) in {(known.obj, known.runs) for known in self._objects()}
         ):
-            self._checks.fail("L", f"requeue {call.cid} had no effect, and it is not repeated")
+            self._checker.fail("L", f"requeue {call.call_id} had no effect, and it is not repeated")
 
-    def _cleaned(self, state: State, at: int) -> None:
+    def _cleaned(self, state: JobState, at: int) -> None:
         """Judge the report of a clean-up: two Finds, far enough apart, found nothing left (R14)."""
         since = at if self._clean_ns is None else self._clean_ns
         early = since + state.declared.timing.settle_gap_ns - at
         if early > 0 and is_clean(state):  # invariants 7, 9 and 16 judge what a report leaves out
-            self._checks.fail("L", f"the clean-up is reported {early} ns early")
+            self._checker.fail("L", f"the clean-up is reported {early} ns early")
         self.asked.append(Asked(CLEANUP[0], at + early, at))
 
-    def _raised(self, state: State, question: EscalationRaised) -> None:
+    def _raised(self, state: JobState, question: EscalationRaised) -> None:
         """Judge a question: its cause is true, and has lasted long enough."""
         kind, subject, at = question.kind, question.subject, question.at
         since = self._since(state, kind, subject)
         if since is None:
-            self._checks.fail("L", f"escalation {question.id} is raised, but its cause is not true")
+            self._checker.fail("L", f"escalation {question.id} is raised, but its cause is not true")
             return
         asked_at_once = kind == "held" and state.hold is not None and state.hold.by == "policy"
         due = since if asked_at_once else since + state.declared.timing.esc_age_ns
         if at < due:
-            self._checks.fail("L", f"escalation {question.id} is raised {due - at} ns early")
+            self._checker.fail("L", f"escalation {question.id} is raised {due - at} ns early")
         self.asked.append(Asked(kind, due, at))
 
-    def _since(self, state: State, kind: str, subject: str) -> int | None:
+    def _since(self, state: JobState, kind: str, subject: str) -> int | None:
         """Return since when the operator could be asked, but for the age that a cause must have; None without a cause."""
         since: int | None = None
         match kind:
             case "start_unresolved":
-                n, a = map(int, subject.split("/"))
-                attempt = state.sub(n).attempts[a - 1]
+                submission_number, attempt_number = map(int, subject.split("/"))
+                attempt = state.submission(submission_number).attempts[attempt_number - 1]
                 if state.declared.abandon == "manual" and attempt.status == "authorised":
                     since = attempt.deadline
             case "held":
@@ -179,9 +179,9 @@ class Waits:
                     since = state.hold.at
             case "launch_exhausted":
                 current = state.current
-                since = current.exhausted_at if current is not None and str(current.n) == subject else None
+                since = current.exhausted_at if current is not None and str(current.number) == subject else None
             case _:
-                since = self._unseen_since(state.objs[subject], kind)
+                since = self._unseen_since(state.objects[subject], kind)
         if since is None:
             return None
         answers = [
@@ -191,16 +191,16 @@ class Waits:
         ]
         return max([since, *answers])
 
-    def _unseen_since(self, o: Obj, kind: str) -> int | None:
+    def _unseen_since(self, known: KnownObject, kind: str) -> int | None:
         """Return since when an object has not stopped, or is not listed. A crash may hide the first sign of it from the record."""
         if kind == "stop_stuck":
-            first, recorded = self._stopped_ns.get(o.obj), o.stopping_since
+            first, recorded = self._stopped_ns.get(known.obj), known.stopping_since
         else:
-            absence, recorded = self._absent.get(o.obj), o.absent_since
+            absence, recorded = self._absent.get(known.obj), known.absent_since
             first = None if absence is None else absence.since_ns
-        return None if o.verified or first is None else max(first, recorded or 0)
+        return None if known.verified or first is None else max(first, recorded or 0)
 
-    def _due(self, state: State, now: int) -> Iterator[Subject]:
+    def _due(self, state: JobState, now: int) -> Iterator[Subject]:
         """Yield what should be in the record by now and is not."""
         timing = state.declared.timing
         open_questions = {
@@ -213,19 +213,19 @@ class Waits:
         if self._clean_ns is not None and not state.cleanup_completed and self._clean_ns + timing.settle_gap_ns <= now:
             yield CLEANUP
 
-    def _causes(self, state: State) -> Iterable[Subject]:
+    def _causes(self, state: JobState) -> Iterable[Subject]:
         """Yield what a question may be about now."""
         current = state.current
         for attempt in state.unresolved():
-            yield "start_unresolved", f"{attempt.n}/{attempt.a}"
+            yield "start_unresolved", f"{attempt.submission}/{attempt.number}"
         for obj in self._absent:
             yield "object_missing", obj
-        for o in self._objects():
-            if o.alive and o.obj in state.objs and o.obj not in self._absent:
-                yield "stop_stuck", o.obj
+        for known in self._objects():
+            if known.alive and known.obj in state.objects and known.obj not in self._absent:
+                yield "stop_stuck", known.obj
         if state.outcome is not None or state.cancelled_at is not None:
             return
         if current is not None and current.exhausted_at is not None and not state.resubmit:
-            yield "launch_exhausted", str(current.n)
+            yield "launch_exhausted", str(current.number)
         elif state.hold is not None:
             yield "held", str(state.hold.at)

@@ -111,13 +111,13 @@ class ProcessFaults:
             if lost:
                 self._state.seen.add("machine_cut_lost_unsynced")
             if not (self._state.ledger.tampered or self._state.tombstone()):
-                self._state.checks.survived(batches_of(disk.listing().files))
+                self._state.checker.survived(batches_of(disk.listing().files))
         else:
             after = steps_of(disk.listing().files)
             if after != before:
                 self._state.seen.add("power_cut_lost_unsynced")
-            self._state.checks.listed(after)
-            self._state.checks.durable(steps_of(disk.durable()))
+            self._state.checker.listed(after)
+            self._state.checker.durable(steps_of(disk.durable()))
         return True
 
     def tamper(self) -> None:
@@ -144,7 +144,7 @@ class ProcessFaults:
                 self._state.record.change(names[-1], data)
             case "recode":
                 entry = decode_entry(name, data)
-                forged = (ev.EscalationRaised(id="forged", kind="held", subject="0", at=0), *entry.e)
-                self._state.record.change(name, encode_entry(chain(entry.p, forged, entry.m)))
+                forged = (ev.EscalationRaised(id="forged", kind="held", subject="0", at=0), *entry.batch)
+                self._state.record.change(name, encode_entry(chain(entry.previous, forged, entry.mutation_id)))
         self._state.ledger.tampered = True
-        self._state.checks.tampered()
+        self._state.checker.tampered()

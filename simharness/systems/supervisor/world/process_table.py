@@ -124,7 +124,7 @@ class ProcessTable:
         if begins:
             self._spawn(pid, lambda process: trainer(self._state, process))
             self._state.scheduler.living_trainers.add(pid)
-            self._state.checks.trainer(pid, alive=True)
+            self._state.checker.trainer(pid, alive=True)
         elif pid in self._state.scheduler.living_trainers:
             self._state.exits[pid] = self._state.now + self._state.draws.span_ns(
                 0, self._state.profile.linger_ns, f"linger/{pid}"
@@ -137,7 +137,7 @@ class ProcessTable:
         del self._state.exits[pid]
         self.finish(pid)
         self._state.scheduler.living_trainers.discard(pid)
-        self._state.checks.trainer(pid, alive=False)
+        self._state.checker.trainer(pid, alive=False)
 
     # --- going on ----------------------------------------------------------------------------------------------------
 
@@ -158,7 +158,7 @@ class ProcessTable:
             return
         except Illegal as illegal:
             message = f"{process.name} reads a record that does not fold: {illegal.rule}"
-            raise self._state.checks.broken("9", message) from None
+            raise self._state.checker.broken("9", message) from None
         process.call = call
         process.calls += 1
         if type(call) is effects.Sleep:
@@ -168,7 +168,7 @@ class ProcessTable:
             raise UnknownCallError(f"{process.name} yields {call!r}, which is no seam call")
         process.sleep_until(self._state.now)
         if process.supervises and isinstance(call, BACKEND_CALLS):
-            self._state.checks.issued(process.name, call.version, type(call).__name__, subject_of(call))
+            self._state.checker.issued(process.name, call.version, type(call).__name__, subject_of(call))
         self._targeted.park(process)
 
     def _ended(self, process: SimProcess, ending: object) -> None:
@@ -184,7 +184,7 @@ class ProcessTable:
 def subject_of(call: effects.BackendCall) -> str:
     """Return what a backend call is about: attempt or object; empty for a Find."""
     if isinstance(call, effects.Start):
-        return f"{call.n}/{call.a}"
+        return f"{call.submission}/{call.attempt}"
     return "" if isinstance(call, effects.Find) else call.obj
 
 

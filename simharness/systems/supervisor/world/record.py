@@ -7,9 +7,9 @@ from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import Bugs
 from simharness.systems.supervisor.record_transitions import Illegal, extend
-from simharness.systems.supervisor.state import State
+from simharness.systems.supervisor.state import JobState
 from simharness.systems.supervisor.store.codec import RecordCorrupt
-from simharness.systems.supervisor.world.invariants import Checks
+from simharness.systems.supervisor.world.invariants import InvariantChecker
 
 _PLAIN_COUNTERS: Final[Mapping[type, str]] = {
     ev.AttemptAbandoned: "attempt_abandoned",
@@ -24,7 +24,7 @@ class Ledger:
     """The acknowledged record, folded version by version with the system's own fold: invariant 9, and nothing but it.
 
     Args:
-        checks: Is told every proposal and every acknowledged batch.
+        checker: Is told every proposal and every acknowledged batch.
         seen: Counters of this run.
         bugs: Rules that are switched off.
         judge: Judges each acknowledged event by the record that holds it.
@@ -33,23 +33,23 @@ class Ledger:
 
     def __init__(
         self,
-        checks: Checks,
+        checker: InvariantChecker,
         seen: set[str],
         bugs: Bugs,
-        judge: Callable[[State, ev.Event], None],
+        judge: Callable[[JobState, ev.JobEvent], None],
         purged: Callable[[], bool],
     ) -> None:
-        self._checks, self._seen, self._bugs, self._judge, self._purged = checks, seen, bugs, judge, purged
-        self._states = [State()]
-        self._proposal: tuple[int, ev.Batch, State] | None = None
+        self._checker, self._seen, self._bugs, self._judge, self._purged = checker, seen, bugs, judge, purged
+        self._states = [JobState()]
+        self._proposal: tuple[int, ev.Batch, JobState] | None = None
         self.tampered = False
 
     @property
-    def state(self) -> State:
+    def state(self) -> JobState:
         """The state of the acknowledged record."""
         return self._states[-1]
 
-    def at(self, version: int) -> State:
+    def at(self, version: int) -> JobState:
         """Return what the record says at a version that was acknowledged."""
         return self._states[version]
 
@@ -59,7 +59,7 @@ class Ledger:
         Raises:
             Violation: If it is illegal there.
         """
-        self._checks.proposed(incarnation, expected + 1, batch)
+        self._checker.proposed(incarnation, expected + 1, batch)
         if not self.tampered:
             self._proposal = expected + 1, batch, self._after(expected, batch)
 
@@ -68,7 +68,7 @@ class Ledger:
         if self.tampered:
             return
         states = self._states
-        self._checks.acknowledge(version, batch)
+        self._checker.acknowledge(version, batch)
         if version < len(states):
             return
         proposal = self._proposal
@@ -80,14 +80,14 @@ class Ledger:
             self._count(event)
             self._judge(states[-1], event)
 
-    def _after(self, version: int, batch: ev.Batch) -> State:
+    def _after(self, version: int, batch: ev.Batch) -> JobState:
         try:
             return extend(self._states[version], (batch,), self._bugs)
         except Illegal as illegal:
             message = f"version {version + 1}: {illegal.kind} is illegal: {illegal.rule}"
-            raise self._checks.broken("9", message) from None
+            raise self._checker.broken("9", message) from None
 
-    def _count(self, event: ev.Event) -> None:
+    def _count(self, event: ev.JobEvent) -> None:
         seen = self._seen
         if (name := _PLAIN_COUNTERS.get(type(event))) is not None:
             seen.add(name)
@@ -106,7 +106,7 @@ class Ledger:
                 seen.add("node_confirmed_dead")
 
     def _count_settlement(self) -> None:
-        if self._checks.manual and not self._checks.any_abandon:
+        if self._checker.manual and not self._checker.any_abandon:
             self._seen.add("manual_settled_without_abandon")
         if self._purged():
             self._seen.add("settled_after_purge")
@@ -133,12 +133,12 @@ class WatchedStore:
         inner: effects.Store,
         incarnation: str,
         ledger: Ledger,
-        checks: Checks,
+        checker: InvariantChecker,
         seen: set[str],
         watch: CommitWatch,
         owns_lock: Callable[[], bool],
     ) -> None:
-        self._inner, self._incarnation, self._ledger, self._checks = inner, incarnation, ledger, checks
+        self._inner, self._incarnation, self._ledger, self._checker = inner, incarnation, ledger, checker
         self._seen, self._watch, self._owns_lock = seen, watch, owns_lock
 
     def read(self, have: int) -> effects.Process[effects.ReadReply]:
@@ -149,7 +149,7 @@ class WatchedStore:
             self._refused()
             raise
         if isinstance(reply, effects.Batches):
-            self._checks.read_ends(self._incarnation, refused=False)
+            self._checker.read_ends(self._incarnation, refused=False)
             acknowledge = self._ledger.acknowledge
             for version, batch in enumerate(reply.batches, have + 1):
                 acknowledge(version, batch)
@@ -180,5 +180,5 @@ class WatchedStore:
         return reply
 
     def _refused(self) -> None:
-        self._checks.read_ends(self._incarnation, refused=True)
+        self._checker.read_ends(self._incarnation, refused=True)
         self._seen.add("corrupt_refused")

@@ -11,7 +11,7 @@ from simharness.systems.supervisor.world.invariants import Batch, Violation
 from simharness.systems.supervisor.world.params import Shape, WorldProfile, draw
 from simharness.systems.supervisor.world.schedule import ScheduleEntry
 from simharness.systems.supervisor.world.schedule_source import Draws, ReplayedSchedule
-from simharness.systems.supervisor.world.trace import Recorded, readable
+from simharness.systems.supervisor.world.trace import RecordingChecker, readable
 from simharness.systems.supervisor.world.world import World
 
 
@@ -76,8 +76,8 @@ def run(
             world.step()
     except Violation as violation:
         violated, message = violation.invariant, violation.message
-        if causes is not None and isinstance(world.checks, Recorded):
-            causes.add(world.steps, world.now, world.last_target, world.checks.take())
+        if causes is not None and isinstance(world.checker, RecordingChecker):
+            causes.add(world.steps, world.now, world.last_target, world.checker.take())
             causes.violation(world.steps, world.now, violated, message)
         if world.lines is not None:
             world.lines.append(readable(world.steps, world.now, "VIOLATION", f"invariant {violated}", message))
@@ -89,7 +89,7 @@ def run(
         quiet_steps=world.quiet_steps,
         now_ns=world.now,
         seen=frozenset(world.seen),
-        record=tuple(world.checks.acknowledged),
+        record=tuple(world.checker.acknowledged),
         violated=violated,
         message=message,
         refused=world.ledger.tampered,

@@ -10,7 +10,7 @@ from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.backend import Act, Adapter, BackendObject, Env, MemoryBackend
 from simharness.systems.supervisor.config import Bugs, Timing
 from simharness.systems.supervisor.world.fault_modes import STYLES_BOUNDED, STYLES_UNBOUNDED
-from simharness.systems.supervisor.world.invariants import Checks
+from simharness.systems.supervisor.world.invariants import InvariantChecker
 from simharness.systems.supervisor.world.params import WorldProfile
 from simharness.systems.supervisor.world.schedule_source import JOB, Draws
 
@@ -44,7 +44,7 @@ class SchedulerModel:
         profile: The seed's parameters.
         draws: Where keyed draws come from.
         timing: The job's declared timing.
-        checks: Is told every transition.
+        checker: Is told every transition.
         seen: Counters that this run has raised.
         bugs: Rules that are switched off.
     """
@@ -54,11 +54,11 @@ class SchedulerModel:
         profile: WorldProfile,
         draws: Draws,
         timing: Timing,
-        checks: Checks,
+        checker: InvariantChecker,
         seen: set[str],
         bugs: Bugs,
     ) -> None:
-        self._profile, self._draws, self._timing, self._checks = profile, draws, timing, checks
+        self._profile, self._draws, self._timing, self._checker = profile, draws, timing, checker
         self._seen = seen
         self.execution: Callable[[str, int, bool], None] = _ignored
         """Told that an execution (object, run) began or ended."""
@@ -73,21 +73,28 @@ class SchedulerModel:
         self._late_ids: dict[str, int] = {}
         self._kinds = frozenset(profile.kinds)
         if "id_reused" in self._kinds:
-            old = BackendObject(job=OTHER_JOB, n=1, a=1, id=1, created_at=0, visible_at=0, state="ended")
+            old = BackendObject(job=OTHER_JOB, submission=1, attempt=1, id=1, created_at=0, visible_at=0, state="ended")
             old.cause = "completed"
             self.backend.plant(old)
 
     # --- Nature ------------------------------------------------------------------------------------------------------
 
-    def id_for(self, n: int, a: int) -> int | None:
+    def id_for(self, submission: int, attempt: int) -> int | None:
         """Return the id of an ended object with other labels, if the fault says so."""
         if self.quiet or "id_reused" not in self._kinds:
             return None
-        if not self._draws.ppm(self._profile.rate_ppm, f"id_reused/{n}/{a}"):
+        if not self._draws.ppm(self._profile.rate_ppm, f"id_reused/{submission}/{attempt}"):
             return None
-        taken = [o.id for o in self.backend.objects if o.alive or (o.job, o.n, o.a) == (JOB, n, a)]
-        usable = [o.id for o in self.backend.objects if not o.purged and o.id not in taken]
-        return usable[self._draws.below(len(usable), f"reused/{n}/{a}")] if usable else None
+        taken = [
+            job_object.id
+            for job_object in self.backend.objects
+            if job_object.alive
+            or (job_object.job, job_object.submission, job_object.attempt) == (JOB, submission, attempt)
+        ]
+        usable = [
+            job_object.id for job_object in self.backend.objects if not job_object.purged and job_object.id not in taken
+        ]
+        return usable[self._draws.below(len(usable), f"reused/{submission}/{attempt}")] if usable else None
 
     def visible_lag_ns(self, obj: str) -> int:
         """Return how long the object is hidden: up to VISIBLE_LAG under either fault, else not at all."""
@@ -166,8 +173,8 @@ class SchedulerModel:
         """Let the scheduler crash between the steps of a requeue: the bit stays set."""
         assert isinstance(call, effects.BoundedCall)
         self._land(call, steps=1)
-        o = self.backend.get(JOB, call.obj)
-        if o is not None and o.bit:
+        job_object = self.backend.get(JOB, call.obj)
+        if job_object is not None and job_object.bit:
             self._seen.add("requeue_crashed")
 
     def _send_late(self, call: effects.BackendCall, address: str) -> None:
@@ -191,9 +198,9 @@ class SchedulerModel:
             case "slow":
                 return self.now >= late.sent_ns + _SLOW_NS
             case "outcome":
-                return self._checks.outcome is not None
+                return self._checker.outcome is not None
             case "settled":
-                return self._checks.settled
+                return self._checker.settled
         call = late.call
         assert isinstance(call, effects.BoundedCall)
         assert late.bound_ns is not None
@@ -201,8 +208,10 @@ class SchedulerModel:
             return self.now > call.deadline_ns
         if late.style == "edge":
             return self.now >= late.bound_ns - _EDGE_NS
-        n = int(call.obj.split("/", 1)[0])
-        return n in self._checks.over or any(o.opened and not o.alive for o in self.backend.of(JOB))
+        submission = int(call.obj.split("/", 1)[0])
+        return submission in self._checker.over or any(
+            job_object.opened and not job_object.alive for job_object in self.backend.of(JOB)
+        )
 
     def find_late(self, late_id: str) -> LateCall | None:
         """Return the late call of that id, if it is still out."""
@@ -219,52 +228,52 @@ class SchedulerModel:
     def _land(self, call: effects.BackendCall, *, late: bool = False, steps: int = 3) -> effects.BackendReply:
         """Let a call take effect, and see what it has changed."""
         if isinstance(call, effects.Find):
-            if any(o.visible_at > self.now for o in self.backend.of(JOB)):
+            if any(job_object.visible_at > self.now for job_object in self.backend.of(JOB)):
                 self._seen.add("find_omitted")
             return self.adapter.found(self.now)
         if isinstance(call, effects.Start):
             if late:
                 self._seen.add("late_start")
             return self.adapter.land(call, self.now)
-        o = self.backend.get(JOB, call.obj)
-        if o is None or isinstance(call, effects.Cessation):
+        job_object = self.backend.get(JOB, call.obj)
+        if job_object is None or isinstance(call, effects.Cessation):
             return self.adapter.land(call, self.now)
         if isinstance(call, effects.Stop):
-            self._checks.stop_landed(o.obj)
-        before, bit = o.state, o.bit
+            self._checker.stop_landed(job_object.obj)
+        before, bit = job_object.state, job_object.bit
         reply = self.adapter.land(call, self.now, steps=steps)
-        self._landed(call, o, before, late=late)
-        if isinstance(call, effects.ClearBit) and bit and not o.bit:
+        self._landed(call, job_object, before, late=late)
+        if isinstance(call, effects.ClearBit) and bit and not job_object.bit:
             self._seen.add("bit_restored")
         return reply
 
-    def _landed(self, call: effects.BackendCall, o: BackendObject, state: str, *, late: bool) -> None:
+    def _landed(self, call: effects.BackendCall, job_object: BackendObject, state: str, *, late: bool) -> None:
         """Raise the counters of a call that has landed on an object, which was in `state` before."""
         seen = self._seen
         if late:
             seen.add(f"late_{late_name(call).partition(':')[0]}")
         if isinstance(call, effects.Open):
-            if self._checks.cancelled:
+            if self._checker.cancelled:
                 seen.add("open_after_cancel")
         elif isinstance(call, effects.Stop):
-            if o.lost:
+            if job_object.lost:
                 seen.add("stop_on_lost_node")
         elif isinstance(call, effects.BoundedCall):
             if self.now > call.deadline_ns:
                 seen.add("call_in_deadline_window")
-            if call.kind == "requeue" and state != o.state:
+            if call.kind == "requeue" and state != job_object.state:
                 seen.add("requeue_running" if state == "running" else "requeue_revived")
-                if self._checks.outcome is not None:
+                if self._checker.outcome is not None:
                     seen.add("requeue_after_outcome")
 
     def act(self, obj: str, act: Act) -> bool:
         """Let the environment act on an object; tell whether it could."""
-        o = self.backend.get(JOB, obj)
-        if o is None or not self.env.do(o, act, self.now):
+        job_object = self.backend.get(JOB, obj)
+        if job_object is None or not self.env.do(job_object, act, self.now):
             return False
         if act == "revive":
             self._seen.add("auto_revived")
-        elif act == "lose" and o.lost:
+        elif act == "lose" and job_object.lost:
             self._seen.add("node_lost")
         return True
 
@@ -272,38 +281,38 @@ class SchedulerModel:
         """Return the job's objects that are not purged."""
         return self.backend.of(JOB)
 
-    def _told(self, o: BackendObject, field: str, old: object, new: object) -> None:
+    def _told(self, job_object: BackendObject, field: str, old: object, new: object) -> None:
         """Pass a transition of the job's objects on."""
-        if o.job != JOB:
+        if job_object.job != JOB:
             return
         if field in _TOLD:
-            self._checks.changed(o.obj, field, old, new)
+            self._checker.changed(job_object.obj, field, old, new)
             if field == "state":
                 if new == "running":
-                    self.execution(o.obj, o.runs, True)  # noqa: FBT003  # a callback has no keywords
+                    self.execution(job_object.obj, job_object.runs, True)  # noqa: FBT003  # a callback has no keywords
                 elif old in ("running", "stopping") and new != "stopping":
-                    self.execution(o.obj, o.runs, False)  # noqa: FBT003  # a callable without keywords
+                    self.execution(job_object.obj, job_object.runs, False)  # noqa: FBT003  # a callable without keywords
         elif field == "created":
-            self._created(o)
+            self._created(job_object)
         elif field == "purged":
             self._seen.add("object_purged")
-            self.purged_at[o.obj] = self.now
+            self.purged_at[job_object.obj] = self.now
 
-    def _created(self, o: BackendObject) -> None:
-        checks, seen = self._checks, self._seen
-        if checks.cancelled:
+    def _created(self, job_object: BackendObject) -> None:
+        checker, seen = self._checker, self._seen
+        if checker.cancelled:
             seen.add("create_after_cancel")
-        if checks.settled:
+        if checker.settled:
             seen.add("create_after_settlement")
-        if any(other.id == o.id for other in self.backend.objects if other is not o):
+        if any(other.id == job_object.id for other in self.backend.objects if other is not job_object):
             seen.add("id_reused")
-        checks.created(o.obj, gated=o.gated)
+        checker.created(job_object.obj, gated=job_object.gated)
 
 
 def late_name(call: effects.BackendCall) -> str:
     """Return what a schedule calls a late call: `start:1/1`, `open:1/1/7`, `requeue:1/1/7`."""
     if isinstance(call, effects.Start):
-        return f"start:{call.n}/{call.a}"
+        return f"start:{call.submission}/{call.attempt}"
     if isinstance(call, effects.BoundedCall):
         return f"{call.kind}:{call.obj}"
     assert not isinstance(call, effects.Find)

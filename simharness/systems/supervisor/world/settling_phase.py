@@ -52,11 +52,11 @@ def missing(state: WorldState) -> str | None:
     """Return what is still to come after the clock's jump, or None if the job has come to its end."""
     if state.ledger.tampered:
         return _waiting(state)
-    if not state.checks.settled:
+    if not state.checker.settled:
         return "the settlement"
     if state.scheduler.late:
         return f"the landing of {', '.join([late.late_id for late in state.scheduler.late])}"
-    alive = [o.obj for o in state.scheduler.objects() if o.alive]
+    alive = [job_object.obj for job_object in state.scheduler.objects() if job_object.alive]
     if alive:
         return f"the end of {', '.join(alive)}"
     if waiting := _waiting(state):

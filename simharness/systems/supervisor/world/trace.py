@@ -5,7 +5,7 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.systems.supervisor.world.invariants import Batch, Checks, Plain
+from simharness.systems.supervisor.world.invariants import Batch, InvariantChecker, Plain
 
 _LAST_LINES: Final = 40
 
@@ -29,8 +29,8 @@ class TraceHash:
         return self._hash.hexdigest()
 
 
-class Recorded(Checks):
-    """Checks that also keep everything that they are told, as the records of a bundle."""
+class RecordingChecker(InvariantChecker):
+    """A checker that also keeps its input, as the records of a bundle."""
 
     def __init__(self, plain: Plain, skip: Iterable[str] = ()) -> None:
         super().__init__(plain, skip)

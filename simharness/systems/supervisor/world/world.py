@@ -26,7 +26,7 @@ from simharness.systems.supervisor.world.schedule_source import (
     SeededSchedule,
 )
 from simharness.systems.supervisor.world.scheduler_model import LateCall
-from simharness.systems.supervisor.world.trace import Recorded, TraceHash, readable
+from simharness.systems.supervisor.world.trace import RecordingChecker, TraceHash, readable
 from simharness.systems.supervisor.world.world_state import WorldState
 
 if TYPE_CHECKING:
@@ -70,12 +70,12 @@ class World:
     ) -> None:
         own_forms = () if schedule is None else schedule.stands_in_for()
         state = self.state = WorldState(draws, profile, bugs=bugs, record=record, causes=causes, skip=skip)
-        self.checks, self.scheduler, self.ledger, self.seen = state.checks, state.scheduler, state.ledger, state.seen
+        self.checker, self.scheduler, self.ledger, self.seen = state.checker, state.scheduler, state.ledger, state.seen
         self.by_pid, self.ready = state.by_pid, state.ready
         self.calls = Calls(
             draws=draws,
             scheduler=state.scheduler,
-            checks=state.checks,
+            checker=state.checker,
             ledger=state.ledger,
             memory=state.memory,
             record=state.record,
@@ -95,7 +95,7 @@ class World:
         self.schedule: list[ScheduleEntry] | None = [] if keep else None
         self.lines: list[str] | None = [] if keep else None
         self._hash = TraceHash()
-        self._recorded = self.checks if isinstance(self.checks, Recorded) else None
+        self._recorded = self.checker if isinstance(self.checker, RecordingChecker) else None
         self._moved_ns = 0
         self.last_target = ""
         """The target of the last step."""
@@ -218,7 +218,9 @@ class World:
 
     def snapshot(self) -> dict[str, Any]:
         """Return the fold of the record, the object table, the parked calls and the counters as plain JSON values."""
-        objects = [msgspec.to_builtins(o) for o in self.scheduler.backend.objects if o.job == JOB]
+        objects = [
+            msgspec.to_builtins(job_object) for job_object in self.scheduler.backend.objects if job_object.job == JOB
+        ]
         parked = {pid: describe(process.call) for pid, process in self.by_pid.items() if process.call is not None}
         return {
             "step": self.steps,
@@ -245,11 +247,11 @@ class World:
             if lacking is None:
                 self.done = True
             elif self.quiet_steps >= settling_phase.bound(self.state):
-                self.checks.fail("L", f"after {self.quiet_steps} quiet steps the run still waits for {lacking}")
+                self.checker.fail("L", f"after {self.quiet_steps} quiet steps the run still waits for {lacking}")
                 self.done = True
             return
         settled = self._settled_step
-        if settled is None and self.checks.settled:
+        if settled is None and self.checker.settled:
             settled = self._settled_step = self.steps
         if not self.schedule_source.drawn:
             over = self.schedule_source.ended
@@ -317,7 +319,7 @@ class World:
     def _found(self, process: SimProcess, call: effects.Find, reply: effects.Found) -> None:
         """Tell the checks what a Find has listed."""
         listed = [view.obj for view in reply.views]
-        self.checks.found(process.name, listed)
+        self.checker.found(process.name, listed)
         if self.state.may_use(process, call):
             self.state.waits.answered(process.name, listed, self.ledger.state, self.state.now)
 

@@ -11,7 +11,7 @@ from simharness.systems.supervisor.store.files import FileStore
 from simharness.systems.supervisor.store.memory import MemoryRecord, MemoryStore
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.files import Files
-from simharness.systems.supervisor.world.invariants import Checks
+from simharness.systems.supervisor.world.invariants import InvariantChecker
 from simharness.systems.supervisor.world.operator_questions import Waits
 from simharness.systems.supervisor.world.params import WorldProfile
 from simharness.systems.supervisor.world.processes import LockTable, SimProcess
@@ -19,7 +19,7 @@ from simharness.systems.supervisor.world.record import Ledger, WatchedStore
 from simharness.systems.supervisor.world.schedule import ScheduleEntry
 from simharness.systems.supervisor.world.schedule_source import JOB, Draws
 from simharness.systems.supervisor.world.scheduler_model import SchedulerModel
-from simharness.systems.supervisor.world.trace import Recorded
+from simharness.systems.supervisor.world.trace import RecordingChecker
 
 BACKEND_CALLS: Final = (
     effects.Start,
@@ -57,7 +57,7 @@ class WorldState:
         self.now = 0
         self.quiet = False
         self.seen: set[str] = set()
-        self.checks = Recorded(ev.raw, skip) if record or causes else Checks(ev.raw, skip)
+        self.checker = RecordingChecker(ev.raw, skip) if record or causes else InvariantChecker(ev.raw, skip)
         self.causes = causes
         timing = Timing(start_wait_ns=profile.start_wait_ns)
         self.spec = JobSpec(
@@ -71,9 +71,9 @@ class WorldState:
         self.lock = LockTable(everyone=profile.lock == "everyone")
         self.record, self.checkpoints = Files(), Files()
         self.memory = MemoryRecord(bugs)
-        self.scheduler = SchedulerModel(profile, draws, timing, self.checks, self.seen, bugs)
-        self.waits = Waits(self.checks, self.scheduler.objects)
-        self.ledger = Ledger(self.checks, self.seen, bugs, self.waits.recorded, lambda: bool(self.scheduler.purged_at))
+        self.scheduler = SchedulerModel(profile, draws, timing, self.checker, self.seen, bugs)
+        self.waits = Waits(self.checker, self.scheduler.objects)
+        self.ledger = Ledger(self.checker, self.seen, bugs, self.waits.recorded, lambda: bool(self.scheduler.purged_at))
         self.exits: dict[str, int] = {}
         self.by_pid: dict[str, SimProcess] = {}
         self.ready: dict[str, int] = {}
@@ -89,8 +89,8 @@ class WorldState:
 
     def note(self, verb: str, target: str, arg: str = "") -> None:
         """Note a fault or another drawn event of this step, as an entry of a schedule."""
-        if self.causes is not None and (entry := ScheduleEntry(0, verb, target, arg)) not in self.causes.doing:
-            self.causes.doing.append(entry)
+        if self.causes is not None and (entry := ScheduleEntry(0, verb, target, arg)) not in self.causes.drawn:
+            self.causes.drawn.append(entry)
 
     def store_of(self, process: SimProcess) -> WatchedStore:
         """Open the record for one incarnation."""
@@ -99,7 +99,7 @@ class WorldState:
         else:
             inner = FileStore(JOB, self.bugs)
         owns = self._owns(process.name) if process.supervises else _always
-        return WatchedStore(inner, process.name, self.ledger, self.checks, self.seen, process.watch, owns)
+        return WatchedStore(inner, process.name, self.ledger, self.checker, self.seen, process.watch, owns)
 
     def _owns(self, name: str) -> Callable[[], bool]:
         return lambda: self.lock.owns(name)

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from simharness.model.records import EventRecord, MutationRecord
-from simharness.systems.training.checks.job_facts import TrainingFacts
+from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.coverage import covered
 from simharness.systems.training.report.report_schema import Pair
 

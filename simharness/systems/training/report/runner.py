@@ -15,8 +15,8 @@ from simharness.properties.scenario_header import Header, header_of
 from simharness.run import evaluate, simulate
 from simharness.scenario.build import Reconfigure
 from simharness.scenario.loader import Loaded
-from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
-from simharness.systems.training.checks.samples import orphans_in
+from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
+from simharness.systems.training.checkers.samples import orphans_in
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingBug
 from simharness.systems.training.report.allowed_events import counters
 from simharness.systems.training.report.first_failure import first_break, stopped

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from simharness.model.mutations import Mutation, as_table, kind_of
 from simharness.model.scenario import Scenario
-from simharness.systems.training.checks.job_facts import TrainingFacts
-from simharness.systems.training.checks.update import JudgedStep, TrainUpdateMatchesReferenceChecker
+from simharness.systems.training.checkers.job_facts import TrainingFacts
+from simharness.systems.training.checkers.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.report.allowed_events import Line
 from simharness.systems.training.report.report_schema import FaultWindow, Mark, ReportedStep
 

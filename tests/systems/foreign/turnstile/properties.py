@@ -1,5 +1,5 @@
 import simharness as sim
-from turnstile.checks import WithinCapacity
+from turnstile.assertions import WithinCapacity
 from turnstile.host import CAPACITY
 
 

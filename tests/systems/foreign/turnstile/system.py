@@ -2,7 +2,7 @@ import simharness as sim
 
 SYSTEM = sim.System(
     kinds={"turnstile": "turnstile.host:KIND"},
-    checks={"within_capacity": "turnstile.checks:WithinCapacity"},
+    assertions={"within_capacity": "turnstile.assertions:WithinCapacity"},
     properties={"never_overfull": "turnstile.properties:NeverOverfull"},
     targets={"queues": "turnstile.target:Queues"},
     bugs="turnstile.properties:BUGS",

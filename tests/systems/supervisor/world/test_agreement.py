@@ -10,15 +10,15 @@ from simharness.model.assertions import Assertion, Verdict
 from simharness.model.execution import Termination
 from simharness.model.records import EventRecord, Record
 from simharness.model.scenario import PeerDecl
-from simharness.systems.supervisor.checks import SupervisorInvariantsHold, SupervisorSettlesWithin
+from simharness.systems.supervisor.assertions import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import WorldRun, run
-from simharness.systems.supervisor.world.trace import Recorded
+from simharness.systems.supervisor.world.trace import RecordingChecker
 from tests.checks.support import Judgement, Run, afterwards, live, scenario
 from tests.systems.supervisor.world.recomputed_invariants import RecomputedInvariants
 from tests.systems.supervisor.world.scenarios import played
-from tests.systems.supervisor.world.test_checks import DECLARED, PLANTS, Plant, commit, of, running
+from tests.systems.supervisor.world.test_invariants import DECLARED, PLANTS, Plant, commit, of, running
 
 WORLD_ONLY = ("3", "8", "9", "L")
 """What no trace record shows: of these the fold takes the world's word."""
@@ -141,10 +141,10 @@ def folded(made: Run, peer: PeerDecl = JOB) -> tuple[tuple[Judgement, ...], list
 def recorded(plant: Plant) -> list[dict[str, Any]]:
     """Return the records of a history, whatever is wrong with it."""
     everything = (*map(str, range(1, 17)), "X1", "X2", "X3", "L")
-    checks = Recorded(lambda batch: batch, everything)
-    checks.acknowledge(1, [DECLARED])
-    plant(checks)
-    return checks.take()
+    checker = RecordingChecker(lambda batch: batch, everything)
+    checker.acknowledge(1, [DECLARED])
+    plant(checker)
+    return checker.take()
 
 
 @pytest.mark.parametrize(("invariant", "plant"), PLANTS)
@@ -167,11 +167,11 @@ def test_nothing_may_live_after_a_manual_settlement() -> None:
     """The second half of 7 holds under the manual policy without an Abandon, and only there."""
 
     def outcome(abandon: str, *more: dict[str, Any]) -> str:
-        checks = Recorded(lambda batch: batch, ["7"])
-        checks.acknowledge(1, [DECLARED | {"abandon": abandon}])
-        commit(checks, *more, of("settled"))
-        checks.created("1/1/1", gated=True)
-        return folded(history([*checks.take(), {"kind": "SupervisorSettled", "steps": 9}]))[0][0].outcome
+        checker = RecordingChecker(lambda batch: batch, ["7"])
+        checker.acknowledge(1, [DECLARED | {"abandon": abandon}])
+        commit(checker, *more, of("settled"))
+        checker.created("1/1/1", gated=True)
+        return folded(history([*checker.take(), {"kind": "SupervisorSettled", "steps": 9}]))[0][0].outcome
 
     assert outcome("manual") == "Fail"
     assert outcome("auto") == outcome("manual", of("attempt_abandoned", n=1, a=1)) == "Pass"

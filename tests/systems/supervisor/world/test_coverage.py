@@ -8,11 +8,11 @@ import pytest
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
 from simharness.systems.supervisor.config import NO_BUGS
-from simharness.systems.supervisor.state import State
+from simharness.systems.supervisor.state import JobState
 from simharness.systems.supervisor.world import coverage, settling_phase
 from simharness.systems.supervisor.world.calls import Calls
 from simharness.systems.supervisor.world.files import Files
-from simharness.systems.supervisor.world.invariants import Checks
+from simharness.systems.supervisor.world.invariants import InvariantChecker
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
 from simharness.systems.supervisor.world.processes import LockTable, SimProcess
 from simharness.systems.supervisor.world.record import Ledger
@@ -83,8 +83,8 @@ SUPPRESSED: dict[str, Patch] = {
     "revoke": replace(LockTable, "release", _nothing),
     **dict.fromkeys(("machine_crash", "machine_cut_lost_unsynced", "power_cut_lost_unsynced"), CUTTING),
     "corrupt_refused": replace(Files, "change", _nothing),
-    "create_after_cancel": replace(Checks, "cancelled", False),
-    "open_after_cancel": replace(Checks, "cancelled", False),
+    "create_after_cancel": replace(InvariantChecker, "cancelled", False),
+    "open_after_cancel": replace(InvariantChecker, "cancelled", False),
     "create_after_settlement": LANDING,
     "swept_after_settlement": replace(SchedulerModel, "settle_late", _never_lands),
 }
@@ -152,12 +152,12 @@ def test_without_the_effect_a_counter_stays_zero(counter: str, monkeypatch: pyte
     assert counter not in run(seed, given["shape"], given=given, skip=skip).seen
 
 
-EVENTS: dict[str, ev.Event] = {
-    "attempt_abandoned": ev.AttemptAbandoned(n=1, a=1, by="policy"),
+EVENTS: dict[str, ev.JobEvent] = {
+    "attempt_abandoned": ev.AttemptAbandoned(submission=1, attempt=1, by="policy"),
     "object_retired": ev.ObjectRetired(obj="1/1/1", at=0),
     "resubmitted": ev.ResubmitRequested(at=0),
     "gave_up": ev.GiveUp(at=0),
-    "node_fenced": ev.FenceAuthorised(n=1, obj="1/1/1", at=0),
+    "node_fenced": ev.FenceAuthorised(submission=1, obj="1/1/1", at=0),
     "hold_by_person": ev.Hold(by="person", why="person", at=0),
     "hold_by_policy": ev.Hold(by="policy", why="shared", at=0),
     "cessation_resume": ev.Release(by="cessation", at=0),
@@ -174,12 +174,12 @@ EVENTS: dict[str, ev.Event] = {
 }
 
 
-def counted(event: ev.Event, *, manual: bool = False, purged: bool = False) -> set[str]:
+def counted(event: ev.JobEvent, *, manual: bool = False, purged: bool = False) -> set[str]:
     """Return the counters that an acknowledged event raises."""
     seen: set[str] = set()
-    checks = Checks(ev.raw)
-    checks.manual = manual
-    Ledger(checks, seen, NO_BUGS, lambda state, event: None, lambda: purged)._count(event)
+    checker = InvariantChecker(ev.raw)
+    checker.manual = manual
+    Ledger(checker, seen, NO_BUGS, lambda state, event: None, lambda: purged)._count(event)
     return seen
 
 
@@ -193,7 +193,7 @@ def test_record_counters_follow_record_events() -> None:
     assert counted(settled) == set()
     assert counted(settled, manual=True) == {"manual_settled_without_abandon"}
     assert counted(settled, purged=True) == {"settled_after_purge"}
-    assert State().version == 0
+    assert JobState().version == 0
 
 
 def test_every_counter_has_its_test() -> None:

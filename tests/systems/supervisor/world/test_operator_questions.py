@@ -7,8 +7,8 @@ from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.backend import BackendObject
 from simharness.systems.supervisor.config import SECOND
-from simharness.systems.supervisor.state import State
-from simharness.systems.supervisor.world.invariants import Checks, Violation
+from simharness.systems.supervisor.state import JobState
+from simharness.systems.supervisor.world.invariants import InvariantChecker, Violation
 from simharness.systems.supervisor.world.operator_questions import MAX_ROUNDS, Waits
 from tests.systems.supervisor.histories import CANCEL, E1, HOLD, OBJ, P1, V1, call, closed, outcome, state
 
@@ -18,10 +18,10 @@ DUE = 180 * SECOND
 
 def waits(*objects: BackendObject) -> Waits:
     """Return the judge of a run in which the scheduler has these objects."""
-    return Waits(Checks(lambda batch: batch), lambda: objects)
+    return Waits(InvariantChecker(lambda batch: batch), lambda: objects)
 
 
-def look(judge: Waits, at_s: int, *listed: str, answer_s: int | None = None, of: State = RUNNING) -> None:
+def look(judge: Waits, at_s: int, *listed: str, answer_s: int | None = None, of: JobState = RUNNING) -> None:
     """Let a supervisor look, and learn of it at once or later."""
     judge.executed("sup0.0", effects.Find(version=of.version), at_s * SECOND)
     judge.answered("sup0.0", listed, of, (answer_s or at_s) * SECOND)
@@ -65,7 +65,7 @@ def test_an_object_is_stuck_since_its_first_stop() -> None:
 
 def test_a_forgotten_requeue() -> None:
     """A call ended without effect while the job runs on, and the record does not want it any more."""
-    judge = waits(BackendObject(job="job", n=1, a=1, id=1, created_at=0, visible_at=0))
+    judge = waits(BackendObject(job="job", submission=1, attempt=1, id=1, created_at=0, visible_at=0))
     requeued, end = (*P1, call("requeue", runs=0)), closed(how="fenced")
     with pytest.raises(Violation, match="requeue c1 had no effect"):
         judge.recorded(state(*requeued, end), end)

@@ -224,7 +224,7 @@ def test_a_missing_object_is_asked_about_during_a_launch() -> None:
     """The object of the first submission is gone, and the Start of the second one has no answer."""
     driver = running(abandon="manual")
     driver.play("0 env 1/1/1 preempt")
-    driver.until(lambda: driver.world.ledger.state.sub(1).ended is not None)
+    driver.until(lambda: driver.world.ledger.state.submission(1).ended is not None)
     driver.play("0 env 1/1/1 purge")
     driver.until_call("Start")
     driver.play("0 run sup0 dropped")

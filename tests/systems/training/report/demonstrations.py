@@ -11,8 +11,8 @@ from simharness.model.records import EventRecord
 from simharness.run import Run, simulate
 from simharness.scenario.loader import loads
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
-from simharness.systems.training.checks.job_facts import job_of
-from simharness.systems.training.checks.step_order import TrainStepOrderChecker
+from simharness.systems.training.checkers.job_facts import job_of
+from simharness.systems.training.checkers.step_order import TrainStepOrderChecker
 from simharness.systems.training.config import STRATEGIES
 from simharness.systems.training.coverage import covered
 from simharness.systems.training.report import bench, crosscheck

@@ -10,7 +10,7 @@ import pytest
 from simharness.model.records import EventRecord
 from simharness.registry import Kinds
 from simharness.run import Run, simulate
-from simharness.systems.training.checks.job_facts import job_of
+from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.coverage import covered
 from simharness.systems.training.reference.ieee import decode
 from simharness.systems.training.report.first_failure import INVARIANTS

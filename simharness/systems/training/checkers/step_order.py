@@ -8,10 +8,10 @@ from bisect import bisect_right
 import msgspec
 
 from simharness import Checker, EvidenceRef, Payload, Scenario, Subscription, int_field, mutation_of, whole_stream
-from simharness.systems.training.checks.common import JobRecord, TrainingChecker
-from simharness.systems.training.checks.hub_connectivity import Reach
-from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
-from simharness.systems.training.checks.record_fields import Lineage, Place, parts, word
+from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
+from simharness.systems.training.checkers.hub_connectivity import Reach
+from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
+from simharness.systems.training.checkers.record_fields import Lineage, Place, parts, word
 
 
 class _Held(msgspec.Struct, gc=False):

@@ -10,8 +10,8 @@ from typing import Final
 import msgspec
 
 from simharness import Checker, EvidenceRef, Handler, Payload, Scenario, Subscription
-from simharness.systems.training.checks.job_facts import TrainingFacts, job_of
-from simharness.systems.training.checks.record_fields import Place, place
+from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
+from simharness.systems.training.checkers.record_fields import Place, place
 
 _METHODS: Final = {
     "TrainView": "_on_view",

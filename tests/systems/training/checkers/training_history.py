@@ -20,7 +20,7 @@ from simharness.systems.training.assertions import (
 )
 from simharness.systems.training.reference.problem import TrainingProblem, problem_of, shards
 from tests.checks.support import InMemory, Judgement, Run, cited
-from tests.systems.training.checks.floats import Numbers, batch_sum, hexed
+from tests.systems.training.checkers.floats import Numbers, batch_sum, hexed
 
 MS: Final = 1_000_000
 TICK: Final = 10 * MS

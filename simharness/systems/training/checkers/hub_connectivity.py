@@ -3,7 +3,7 @@
 from typing import Any, Final, NamedTuple
 
 from simharness import Payload, int_field
-from simharness.systems.training.checks.job_facts import TrainingFacts
+from simharness.systems.training.checkers.job_facts import TrainingFacts
 
 STEADY_TICKS: Final = 4
 """Two ticks for the hub to receive a heartbeat, and two during which a hub only listens after its start."""

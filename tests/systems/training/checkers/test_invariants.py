@@ -12,7 +12,7 @@ from simharness.model.links import LinkRef
 from simharness.model.mutations import ClockOffset, Heal, LatencySpike, LossBurst, Partition, PeerPause
 from simharness.model.records import EventRecord
 from simharness.systems.training.assertions import TrainProgress, TrainUpdateMatchesReference
-from tests.systems.training.checks.training_history import (
+from tests.systems.training.checkers.training_history import (
     HUB,
     MS,
     SIX,

@@ -3,9 +3,9 @@
 from typing import NamedTuple
 
 from simharness import EvidenceRef, int_field
-from simharness.systems.training.checks.common import JobRecord, TrainingChecker
-from simharness.systems.training.checks.job_facts import TrainingFacts
-from simharness.systems.training.checks.record_fields import (
+from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
+from simharness.systems.training.checkers.job_facts import TrainingFacts
+from simharness.systems.training.checkers.record_fields import (
     Lineage,
     Place,
     RecordedState,

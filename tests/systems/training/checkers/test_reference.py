@@ -14,8 +14,8 @@ from simharness.systems.training.reference.gradients import FINER
 from simharness.systems.training.reference.ieee import Vector, decode, encode
 from simharness.systems.training.reference.problem import TrainingProblem, problem_of, shards
 from simharness.systems.training.reference.update import DecodedState, Oracle, Worst
-from tests.systems.training.checks.difference_quotient import BOUND, largest_difference
-from tests.systems.training.checks.floats import hexed, numbers, state, step
+from tests.systems.training.checkers.difference_quotient import BOUND, largest_difference
+from tests.systems.training.checkers.floats import hexed, numbers, state, step
 
 MODELS = ("linear", "sqhinge", "mlp")
 SAMPLES = 40

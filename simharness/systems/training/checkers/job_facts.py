@@ -5,7 +5,7 @@ from typing import Any, Final
 import msgspec
 
 from simharness import InputError, LinkPolicy, Scenario, Topology
-from simharness.systems.training.checks.record_fields import RecordedState, cursor_digest, digest, mask
+from simharness.systems.training.checkers.record_fields import RecordedState, cursor_digest, digest, mask
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, per_worker
 from simharness.systems.training.kind import resolve
 from simharness.systems.training.reference.problem import TrainingProblem, problem_of, shards

@@ -9,17 +9,17 @@ import pytest
 from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
 from simharness.model.rng import Root
 from simharness.systems.training import data as production
-from simharness.systems.training.checks.job_facts import job_of
-from simharness.systems.training.checks.samples import TrainSampleAccountingChecker
-from simharness.systems.training.checks.step_order import TrainStepOrderChecker
+from simharness.systems.training.checkers.job_facts import job_of
+from simharness.systems.training.checkers.samples import TrainSampleAccountingChecker
+from simharness.systems.training.checkers.step_order import TrainStepOrderChecker
 from simharness.systems.training.job import Job
 from simharness.systems.training.reference.problem import problem_of, shards
 from simharness.systems.training.reference.update import DecodedState, Oracle, StepJudgement, _Scale
-from tests.systems.training.checks.floats import numbers, state, step
-from tests.systems.training.checks.test_invariants import held_up, ring, server, steps
-from tests.systems.training.checks.training_history import Job as History
-from tests.systems.training.checks.training_history import failed
-from tests.systems.training.checks.training_world import MS, Watched
+from tests.systems.training.checkers.floats import numbers, state, step
+from tests.systems.training.checkers.test_invariants import held_up, ring, server, steps
+from tests.systems.training.checkers.training_history import Job as History
+from tests.systems.training.checkers.training_history import failed
+from tests.systems.training.checkers.training_world import MS, Watched
 from tests.systems.training.jobs import job, streams
 
 I1, I2, I3, I4, I5, I6 = (

@@ -8,9 +8,9 @@ import struct
 from typing import Final
 
 from simharness import EvidenceRef, Subscription, int_field
-from simharness.systems.training.checks.common import JobRecord, TrainingChecker
-from simharness.systems.training.checks.job_facts import TrainingFacts
-from simharness.systems.training.checks.record_fields import (
+from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
+from simharness.systems.training.checkers.job_facts import TrainingFacts
+from simharness.systems.training.checkers.record_fields import (
     Gradients,
     RecordedContribution,
     contributions,
