@@ -306,7 +306,7 @@ def _counts(counts: Mapping[str, int]) -> str:
 
 
 def _title(row: Row) -> str:
-    return f"seed {RunId(row['seed'], row['case'])}"
+    return str(RunId(row["seed"], row["case"]))
 
 
 # --- the files of a failure ------------------------------------------------------------------------------------------

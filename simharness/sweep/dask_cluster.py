@@ -129,7 +129,7 @@ def _result(client: "Client", batch: list[object], future: Any) -> tuple[list[by
             code, index = ended.args
             raise lost_worker_error(batch[index], f"exit code {code}") from None
         except KilledWorker:
-            raise lost_worker_error(batch[0], "several times") from None
+            raise lost_worker_error(f"{batch[0]} or a later one", "several times") from None
 
 
 def _call(sweep: str, setup: WorkerSetup, items: list[bytes]) -> tuple[list[bytes], int]:

@@ -79,6 +79,10 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
         """The name with the variant."""
         return f"{self.name} ({self.variant})" if self.variant else self.name
 
+    def __str__(self) -> str:
+        """Return the title."""
+        return self.title
+
     def target(self) -> SweepTarget:
         """Return what the search runs, with the bug switched on. A subclass may narrow it.
 

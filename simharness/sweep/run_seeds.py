@@ -33,7 +33,7 @@ class RunId(NamedTuple):
 
     def __str__(self) -> str:
         """Return the seed and the values of the case."""
-        return ", ".join([str(self.seed), *self.case.values()])
+        return ", ".join([f"seed {self.seed}", *self.case.values()])
 
     def has(self, row: Row) -> bool:
         """Tell whether a row is that of this run."""
@@ -167,7 +167,7 @@ def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId]
         file.read(), runs, strict=False
     ):  # the file comes first, so that no run is lost at its end
         if not run.has(row):
-            raise file.foreign(line, f"it does not hold seed {run}")
+            raise file.foreign(line, f"it does not hold {run}")
         last = line, run, row
         if not has_failed and row["outcome"] in ("Fail", "Abort"):
             has_failed = True
@@ -203,6 +203,6 @@ def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[Ro
         path, shard_rows = shards[run.seed % len(shards)]
         _, row = next(shard_rows, (0, None))
         if row is None or not run.has(row):
-            rule = f"the row of seed {run} is missing: the shard is not finished, or it has other seeds"
+            rule = f"the row of {run} is missing: the shard is not finished, or it has other seeds"
             raise InputError(file=str(path), field="--merge", rule=rule)
         yield row

@@ -100,9 +100,10 @@ def result_of(answer: bytes) -> Any:
 
 
 def lost_worker_error(item: object, how: str) -> InputError:
-    """Return the error for an item whose process has ended. It names the seed, if the item is one."""
-    run = f"the run of seed {item}" if isinstance(item, int) else "one of its runs"
-    return InputError(file="(system)", field="(processes)", rule=f"a worker process ended by itself, {how}, in {run}")
+    """Return the error for an item whose process has ended. It names the item by its `str`, such as `seed 9`."""
+    return InputError(
+        file="(system)", field="(processes)", rule=f"a worker process ended by itself, {how}, in the run of {item}"
+    )
 
 
 def _end(process: ChildProcess, pipe: Connection) -> None:

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from simharness.model.errors import InputError
 from simharness.sweep import dask_cluster
+from simharness.sweep.run_seeds import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment, run_process
 from tests.sweep.test_process_pool import kills_its_worker
 from tests.sweep.test_sweep_of_a_property import write
@@ -210,7 +211,7 @@ def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: C
 
 def test_a_run_that_kills_its_workers_is_named() -> None:
     with pytest.raises(InputError, match="exit code 7, in the run of seed 9"):
-        list(dask_cluster.ordered(kills_its_worker, iter([9]), "", 1))
+        list(dask_cluster.ordered(kills_its_worker, iter([RunId(9, {})]), "", 1))
 
 
 def kills_at_seed_77(seed: int) -> int:
@@ -220,7 +221,7 @@ def kills_at_seed_77(seed: int) -> int:
 def test_short_runs_share_a_task_and_keep_their_seeds() -> None:
     seeds = dask_cluster.ordered(kills_at_seed_77, iter(range(200)), "", 2)
     assert list(islice(seeds, 40)) == list(range(40))
-    with pytest.raises(InputError, match="in the run of seed 77"):
+    with pytest.raises(InputError, match="in the run of 77"):
         list(seeds)
     assert list(dask_cluster.ordered(abs, iter(range(5_000)), "", 2)) == list(range(5_000))
 

@@ -1,6 +1,7 @@
 """Processes that work for a command: order, errors that cross, and that none outlives the command, whatever ends it."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -14,6 +15,7 @@ import pytest
 
 from simharness.model.errors import InputError, RefusedError
 from simharness.sweep.process_pool import ordered
+from simharness.sweep.run_seeds import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment
 from tests.live.endings import MARK, PATIENCE_S, SIGNALS, marked, wait_until
 
@@ -43,7 +45,7 @@ def refuses_the_first_late(number: int) -> None:
     raise ValueError(number)
 
 
-def kills_its_worker(_: int) -> None:
+def kills_its_worker(_: object) -> None:
     os._exit(7)
 
 
@@ -87,8 +89,8 @@ def test_what_stops_a_worker_is_told() -> None:
         list(ordered(breaks, iter([0]), 2))
     with pytest.raises(InputError, match="a worker process ended by itself, exit code -9"):
         list(ordered(kills_itself, iter([int(signal.SIGKILL)]), 2))
-    with pytest.raises(InputError, match="in the run of seed 9"):
-        list(ordered(kills_its_worker, iter([9]), 2))
+    with pytest.raises(InputError, match="in the run of seed 9, ring"):
+        list(ordered(kills_its_worker, iter([RunId(9, {"strategy": "ring"})]), 2))
     with pytest.raises(KeyboardInterrupt):
         list(ordered(kills_itself, iter([int(signal.SIGTERM)]), 2))
 
@@ -173,6 +175,15 @@ def test_a_worker_behaves_like_its_command(tmp_path: Path, code: str, before: tu
     process = _sweep_of(code, tmp_path, mark, *before)
     assert b"Traceback" not in _ended(process, mark)
     assert process.returncode == exit_code
+
+
+@pytest.mark.slow
+@on_linux
+def test_a_sweep_names_the_seed_whose_worker_died(tmp_path: Path) -> None:
+    """Every seed kills its worker here, and the two workers begin with the first two."""
+    mark = uuid4().hex
+    printed = _ended(_sweep_of("os.kill(os.getpid(), 9)", tmp_path, mark), mark)
+    assert re.search(b"exit code -9, in the run of seed [01]\n", printed)
 
 
 @pytest.mark.slow
