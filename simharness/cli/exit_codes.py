@@ -7,6 +7,7 @@ FAILED: Final = 1
 BAD_INPUT: Final = 2
 INCONCLUSIVE: Final = 3
 ABORTED: Final = 4
+ENVIRONMENT_FAILED: Final = 5
 INTERRUPTED: Final = 130
 
 # What the codes mean, for `--help`.

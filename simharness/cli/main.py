@@ -6,9 +6,9 @@ from importlib import import_module
 from typing import Final
 
 from simharness.cli.arguments import ArgumentParser, add_json_option
-from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, JUDGED, PASSED, WRITTEN
+from simharness.cli.exit_codes import ABORTED, BAD_INPUT, ENVIRONMENT_FAILED, INTERRUPTED, JUDGED, PASSED, WRITTEN
 from simharness.cli.stdio import guarded_stdout, print_error
-from simharness.model.errors import EngineAbort, InputError, RefusedError
+from simharness.model.errors import EngineAbort, InputError, OperationalError, RefusedError
 from simharness.model.process import ended_by_signals
 from simharness.model.safe_repr import describe_exception, printable, responsible_frame
 from simharness.model.version import VERSION
@@ -62,7 +62,7 @@ COMMANDS: Final = {
         "2 bad input, 130 interrupted",
     ),
 }
-"""The commands of the harness. Systems add their own. Each command also exits with 130 after Ctrl-C."""
+"""The commands of the harness. Systems add their own. Each command may also exit with 5 or 130."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -74,9 +74,9 @@ def main(argv: Sequence[str] | None = None) -> int:
             code = _run_command(sys.argv[1:] if argv is None else argv)
             sys.stdout.flush()
             return code
-    except RefusedError as error:  # standard output cannot be written
+    except OperationalError as error:  # standard output cannot be written
         print_error(error)
-        return BAD_INPUT
+        return ENVIRONMENT_FAILED
     except KeyboardInterrupt:  # before or after the command
         print_error("interrupted")
         return INTERRUPTED
@@ -140,8 +140,11 @@ def _run_command(argv: Sequence[str]) -> int:
         refusal = error
     except (ImportError, SyntaxError) as error:
         refusal = _import_error(error)
-    except OSError as error:
-        refusal = InputError(file=str(error.filename or "(system)"), field="(io)", rule=error.strerror or str(error))
+    except (OperationalError, OSError) as error:
+        if not isinstance(error, OSError) or error.filename is None:
+            _report(argv, error, {"message": printable(str(error))})
+            return ENVIRONMENT_FAILED
+        refusal = InputError(file=str(error.filename), field="(io)", rule=error.strerror or str(error))
     problems = [{name: printable(text) for name, text in problem._asdict().items()} for problem in refusal.problems]
     _report(argv, refusal, {"problems": problems})
     return BAD_INPUT

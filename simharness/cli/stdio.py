@@ -5,12 +5,10 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stdout, suppress
 from io import TextIOWrapper
-from typing import Any, Final, TextIO, cast
+from typing import Any, TextIO, cast
 
-from simharness.model.errors import InputError
+from simharness.model.errors import OperationalError
 from simharness.model.safe_repr import without_controls
-
-_NAME: Final = "(standard output)"
 
 
 class Output:
@@ -24,7 +22,7 @@ class Output:
         """Write text.
 
         Raises:
-            InputError: If the system reports an error other than a closed pipe.
+            OperationalError: If the system reports an error other than a closed pipe.
         """
         with self._guarded():
             self._stream.write(without_controls(text))
@@ -47,7 +45,7 @@ class Output:
             self._forget()
         except OSError as error:
             self._forget()
-            raise InputError(file=_NAME, field="(io)", rule=error.strerror or str(error)) from None
+            raise OperationalError(f"cannot write to standard output: {error.strerror or error}") from None
 
     def _forget(self) -> None:
         """Discard the buffer and all later output, so that Python does not try to write it again at exit."""
@@ -62,12 +60,12 @@ def guarded_stdout() -> Iterator[None]:
     """Replace standard output with `Output`.
 
     Raises:
-        InputError: If standard output is closed, or cannot take what was written.
+        OperationalError: If standard output is closed, or cannot take what was written.
     """
     if sys.stderr is None:  # closed, as in `2>&-`
         sys.stderr = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115, PTH123  # it stays open to the end
     if sys.stdout is None:
-        raise InputError(file=_NAME, field="(io)", rule="it is closed; redirect it to a file or to /dev/null")
+        raise OperationalError("standard output is closed; redirect it to a file or to /dev/null")
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, TextIOWrapper):  # do not fail on a character that the terminal cannot show
             stream.reconfigure(errors="backslashreplace")

@@ -15,7 +15,7 @@ from simharness.checks.post_run import write_verdicts
 from simharness.live.channel import ActivityReport
 from simharness.live.coordinator import Coordinator
 from simharness.model.assertions import Verdict
-from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError, UsageError
+from simharness.model.errors import EngineAbort, OperationalError, Problem, ScenarioError, UsageError
 from simharness.model.execution import Termination
 from simharness.model.host import KindRegistry
 from simharness.model.mutations import Mutation, PeerResurrect, kind_of
@@ -83,6 +83,7 @@ def run_live(
         ScenarioError: If the scenario uses a feature that a live run does not support.
         InputError: If `address` is not loopback or not available, or `out` cannot be written.
         EngineAbort: If a process fails.
+        OperationalError: If the operating system refuses a socket or a process.
         KeyboardInterrupt: If the run is interrupted.
     """
     check_run(loaded, out, address)
@@ -97,7 +98,7 @@ def run_live(
             _write_bundle(loaded, coordinator, out, end)
         raise
     except OSError as error:
-        raise InputError(file="(system)", field="(io)", rule=error.strerror or str(error)) from None
+        raise OperationalError(f"the live run failed: {error.strerror or error}") from None
     verdicts = _write_bundle(loaded, coordinator, out, termination)
     return LiveResult(
         bundle=out,

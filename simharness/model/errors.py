@@ -55,6 +55,10 @@ class UsageError(InputError):
         super().__init__(file="(command line)", field=option, rule=message)
 
 
+class OperationalError(SimharnessError):
+    """The input is fine, but the environment failed: a package is missing, a worker died, output is lost. Exit code 5."""
+
+
 class EngineAbort(SimharnessError):  # noqa: N818  # the specification uses this name (§6A.3)
     """The run was aborted because an action, a timer or a host broke a rule of §4. Exit code 4.
 

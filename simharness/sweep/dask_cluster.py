@@ -16,7 +16,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from simharness.model.errors import InputError, UsageError
+from simharness.model.errors import OperationalError, UsageError
 from simharness.model.process import signals_blocked
 from simharness.model.safe_repr import text_of
 from simharness.sweep.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, lost_worker_error, result_of
@@ -61,7 +61,8 @@ def ordered(function: Callable[[Item], Result], items: Iterator[Item], address: 
 
     Raises:
         Exception: If an item has raised it.
-        InputError: If the cluster cannot be reached or fails, or keeps losing the process of an item.
+        UsageError: If no scheduler answers at the address.
+        OperationalError: If Dask is missing, or the cluster fails or keeps losing the process of an item.
     """
     with closing(_connect(address, jobs)) as client:  # closing cancels its tasks
         yield from map(result_of, _answers(client, WorkerSetup.of(function), items))
@@ -82,14 +83,14 @@ def _answers(client: "Client", setup: WorkerSetup, items: Iterator[object]) -> I
             answers, taken_ns = _result(client, *running.popleft())
             size = max(1, min(2 * size, len(answers) * _TASK_NS // taken_ns))
             yield from answers
-    except InputError:
+    except OperationalError:
         raise
     except Exception as error:  # noqa: BLE001  # those of Dask have no common base
-        rule = (
+        message = (
             "the cluster failed. Its scheduler and workers need this package, and the workers need this directory. "
             f"Dask says {type(error).__name__}: {text_of(error)}"
         )
-        raise UsageError("--dask", rule) from None
+        raise OperationalError(message) from None
 
 
 def _batches(items: list[object], max_count: int) -> list[list[object]]:
@@ -102,15 +103,16 @@ def _connect(address: str, jobs: int) -> "Client":
     try:
         from distributed import Client  # noqa: PLC0415  # slow to import, and an extra
     except ImportError:
-        rule = "needs the extra `dask`: pip install 'simharness[dask]' (in a clone: pip install -e '.[dask]')"
-        raise UsageError("--dask", rule) from None
+        message = "--dask needs the extra `dask`: pip install 'simharness[dask]' (in a clone: pip install -e '.[dask]')"
+        raise OperationalError(message) from None
     for name in ("distributed", "distributed.client"):  # the command reports its errors itself
         logging.getLogger(name).setLevel(logging.CRITICAL)
     try:
         return Client(address) if address else Client(n_workers=jobs, **_LOCAL)
     except (OSError, RuntimeError, TypeError, ValueError) as error:
-        rule = f"no scheduler answers at {address!r}: {error}" if address else f"no cluster could start: {error}"
-        raise UsageError("--dask", rule) from None
+        if address:
+            raise UsageError("--dask", f"no scheduler answers at {address!r}: {error}") from None
+        raise OperationalError(f"no Dask cluster could start: {error}") from None
 
 
 def _result(client: "Client", batch: list[object], future: Any) -> tuple[list[bytes], int]:

@@ -29,7 +29,7 @@ def ordered(
 
     Raises:
         Exception: If an item, or `start`, has raised it.
-        InputError: If a process is killed from outside.
+        OperationalError: If a process is killed from outside.
         KeyboardInterrupt: If a signal to the whole process group has ended a process.
     """
     setup = WorkerSetup.of(function, start)

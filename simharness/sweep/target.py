@@ -118,7 +118,7 @@ class SweepTarget:
         return tuple(dict.fromkeys([setting.value for setting in settings if setting.name.endswith(f".{BUG}")]))
 
     def check(self) -> None:
-        """Raise an `InputError` if the sweep cannot run, for example because a library is missing."""
+        """Raise an `InputError` if the sweep has wrong options, or an `OperationalError` if a library is missing."""
 
     def run(self, seed: int, case: Case) -> Row:
         """Run once. Return `outcome`, `digest` and any further fields of `RowForm`."""

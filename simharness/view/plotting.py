@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from simharness.model.errors import InputError
+from simharness.model.errors import OperationalError
 from simharness.model.safe_repr import without_controls
 
 INK: Final = "#1f2933"
@@ -18,16 +18,16 @@ def require_plotly() -> None:
     """Check that Plotly is installed.
 
     Raises:
-        InputError: If the extra `report` is not installed.
+        OperationalError: If the extra `report` is not installed.
     """
     try:
         import plotly  # noqa: F401, PLC0415  # optional, and slow to import
     except ImportError:
-        rule = (
-            "needs plotly, which is not installed: pip install 'simharness[report]' (in a clone: pip install -e '.[report]'), "
-            "or leave it out with --no-html"
+        message = (
+            "the report needs plotly, which is not installed: pip install 'simharness[report]' "
+            "(in a clone: pip install -e '.[report]'), or leave it out with --no-html"
         )
-        raise InputError(file="(report)", field="report", rule=rule) from None
+        raise OperationalError(message) from None
 
 
 def plotly_script() -> str:

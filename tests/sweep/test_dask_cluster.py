@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.errors import InputError
+from simharness.model.errors import OperationalError
 from simharness.sweep import dask_cluster
 from simharness.sweep.run_seeds import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment, run_process
@@ -206,11 +206,11 @@ def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: C
     assert sweep.stderr.readline() == "waiting: the cluster has no workers\n"
     scheduler.kill()
     said = sweep.communicate()[1].splitlines()
-    assert (sweep.returncode, said[:2], len(said)) == (2, ["file: (command line)", "field: --dask"], 3)
+    assert (sweep.returncode, [line.partition(".")[0] for line in said]) == (5, ["the cluster failed"])
 
 
 def test_a_run_that_kills_its_workers_is_named() -> None:
-    with pytest.raises(InputError, match="exit code 7, in the run of seed 9"):
+    with pytest.raises(OperationalError, match="exit code 7, in the run of seed 9"):
         list(dask_cluster.ordered(kills_its_worker, iter([RunId(9, {})]), "", 1))
 
 
@@ -221,7 +221,7 @@ def kills_at_seed_77(seed: int) -> int:
 def test_short_runs_share_a_task_and_keep_their_seeds() -> None:
     seeds = dask_cluster.ordered(kills_at_seed_77, iter(range(200)), "", 2)
     assert list(islice(seeds, 40)) == list(range(40))
-    with pytest.raises(InputError, match="in the run of 77"):
+    with pytest.raises(OperationalError, match="in the run of 77"):
         list(seeds)
     assert list(dask_cluster.ordered(abs, iter(range(5_000)), "", 2)) == list(range(5_000))
 

@@ -13,7 +13,7 @@ from uuid import uuid4
 
 import pytest
 
-from simharness.model.errors import InputError, RefusedError
+from simharness.model.errors import InputError, OperationalError, RefusedError
 from simharness.sweep.process_pool import ordered
 from simharness.sweep.run_seeds import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment
@@ -87,9 +87,9 @@ def test_what_stops_a_worker_is_told() -> None:
         list(ordered(refuses_the_first_late, iter([0, 1]), 2))
     with pytest.raises(ZeroDivisionError):
         list(ordered(breaks, iter([0]), 2))
-    with pytest.raises(InputError, match="a worker process ended by itself, exit code -9"):
+    with pytest.raises(OperationalError, match="a worker process ended by itself, exit code -9"):
         list(ordered(kills_itself, iter([int(signal.SIGKILL)]), 2))
-    with pytest.raises(InputError, match="in the run of seed 9, ring"):
+    with pytest.raises(OperationalError, match="in the run of seed 9, ring"):
         list(ordered(kills_its_worker, iter([RunId(9, {"strategy": "ring"})]), 2))
     with pytest.raises(KeyboardInterrupt):
         list(ordered(kills_itself, iter([int(signal.SIGTERM)]), 2))
@@ -162,7 +162,7 @@ def _sweep_of(code: str, directory: Path, mark: str, *before: str) -> "subproces
     ("code", "before", "exit_code"),
     [
         (_FORKS, (), 0),
-        (f"{_FORKS}; os.kill(os.getpid(), 9)", (), 2),
+        (f"{_FORKS}; os.kill(os.getpid(), 9)", (), 5),
         ("warnings.warn('x', FutureWarning)", (sys.executable, "-W", "error::FutureWarning"), 4),
         ("assert sys.argv[1] == 'sweep'", (), 0),
         ("sys.stderr.write('x')", ("/bin/sh", "-c", 'exec "$@" 2>&-', "sh", sys.executable), 0),

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from simharness.bundle.files import read_named, structured_io
-from simharness.model.errors import InputError, Problem, RefusedError, ScenarioError, UsageError
+from simharness.model.errors import InputError, OperationalError, Problem, RefusedError, ScenarioError, UsageError
 from simharness.model.safe_repr import printable, text_of
 from simharness.registry import Kinds
 from simharness.scenario.build import Reconfigure
@@ -27,10 +27,10 @@ def require_numpy() -> None:
     """Check that numpy is installed.
 
     Raises:
-        InputError: If the extra `train` is not installed.
+        OperationalError: If the extra `train` is not installed.
     """
     if not has_numpy():
-        raise InputError(file="(training)", field="train", rule=NO_NUMPY)
+        raise OperationalError(NO_NUMPY)
 
 
 def files_of(names: Sequence[str], kinds: Kinds) -> list[File]:

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.model.errors import InputError, UsageError
+from simharness.model.errors import InputError, OperationalError
 from simharness.systems.training.bugs.selection import with_bugs
 from simharness.systems.training.config import TrainConfig, config_from
 from simharness.systems.training.data import Data
@@ -274,16 +274,16 @@ def require_torch() -> str:
     """Return the public version of PyTorch, without what it was built for.
 
     Raises:
-        UsageError: If the extra `torch` is not installed.
+        OperationalError: If the extra `torch` is not installed.
     """
     try:
         import torch  # noqa: PLC0415  # optional, and slow to import
     except ImportError:
-        rule = (
-            "needs PyTorch, which is not installed: pip install 'simharness[torch]' (in a clone: pip install -e '.[torch]'), "
-            "or compare what was recorded: --from FILE"
+        message = (
+            "crosscheck needs PyTorch, which is not installed: pip install 'simharness[torch]' "
+            "(in a clone: pip install -e '.[torch]'), or compare what was recorded: --from FILE"
         )
-        raise UsageError("crosscheck", rule) from None
+        raise OperationalError(message) from None
     return str(torch.__version__).partition("+")[0]
 
 

@@ -7,7 +7,7 @@ from html.parser import HTMLParser
 
 import pytest
 
-from simharness.model.errors import InputError
+from simharness.model.errors import OperationalError
 from simharness.systems.swim.calibration.live import against_live
 from simharness.systems.swim.calibration.report import ReportPart, page, plain, table
 from simharness.view import plotting
@@ -123,5 +123,5 @@ def test_json_says_the_same() -> None:
 def test_without_plotly_one_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     """Ruling K4."""
     monkeypatch.setitem(sys.modules, "plotly", None)
-    with pytest.raises(InputError, match=re.escape("simharness[report]")):
+    with pytest.raises(OperationalError, match=re.escape("simharness[report]")):
         page("Calibration", [])

@@ -205,10 +205,10 @@ def without_numpy(directory: Path, *words: str) -> subprocess.CompletedProcess[s
     ids=" ".join,
 )
 def test_without_numpy_the_extra_is_named(tmp_path: Path, words: tuple[str, ...]) -> None:
-    """One structured error with the extra that is missing, and code 2, whichever command it is."""
+    """One error names the missing extra. `run` refuses the scenario, whose kind cannot be used."""
     said = without_numpy(tmp_path, *words)
-    assert said.returncode == 2, said
-    assert said.stderr.count("rule:") == 1
+    assert said.returncode == (2 if words[0] == "run" else 5), said
+    assert said.stderr.count("numpy, which") == 1
     assert "numpy, which is not installed: pip install 'simharness[train]'" in said.stderr
     assert said.stdout == ""
     assert not list(tmp_path.iterdir())

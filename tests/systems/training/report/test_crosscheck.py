@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, OperationalError
 from simharness.systems.training.report import crosscheck
 
 FILE = Path(__file__).with_name("data") / "ddp.json"
@@ -76,7 +76,7 @@ def test_inputs_are_those_of_the_record() -> None:
 def test_without_torch_the_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     """The live check says what to install."""
     monkeypatch.setitem(__import__("sys").modules, "torch", None)
-    with pytest.raises(InputError, match=r"simharness\[torch\]"):
+    with pytest.raises(OperationalError, match=r"simharness\[torch\]"):
         crosscheck.record("store")
 
 
