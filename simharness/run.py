@@ -72,10 +72,22 @@ class Run:
         return in_bundle_order(self.records)
 
     @cached_property
+    def evaluation(self) -> Evaluation:
+        """The checkers of its assertions, after they have seen the whole run."""
+        events, snapshots = self.ordered
+        evaluation = Evaluation(self.scenario)
+        evaluation.feed(
+            ((line, item.virtual_time_ns, item.host_id, item.kind_tag, item.event) for line, item in enumerate(events)),
+            ((record.virtual_time_ns, record.host_id, number, record) for record, number in snapshots),
+            snapshot_object,
+        )
+        evaluation.router.close(self.termination.at_ns, cut=self.termination.reason != "duration")
+        return evaluation
+
+    @cached_property
     def verdicts(self) -> tuple[Verdict, ...]:
         """The verdict of each assertion in declared order, as the bundle of this run would have them."""
-        verdicts = evaluate(self.scenario, self.ordered, self.termination).verdicts()
-        return tuple(verdict for verdict in verdicts if verdict is not None)
+        return tuple(verdict for verdict in self.evaluation.verdicts() if verdict is not None)
 
     @cached_property
     def digest(self) -> str:
@@ -163,30 +175,6 @@ def in_bundle_order(records: Iterable[Record]) -> Ordered:
         numbers[record.host_id] = number = numbers.get(record.host_id, -1) + 1
         numbered.append((record, number))
     return Ordered(events, numbered)
-
-
-def evaluate(scenario: Scenario, ordered: Ordered, termination: Termination) -> Evaluation:
-    """Pass a finished run to the checkers of its assertions. The snapshots of an instant come after its events."""
-    evaluation = Evaluation(scenario)
-    router = evaluation.router
-    events, snapshots = ordered
-    waiting = iter(snapshots)
-    due = next(waiting, None)
-    for line, event in enumerate(events):
-        while due is not None and due[0].virtual_time_ns < event.virtual_time_ns:
-            _feed_snapshot(evaluation, *due)
-            due = next(waiting, None)
-        router.event(event.virtual_time_ns, event.host_id, event.kind_tag, event.event, line)
-    while due is not None:
-        _feed_snapshot(evaluation, *due)
-        due = next(waiting, None)
-    router.close(termination.at_ns, cut=termination.reason != "duration")
-    return evaluation
-
-
-def _feed_snapshot(evaluation: Evaluation, record: SnapshotRecord, number: int) -> None:
-    if evaluation.router.wants_snapshot(record.host_id):
-        evaluation.router.snapshot(record.virtual_time_ns, record.host_id, snapshot_object(record), number)
 
 
 class MemorySink:

@@ -1,7 +1,7 @@
 """Passes records to the checkers of a scenario and returns their verdicts (§10.2), during a run (§10.4) or after it."""
 
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -13,6 +13,8 @@ from simharness.model.mutations import as_table, kind_of
 from simharness.model.records import Record, SnapshotRecord
 from simharness.model.safe_repr import shown
 from simharness.model.scenario import Scenario
+
+_Stored = TypeVar("_Stored")
 
 
 class StreamingEvaluator:
@@ -111,6 +113,38 @@ class Evaluation:
                 checker.attach(self.shared, index)
             self._checkers.append(checker)
         self.router = EventRouter(self._checkers, self.shared, {peer.id: peer.kind for peer in scenario.peers})
+        self.line = 0
+        """The line of the event that `feed` has reached."""
+
+    def feed(
+        self,
+        events: Iterable[tuple[int, int, str | None, str, dict[str, Any]]],
+        snapshots: Iterable[tuple[int, str, int, _Stored]],
+        read: Callable[[_Stored], dict[str, Any]],
+    ) -> None:
+        """Pass the records of a finished run to the checkers. The snapshots of an instant come after its events.
+
+        Args:
+            events: Line, time, host, kind tag and content of each event, in the order of a bundle.
+            snapshots: Time, host, number and stored form of each snapshot, in the order of a bundle.
+            read: Returns the content of a stored snapshot. It is called only for those that a checker reads.
+        """
+        router, waiting = self.router, iter(snapshots)
+
+        def feed_snapshot(at_ns: int, host: str, number: int, stored: _Stored) -> None:
+            if router.wants_snapshot(host):
+                router.snapshot(at_ns, host, read(stored), number)
+
+        due = next(waiting, None)
+        for line, at_ns, host, kind_tag, event in events:
+            self.line = line
+            while due is not None and due[0] < at_ns:
+                feed_snapshot(*due)
+                due = next(waiting, None)
+            router.event(at_ns, host, kind_tag, event, line)
+        while due is not None:
+            feed_snapshot(*due)
+            due = next(waiting, None)
 
     @property
     def checkers(self) -> Sequence[Checker]:

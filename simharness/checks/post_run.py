@@ -20,35 +20,25 @@ _UNREADABLE: Final = (ArithmeticError, AttributeError, LookupError, RecursionErr
 def evaluate(bundle: Bundle) -> tuple[Verdict, ...]:
     """Judge every assertion that the bundle's scenario declares, in declared order.
 
-    Events come in file order, the snapshots of an instant after its events.
-
     Raises:
         InputError: If the bundle is malformed.
     """
-    scenario, line = _scenario(bundle), 0
-    snapshots = bundle.snapshots()
-    snapshot = next(snapshots, None)
+    scenario, termination = _scenario(bundle), bundle.manifest["termination"]
+    snapshots = ((file.virtual_time_ns, file.host_id, file.number, file) for file in bundle.snapshots())
+    evaluation = None
     try:
         evaluation = Evaluation(scenario)
-        router = evaluation.router
-        for line, at_ns, host, kind_tag, event in bundle.events():
-            while snapshot is not None and snapshot.virtual_time_ns < at_ns:
-                router.snapshot(snapshot.virtual_time_ns, snapshot.host_id, snapshot.snapshot, snapshot.number)
-                snapshot = next(snapshots, None)
-            router.event(at_ns, host, kind_tag, event, line)
-        while snapshot is not None:
-            router.snapshot(snapshot.virtual_time_ns, snapshot.host_id, snapshot.snapshot, snapshot.number)
-            snapshot = next(snapshots, None)
-        end_ns, cut = _end(bundle)
-        router.close(end_ns, cut=cut)
-    except CheckerError as error:
-        if not isinstance(error.__cause__, _UNREADABLE):
+        evaluation.feed(bundle.events(), snapshots, lambda file: file.snapshot)
+        evaluation.router.close(termination["at_ns"], cut=termination["reason"] != "duration")
+    except (CheckerError, *_UNREADABLE) as error:
+        if not isinstance(error, CheckerError):
+            reason = describe_exception(error)
+        elif isinstance(error.__cause__, _UNREADABLE):
+            reason = f"{error.problem.file} {error.problem.rule}"
+        else:
             raise
-        rule = f"a check cannot read a record of this bundle: {error.problem.file} {error.problem.rule}"
-        raise bundle.malformed(EVENTS, f"line {line}", rule) from error
-    except _UNREADABLE as error:
-        rule = f"a check cannot read a record of this bundle: {describe_exception(error)}"
-        raise bundle.malformed(EVENTS, f"line {line}", rule) from error
+        rule = f"a check cannot read a record of this bundle: {reason}"
+        raise bundle.malformed(EVENTS, f"line {evaluation.line if evaluation else 0}", rule) from error
     return tuple(verdict for verdict in evaluation.verdicts() if verdict is not None)
 
 
@@ -73,9 +63,3 @@ def _scenario(bundle: Bundle) -> Scenario:
     except ValueError as error:
         raise bundle.malformed(SCENARIO, "(root)", str(error).splitlines()[0]) from None
     return scenario
-
-
-def _end(bundle: Bundle) -> tuple[int, bool]:
-    """Return when the run ended, and whether it was cut short."""
-    termination = bundle.manifest["termination"]
-    return termination["at_ns"], termination["reason"] != "duration"

@@ -15,7 +15,7 @@ from simharness.model.records import MutationRecord
 from simharness.model.units import NS_PER_S
 from simharness.properties.seeded_examples import DrawnExample
 from simharness.registry import KINDS
-from simharness.run import Run, evaluate, simulate
+from simharness.run import Run, simulate
 from simharness.scenario.emit import emit
 from simharness.sweep.scenario_targets import ScenarioTarget
 from simharness.sweep.target import Case, Row, Totals
@@ -116,9 +116,7 @@ def judged(run: Run) -> Row:
 
     A run passes if its only Inconclusive verdict is that no step discriminated. `coverage_gaps` limits the share of such runs.
     """
-    scenario = run.scenario
-    evaluation = evaluate(scenario, run.ordered, run.termination)
-    verdicts = [verdict for verdict in evaluation.verdicts() if verdict is not None]
+    evaluation, verdicts = run.evaluation, run.verdicts
     outcomes = {verdict.kind: verdict.outcome for verdict in verdicts}
     (update,) = [checker for checker in evaluation.checkers if isinstance(checker, TrainUpdateMatchesReferenceChecker)]
     discriminating = sum(step.discriminates for step in update.steps)

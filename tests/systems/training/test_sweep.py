@@ -12,7 +12,7 @@ from simharness.model.canonical_json import parse
 from simharness.model.records import EventRecord
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
-from simharness.run import evaluate, simulate
+from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
 from simharness.sweep.target import Row, Totals
@@ -228,7 +228,7 @@ def test_a_gross_bug_is_a_row(simharness: Terminal, monkeypatch: pytest.MonkeyPa
 def update_steps(scenario: Scenario) -> tuple[JudgedStep, ...]:
     """The steps of a run as invariant 1 judged them."""
     played = simulate(scenario, KINDS)
-    folds = evaluate(scenario, played.ordered, played.termination).checkers
+    folds = played.evaluation.checkers
     (fold,) = [one for one in folds if isinstance(one, TrainUpdateMatchesReferenceChecker)]
     return fold.steps
 

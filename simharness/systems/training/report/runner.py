@@ -12,7 +12,7 @@ from simharness.model.host import KindRegistry
 from simharness.model.scenario import Scenario
 from simharness.overrides import bugs_switched_on
 from simharness.properties.scenario_header import Header, header_of
-from simharness.run import evaluate, simulate
+from simharness.run import simulate
 from simharness.scenario.build import Reconfigure
 from simharness.scenario.loader import Loaded
 from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
@@ -74,12 +74,11 @@ def run_file(
     header = _header(file)
     simulated = simulate(scenario, kinds, catch_abort=True)
     digest, abort = simulated.digest, stopped(simulated)
-    evaluation = evaluate(scenario, simulated.ordered, simulated.termination)
-    verdicts = [verdict for verdict in evaluation.verdicts() if verdict is not None]
+    verdicts = simulated.verdicts
     events = simulated.ordered.events
     steps = steps_of(scenario, facts, events)
     marks = marks_of(events, steps)
-    more = {"abort": sum(mark.kind == "abort" for mark in marks), "orphan": orphans_in(evaluation.checkers)}
+    more = {"abort": sum(mark.kind == "abort" for mark in marks), "orphan": orphans_in(simulated.evaluation.checkers)}
     applied = [record.event["post"][0] for record in events if record.event["kind"] == "TrainApply"]
     return ReportedRun(
         file=loaded.scenario_path,
