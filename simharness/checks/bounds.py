@@ -27,7 +27,10 @@ class MessageSizeBounded(SafetyAssertion, frozen=True, kw_only=True, tag="messag
 
 
 class RelayQueueDepthBounded(SafetyAssertion, frozen=True, kw_only=True, tag="relay_queue_depth_bounded"):
-    """The relay `relay` never holds more than `max_bytes` bytes, from `window_start_ns` on, until `window_end_ns`."""
+    """The relay `relay` never holds more than `max_bytes` bytes.
+
+    `window_start_ns` and `window_end_ns` limit the claim to a part of the run.
+    """
 
     relay: str
     max_bytes: int

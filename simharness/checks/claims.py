@@ -2,7 +2,7 @@
 
 import inspect
 import re
-from typing import Any, Final
+from typing import Any
 
 from simharness.checks.named_check import NamedCheck
 from simharness.model.assertions import Verdict
@@ -10,29 +10,24 @@ from simharness.model.code_reference import load_reference
 from simharness.model.units import NS_PER_MS
 from simharness.registry import assertion_class
 
-_REFERENCE: Final = re.compile(r" \((ruling|§)[^)]*\)")
-
 
 def claim_of(verdict: Verdict) -> str:
     """Return the claim that a verdict judges: the first paragraph of its docstring, with the values of its parameters.
 
-    References are left out, and so is text about parameters without a value.
+    A value replaces the `name` of its parameter. The other parameters follow in parentheses, except lists, which may be long.
     """
     assertion = assertion_class(verdict.kind)
     if assertion is NamedCheck:
         assertion = load_reference(verdict.kind)
     paragraph = (inspect.getdoc(assertion) or "").partition("\n\n")[0]
-    claim = _REFERENCE.sub("", " ".join(paragraph.split()))
-    for name, value in verdict.parameters.items():
-        claim = claim.replace(f"`{name}`", _plain(name, value))
-    unset = [f"`{name}`" for name in getattr(assertion, "__struct_fields__", ()) if name not in verdict.parameters]
-    sentences = []
-    for sentence in claim.removesuffix(".").split(". "):
-        first, *clauses = re.split(r"(?<=:) |, ", sentence)
-        if not any(name in first for name in unset):
-            kept = [part for part in clauses if not any(name in part for name in unset)]
-            sentences.append(", ".join([first, *kept]).replace(":, ", ": "))
-    return f"{'. '.join(sentences)}." if claim else ""
+    values = {name: _plain(name, value) for name, value in verdict.parameters.items() if name != "kind"}
+    claim = re.sub(r"`(\w+)`", lambda match: values.get(match[1], match[0]), " ".join(paragraph.split()))
+    others = [
+        f"{name.removesuffix('_ns')}: {value}"
+        for name, value in values.items()
+        if f"`{name}`" not in paragraph and not isinstance(verdict.parameters[name], list | tuple)
+    ]
+    return f"{claim} ({', '.join(others)})" if claim and others else claim
 
 
 def _plain(name: str, value: Any) -> str:

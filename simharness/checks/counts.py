@@ -14,7 +14,10 @@ _BACK_DATED: Final = "CacheStateChange"
 
 
 class EventCount(SafetyAssertion, frozen=True, kw_only=True, tag="event_count"):
-    """Number of `event_kind` events: at least `min`, at most `max`. Only events of `peer` count."""
+    """The number of `event_kind` events is within its bounds.
+
+    `min` and `max` are inclusive, and one may be left out. With `peer`, only the events of that peer count.
+    """
 
     event_kind: str
     min: int | None = None

@@ -10,7 +10,8 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     """A claim about a run that is judged event by event, so it can be decided before the run ends.
 
     The fields are its parameters: integers, strings, booleans and tuples of strings. The first paragraph of the docstring is the
-    claim that a failure shows. The tag is its name in scenario files: a name that a system registers, or `module:Class`.
+    claim that a failure shows, with the value in place of each `parameter`. The tag is its name in scenario files: a name that a
+    system registers, or `module:Class`.
 
     Example:
         >>> class NeverRecords(sim.Assertion, frozen=True, tag="claims:NeverRecords"):

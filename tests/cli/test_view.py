@@ -108,7 +108,7 @@ def test_a_live_run_is_shown_from_its_bundle(simharness: Terminal) -> None:
     )
     assert simharness("view", "x", "--json", "--out", "x.html").json == {"view": "x.html", "failures": 1}
     shown = Path("x.html").read_text("utf-8")
-    assert "Number of EchoReceived events: at most 5." in shown
+    assert "The number of EchoReceived events is within its bounds. (max: 5)" in shown
     assert "Ping" in shown
     assert "messages of 2 peers" in shown
     assert "simharness live x/scenario.toml" in shown

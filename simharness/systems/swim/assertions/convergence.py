@@ -25,7 +25,10 @@ from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, UNKNOWN, Clu
 
 
 class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="convergence_after"):
-    """Within `within_ns` after `after_ns` the peers `peers` agree on the state of every peer (ruling V5)."""
+    """Within `within_ns` after `after_ns` the peers `peers` agree on the state of every peer.
+
+    Ruling V5 has the details.
+    """
 
     after_ns: int
     within_ns: int

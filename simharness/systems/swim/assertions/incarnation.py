@@ -19,7 +19,10 @@ from simharness.systems.swim.assertions.cluster import Cluster
 
 
 class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="self_incarnation_bounded"):
-    """The incarnation number of `peer` never exceeds `max_value` (ruling V7)."""
+    """The incarnation number of `peer` never exceeds `max_value`.
+
+    Ruling V7 has the details.
+    """
 
     peer: str
     max_value: int

@@ -48,7 +48,10 @@ class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
 
 
 class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_flap_while_probes_ok"):
-    """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways (ruling V4)."""
+    """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways.
+
+    Ruling V4 has the details.
+    """
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -56,7 +59,10 @@ class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_fla
 
 
 class NoDeadWhenProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_dead_when_probes_ok"):
-    """No observer declares `peer` Dead while probes succeed both ways (ruling V4)."""
+    """No observer declares `peer` Dead while probes succeed both ways.
+
+    Ruling V4 has the details.
+    """
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
