@@ -1,6 +1,6 @@
 """Judges a run with code that a scenario file names as `module:name`, such as a check that a user wrote."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Any
 
 import msgspec
@@ -27,6 +27,11 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
     def code_references(self) -> tuple[str, ...]:
         """Return the check."""
         return (self.kind,)
+
+    def identifying_parameters(self, host_ids: Container[str]) -> dict[str, Any]:
+        """Return all parameters: those of a function do not change with the scenario."""
+        del host_ids
+        return self.parameters
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return the checker of a function, or that of the subclass of `Assertion` that the reference names.

@@ -1,6 +1,6 @@
 """The base class of assertions (§10.1) and the verdict form (§10.2)."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Any, ClassVar, Literal
 
 import msgspec
@@ -44,6 +44,15 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     def code_references(self) -> tuple[str, ...]:
         """Return the code that judging imports, as `module:name`. A bundle must not bring such code."""
         return ()
+
+    def identifying_parameters(self, host_ids: Container[str]) -> dict[str, Any]:
+        """Return the parameters that tell this claim from others of its class, in any scenario.
+
+        Shrinking keeps them, and some example must decide each such claim. By default they are the strings that name no peer
+        or relay, because ids, times and bounds change with the scenario.
+        """
+        values = msgspec.structs.asdict(self)
+        return {name: value for name, value in values.items() if isinstance(value, str) and value not in host_ids}
 
     def presumed_peer(self) -> str | None:
         """Return the peer whose faults shrinking must keep, because correct code fails the assertion without them."""

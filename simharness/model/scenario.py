@@ -94,6 +94,11 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
             override.over(self.default_link).dials_can_fail for override in overrides
         )
 
+    @property
+    def host_ids(self) -> tuple[str, ...]:
+        """The ids of the peers and the relays."""
+        return (*[peer.id for peer in self.peers], *[relay.id for relay in self.relays])
+
     def tick_period_ns(self, peer: PeerDecl) -> int:
         """Return the tick period of one declared peer."""
         override = peer.tick_period_ns_override

@@ -35,8 +35,6 @@ CLAIM: Final = "claim:"
 _INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
 """No record may show what these faults do to a process, such as lost memory. So they count as soon as they are applied."""
 _RAISE: Final = opmap["RAISE_VARARGS"]
-_SUBJECTS: Final = ("event_kind", "message_kind", "name")
-"""Assertions of one kind are separate goals if these differ. The peer is left out, because examples have different peers."""
 _MORE_TIME: Final = "More time may help (`quiet_ms`, `max_duration_ms`), or shorter and fewer faults"
 _MESSAGES: Final = {
     "claim": "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
@@ -107,22 +105,17 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[str, b
             isinstance(mutation, _INSIDE_A_PROCESS) for mutation in applied
         )
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
-        add_goals(goals, {_decided(assertion): verdict.outcome != "Inconclusive"})
+        add_goals(goals, {_decided(assertion, run.scenario): verdict.outcome != "Inconclusive"})
         if isinstance(assertion, EventCount | EventRate):
             add_goals(goals, dict(_goals_of_bound(assertion, run, counters, kinds)))
     return goals
 
 
-def _decided(assertion: Assertion) -> str:
+def _decided(assertion: Assertion, scenario: Scenario) -> str:
     """Return the goal that an assertion is decided."""
-    if isinstance(assertion, NamedCheck):
-        prefix, subjects = "check", assertion.parameters
-    else:
-        prefix, subjects = (
-            "assertion",
-            {name: getattr(assertion, name) for name in _SUBJECTS if hasattr(assertion, name)},
-        )
-    arguments = ", ".join(f"{name}={value}" for name, value in subjects.items())
+    prefix = "check" if isinstance(assertion, NamedCheck) else "assertion"
+    parameters = assertion.identifying_parameters(scenario.host_ids)
+    arguments = ", ".join(f"{name}={value}" for name, value in parameters.items())
     return f"{prefix}:{kind_of(assertion)}" + (f"({arguments})" if arguments else "")
 
 

@@ -32,6 +32,7 @@ from simharness.shrink.signature import (
     Reproduction,
     counts_program_failures,
     first_failure,
+    identity_of,
     signature_of,
 )
 
@@ -295,7 +296,7 @@ class Shrinker:
 
     def _accept(self, candidate: Candidate, assertions: Sequence[Assertion]) -> bool:
         """Make a candidate the best one if it has the failure. It keeps only the assertion that fails."""
-        claims = self._claims(assertions)
+        claims = self._claims(assertions, candidate.scenario)
         if self.failure.assertion is not None and not claims:
             return False
         failure = self._reproduce(_claiming(candidate.scenario, claims, assertions))
@@ -306,11 +307,10 @@ class Shrinker:
         self._written = candidate.origin.with_limits(scenario)
         return True
 
-    def _claims(self, assertions: Sequence[Assertion]) -> list[Assertion]:
+    def _claims(self, assertions: Sequence[Assertion], scenario: Scenario) -> list[Assertion]:
         """Return the assertions that may show the failure. Their subject changes only if the origin no longer has it."""
-        failed = self.failure.assertion
-        alike = [claim for claim in assertions if failed and _topic(claim) == _topic(failed)]
-        same = [claim for claim in alike if signature_of(claim).subject == self.failure.signature.subject]
+        alike = [claim for claim in assertions if identity_of(claim, scenario) == self.failure.identity]
+        same = [claim for claim in alike if signature_of(claim, scenario).subject == self.failure.signature.subject]
         # A count keeps only the bound that it breaks. Too many events are known before the end of the run, too few are not.
         broken, other = ("min", "max") if self.failure.decided_ns is None else ("max", "min")
         return [
@@ -334,7 +334,7 @@ class Shrinker:
             return None
         if failure.assertion is None or wanted.assertion is None:
             return failure if failure.signature == wanted.signature else None
-        return failure if _topic(failure.assertion) == _topic(wanted.assertion) else None
+        return failure if failure.identity == wanted.identity else None
 
     def _first_failure(self, scenario: Scenario) -> Reproduction | None:
         self._runs += 1
@@ -355,12 +355,6 @@ class Shrinker:
         """How many more runs the limits allow, if they take as many dispatches as those before."""
         by_dispatches = (self._max_total_dispatches - self._dispatches) * self._runs // max(1, self._dispatches)
         return max(0, min(self._max_runs - _RUNS_TO_TRIM - self._runs, by_dispatches))
-
-
-def _topic(assertion: Assertion) -> tuple[object, ...]:
-    """Return what an assertion claims, without its peers and times. Those depend on the scenario."""
-    fields = ("event_kind", "message_kind", "parameters", "error")
-    return signature_of(assertion).kind, *[getattr(assertion, field, None) for field in fields]
 
 
 def _claiming(scenario: Scenario, claims: Sequence[Assertion], before: Sequence[Assertion]) -> Scenario:

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from simharness.bundle.event_encoding import snapshot_object
 from simharness.checks.counts import EventCount
@@ -12,16 +12,18 @@ from simharness.model.assertions import Assertion
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import RUNAWAY, Limits, Termination
 from simharness.model.host import KindRegistry
-from simharness.model.mutations import Triggered, kind_of
+from simharness.model.mutations import Triggered, as_table, kind_of
 from simharness.model.program_events import PROGRAM_FAILED
 from simharness.model.records import EventRecord, Record, SnapshotRecord
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
 from simharness.run import engine_for
 
-_SUBJECTS: Final = ("peer", "relay", "name", "message_kind", "event_kind")
 _EXCEPTION: Final = re.compile(r"(\w+).*?( \([^()]+, line \d+\))?")
 """The type and the line in the text of `describe_exception`. The message between them may hold times and ids."""
+
+Identity = tuple[str, dict[str, Any]]
+"""The kind of an assertion, and its identifying parameters."""
 
 
 class FailureSignature(NamedTuple):
@@ -54,12 +56,20 @@ class Reproduction(NamedTuple):
     """The host at which the run was aborted."""
     applied: tuple[Triggered, ...] | None = None
     """The faults that followed their event before the failure; None if that is not known."""
+    identity: Identity | None = None
+    """That of the assertion that failed."""
 
 
-def signature_of(assertion: Assertion) -> FailureSignature:
-    """Return the signature of a failure of this assertion, without an exception."""
-    subjects = (getattr(assertion, name, None) for name in _SUBJECTS)
-    return FailureSignature(kind_of(assertion), next((subject for subject in subjects if subject is not None), None))
+def signature_of(assertion: Assertion, scenario: Scenario) -> FailureSignature:
+    """Return the signature of a failure of this assertion. Its subject is the host that it names, or else its first string."""
+    strings = [value for name, value in as_table(assertion).items() if name != "kind" and isinstance(value, str)]
+    hosts = [value for value in strings if value in scenario.host_ids]
+    return FailureSignature(kind_of(assertion), next(iter(hosts or strings), None))
+
+
+def identity_of(assertion: Assertion, scenario: Scenario) -> Identity:
+    """Return what an assertion claims, apart from what depends on the scenario."""
+    return kind_of(assertion), assertion.identifying_parameters(scenario.host_ids)
 
 
 def counts_program_failures(assertion: Assertion) -> bool:
@@ -104,11 +114,12 @@ def first_failure(
     assertion, verdict = scenario.assertions[index], verdicts[index]
     error = judge.errors.get(verdict.evidence[-1].event_or_snapshot_ref) if counts_program_failures(assertion) else None
     return Reproduction(
-        signature_of(assertion)._replace(error=error),
+        signature_of(assertion, scenario)._replace(error=error),
         verdict.failed_at_ns,
         assertion,
         decided_ns=None if judge.first_failed is None else end.at_ns,
         applied=engine.applied_triggers(),
+        identity=identity_of(assertion, scenario),
     )
 
 

@@ -1,0 +1,60 @@
+"""What tells one assertion from another is the same for shrinking and for vacuity, whatever its fields are called (ruling K10)."""
+
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.checks.checker import Checker
+from simharness.checks.counts import EventCount
+from simharness.model.scenario import Scenario
+from simharness.properties.vacuity import goals_of_run, missed_goals
+from simharness.registry import KINDS
+from simharness.scenario.loader import loads
+from simharness.shrink.signature import identity_of, signature_of
+
+SCENARIO = loads(
+    """
+name = "pair"
+seed = 1
+duration_ns = 1_000_000
+default_tick = { period_ns = 1_000_000 }
+default_link = { latency_ns = 1_000 }
+peers = [{ id = "a", kind = "echo" }, { id = "b", kind = "echo" }]
+meshes = [{}]
+""",
+    KINDS,
+)
+
+
+class Published(sim.Assertion, frozen=True, tag=f"{__name__}:Published"):
+    """`broker` publishes `topic` at most `limit` times."""
+
+    topic: str
+    broker: str
+    limit: int
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Only the topic `news` is ever decided."""
+        if self.topic == "news":
+            return EventCount(event_kind="Published", max=self.limit).checker(scenario)
+        return _Undecided()
+
+
+class _Undecided(Checker):
+    def on_end(self, end_ns: int, *, cut: bool) -> None:
+        self.conclude("Inconclusive")
+
+
+def test_hosts_and_numbers_are_not_a_part_of_the_identity() -> None:
+    """Shrinking may move a claim to another peer, but not to another topic."""
+    news = Published(topic="news", broker="a", limit=1)
+    assert identity_of(news, SCENARIO) == identity_of(replace(news, broker="b", limit=2), SCENARIO)
+    assert identity_of(news, SCENARIO) != identity_of(replace(news, topic="sport"), SCENARIO)
+    assert signature_of(news, SCENARIO).subject == "a"
+
+
+def test_a_decided_claim_does_not_hide_an_undecided_one_of_its_class() -> None:
+    """Each topic is a goal (ruling V21)."""
+    claims = tuple(Published(topic=topic, broker="a", limit=1) for topic in ("news", "sport"))
+    run = sim.simulate(replace(SCENARIO, assertions=claims))
+    (missed,) = missed_goals(goals_of_run(run, {}, {}, KINDS))
+    assert "Published(topic=sport) is Inconclusive" in missed
