@@ -21,13 +21,13 @@ from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import run_command
 from simharness.properties.faults import FAULTS
-from simharness.properties.judge_run import judge_example, run_example
+from simharness.properties.judge_run import ExampleResult, judge_example, run_example
 from simharness.properties.machine import property_named, required_counters
 from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, SeededExamples, examples_of
 from simharness.properties.shrinking import runs_differ
 from simharness.properties.vacuity import Goals
 from simharness.registry import KINDS
-from simharness.run import simulate
+from simharness.run import Run, simulate
 from simharness.scenario.emit import emit
 from simharness.shrink.shrinker import Shrinker
 from simharness.sweep.process_comparison import Comparison, compare_processes
@@ -38,8 +38,8 @@ _SEEDS_TO_SEARCH: Final = 20
 _PYTEST_SETUP: Final = rb"autouse *= *True|usefixtures\(|def (setup_module|setUpModule|setUp|setUpClass)\("
 
 
-class ScenarioTarget(SweepTarget):
-    """A target that draws a scenario for each run. It can write, trace and shrink that scenario."""
+class ExampleTarget(SweepTarget):
+    """A target that draws a scenario for each run, and judges it as pytest does. It can write, trace and shrink that scenario."""
 
     max_shrink_runs = 5_000
     max_shrink_dispatches = 1 << 62
@@ -58,6 +58,35 @@ class ScenarioTarget(SweepTarget):
         """Refuse a bug or an option that applies to no peer."""
         runs = ((seed, case) for seed in range(_SEEDS_TO_SEARCH) for case in self.cases)
         self.overrides.refuse_if_unused(self.example(*run).scenario for run in runs)
+
+    def row(self, seed: int, case: Case, *, twice: bool = False) -> Row:
+        """Return the row of a run. The second run starts from the scenario file; a failing run always has one."""
+        drawn = self.example(seed, case)
+        example = drawn.ran or run_example(drawn.scenario, KINDS, drawn.limits)._replace(goals=drawn.goals)
+        return {
+            "seed": seed,
+            "case": dict(case),
+            "scenario_sha256": hashlib.sha256(emit(drawn.scenario).encode()).hexdigest(),
+            **self.result_fields(example.run, judge_example(example, KINDS, twice=twice)),
+        }
+
+    def result_fields(self, run: Run, result: ExampleResult) -> Row:
+        """Return the fields of a row that describe its result."""
+        row: Row = {"outcome": result.outcome}
+        if (abort := result.abort) is not None:
+            error = {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}
+            return row | {"digest": "", "failed": [abort.rule], "notes": [], "error": error}
+        faults = (*run.scenario.mutations, *(triggered.mutation for triggered in run.scenario.triggered))
+        failed = [verdict for verdict in result.verdicts if verdict.outcome == "Fail"]
+        return row | {
+            "digest": run.digest,
+            "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in result.verdicts).items())),
+            "failed": [verdict.kind for verdict in failed],
+            "notes": [*map(_note, failed)],
+            "faults": {kind: result.counters[kind] for kind in sorted(map(kind_of, faults)) if kind in FAULTS},
+            "goals": result.goals,
+            "counters": dict(sorted(result.counters.items())),
+        }
 
     def trace(self, row: Row) -> Iterable[str]:
         """Return the events of the run, as a bundle has them."""
@@ -125,39 +154,6 @@ class ScenarioTarget(SweepTarget):
 def _is_shown_by_file(row: Row) -> bool:
     """Tell whether a run of the file shows the failure. It shows no difference between two runs."""
     return row["outcome"] in ("Fail", "Abort") and bool(row.get("failed"))
-
-
-class ExampleTarget(ScenarioTarget):
-    """A target whose scenarios are judged as pytest judges the examples of a property."""
-
-    def row(self, seed: int, case: Case, *, twice: bool = False) -> Row:
-        """Return the row of a run. The second run starts from the scenario file; a failing run always has one."""
-        drawn = self.example(seed, case)
-        scenario = drawn.scenario
-        example = drawn.ran or run_example(scenario, KINDS, drawn.limits)._replace(goals=drawn.goals)
-        result = judge_example(example, KINDS, twice=twice)
-        row: Row = {
-            "seed": seed,
-            "case": dict(case),
-            "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
-            "outcome": result.outcome,
-        }
-        if (abort := result.abort) is not None:
-            error = {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}
-            row |= {"digest": "", "failed": [abort.rule], "notes": [], "error": error}
-        else:
-            faults = (*scenario.mutations, *(triggered.mutation for triggered in scenario.triggered))
-            failed = [verdict for verdict in result.verdicts if verdict.outcome == "Fail"]
-            row |= {
-                "digest": example.run.digest,
-                "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in result.verdicts).items())),
-                "failed": [verdict.kind for verdict in failed],
-                "notes": [*map(_note, failed)],
-                "faults": {kind: result.counters[kind] for kind in sorted(map(kind_of, faults)) if kind in FAULTS},
-                "goals": result.goals,
-                "counters": dict(sorted(result.counters.items())),
-            }
-        return row
 
 
 def _note(verdict: Verdict) -> str:

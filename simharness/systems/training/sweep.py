@@ -1,6 +1,5 @@
 """`simharness sweep training`: each seed draws a job and a fault schedule, and runs them with both strategies and policies."""
 
-import hashlib
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
@@ -8,17 +7,17 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from simharness.checks.evaluation import Evaluation
-from simharness.model.assertions import Verdict
+from simharness.model.mutations import kind_of
 from simharness.model.process import rare_collections
 from simharness.model.records import MutationRecord
 from simharness.model.units import NS_PER_S
+from simharness.properties.judge_run import ExampleResult
 from simharness.properties.seeded_examples import DrawnExample
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
-from simharness.scenario.emit import emit
-from simharness.sweep.scenario_targets import ScenarioTarget
+from simharness.sweep.scenario_targets import ExampleTarget
 from simharness.sweep.target import Case, Row, Totals
+from simharness.systems.training.assertions import TrainUpdateMatchesReference
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.checkers.samples import orphans_in
 from simharness.systems.training.checkers.update import TrainUpdateMatchesReferenceChecker
@@ -35,11 +34,12 @@ MIN_DISCRIMINATING_PERCENT: Final = 80
 MIN_SEEDS: Final = 200
 """Coverage is required from this many seeds on. Smaller sweeps miss rare events by chance: one in nine of 100 seeds did."""
 
+_UPDATE: Final = kind_of(TrainUpdateMatchesReference())
 _BULKY: Final = ("kind", "weights", "momentum", "consumed", "pre", "post", "digests", "digest", "base", "candidates")
 """Fields of events that a trace leaves out."""
 
 
-class Jobs(ScenarioTarget):
+class Jobs(ExampleTarget):
     """Training jobs under faults. The six invariants judge each run, and so does the progress after the last fault."""
 
     case_options = MappingProxyType({"strategy": STRATEGIES, "policy": POLICIES})
@@ -57,17 +57,28 @@ class Jobs(ScenarioTarget):
         return DrawnExample(scenario_of(job, Mix(max_workers=int(self.settings["max_workers"]))))
 
     @rare_collections()
-    def run(self, seed: int, case: Case) -> Row:
+    def row(self, seed: int, case: Case, *, twice: bool = False) -> Row:
         """Run one job. The row also has the fields of the report's `SweepRow`."""
-        scenario = self.example(seed, case).scenario
-        row: Row = {
-            **case,
-            "workers": len(scenario.peers) - 1,
-            "model": scenario.peers[0].kind_config["model"],
-            "replay": self.sweep_command(seed, case, "--trace"),
-            "scenario_sha256": hashlib.sha256(emit(scenario).encode()).hexdigest(),
-        }
-        return with_figures(row | judged(simulate(scenario, KINDS, catch_abort=True)))
+        replay = self.sweep_command(seed, case, "--trace")
+        return with_figures({**super().row(seed, case, twice=twice), **case, "replay": replay})
+
+    def result_fields(self, run: Run, result: ExampleResult) -> Row:
+        """Return the result with the figures of the job, also of an aborted one."""
+        row = super().result_fields(run, result) | figures_of(run)
+        for field in (
+            "verdicts",
+            "faults",
+            "goals",
+        ):  # `coverage_gaps` asks for these over a large sweep, not of each seed
+            row.pop(field, None)
+        undecided = [verdict.kind for verdict in result.verdicts if verdict.outcome == "Inconclusive"]
+        if result.outcome == "Inconclusive" and undecided == [_UPDATE] and not row["discriminating"]:
+            row["outcome"] = (
+                "Pass"  # no step could show a wrong weighting; `coverage_gaps` limits the share of such runs
+            )
+        if (abort := stopped(run)) is not None:
+            row |= {"digest": run.digest, "notes": [aborted(abort)], "error": msgspec.to_builtins(abort)}
+        return row
 
     def coverage_gaps(self, totals: Totals) -> list[str]:
         """Return the required effects that no run had."""
@@ -111,51 +122,25 @@ def coverage_gaps(totals: Totals) -> list[str]:
     return gaps
 
 
-def judged(run: Run) -> Row:
-    """Return the result of a run, also of an aborted one. `ratio_ppm` is capped: a wrong weighting is 1e14 tolerances off.
-
-    A run passes if its only Inconclusive verdict is that no step discriminated. `coverage_gaps` limits the share of such runs.
-    """
-    evaluation, verdicts = run.evaluation, run.verdicts
-    outcomes = {verdict.kind: verdict.outcome for verdict in verdicts}
-    (update,) = [checker for checker in evaluation.checkers if isinstance(checker, TrainUpdateMatchesReferenceChecker)]
+def figures_of(run: Run) -> Row:
+    """Return the figures and the counters of a job. `ratio_ppm` is capped: a wrong weighting is 1e14 tolerances off."""
+    scenario, checkers = run.scenario, run.evaluation.checkers
+    (update,) = [checker for checker in checkers if isinstance(checker, TrainUpdateMatchesReferenceChecker)]
     discriminating = sum(step.discriminates for step in update.steps)
-    counts = _counted(run, evaluation, discriminating)
-    failed = [verdict for verdict in verdicts if verdict.outcome == "Fail"]
-    digest, abort = run.digest, stopped(run)
-    doubtful = [kind for kind, outcome in outcomes.items() if outcome == "Inconclusive"]
-    doubtful = [kind for kind in doubtful if discriminating or kind != verdicts[0].kind]
-    row: Row = {
-        "outcome": "Fail" if failed else "Inconclusive" if doubtful else "Pass",
-        "failed": [verdict.kind for verdict in failed],
-        "notes": [f"{verdict.kind}: {verdict.note or 'no note'}{_when(verdict)}" for verdict in failed],
-        "doubtful": doubtful,
+    facts = job_of(scenario)
+    assert facts is not None, "a training job"
+    counts = covered(facts, run.ordered.events)
+    counts["discriminating step"] = discriminating
+    counts["orphan"] = orphans_in(checkers)
+    return {
+        "workers": len(scenario.peers) - 1,
+        "model": scenario.peers[0].kind_config["model"],
         "steps": len(update.steps),
         "discriminating": discriminating,
         "rollbacks": counts["rollback"],
         "ratio_ppm": min(MAX_RATIO_PPM, max((step.worst.ratio_ppm for step in update.steps), default=0)),
-        "counters": dict(sorted(counts.items())),
-        "digest": digest,
+        "counters": dict(sorted((+counts).items())),
     }
-    if abort is not None:
-        row |= {"outcome": "Abort", "error": msgspec.to_builtins(abort)}
-        row["failed"].insert(0, abort.rule)
-        row["notes"].insert(0, aborted(abort))
-    return row
-
-
-def _when(verdict: Verdict) -> str:
-    event = verdict.failing
-    return "" if event is None else f" (at {event.virtual_time_ns} ns)"
-
-
-def _counted(run: Run, evaluation: Evaluation, discriminating: int) -> Counter[str]:
-    facts = job_of(run.scenario)
-    assert facts is not None, "a training job"
-    counts = covered(facts, run.ordered.events)
-    counts["discriminating step"] = discriminating
-    counts["orphan"] = orphans_in(evaluation.checkers)
-    return +counts
 
 
 def timeline(run: Run) -> Iterator[str]:

@@ -15,8 +15,8 @@ from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.config import Strategy
 from simharness.systems.training.coverage import REQUIRED, covered, missing
 from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
-from simharness.systems.training.sweep import judged
 from tests.scenario_files.library import finished
+from tests.systems.training.sweep_rows import row_of
 
 KINDS: Final = Kinds()
 Effect = Callable[[dict[str, Any]], bool]
@@ -149,14 +149,14 @@ def test_faults_alone_count_nothing() -> None:
 
 def test_what_invariants_count() -> None:
     """A step discriminates if a wrong weighting would show; orphans need the absence of a worker."""
-    assert judged(seen("clean_own"))["counters"].get("orphan", 0) == 0
-    row = judged(seen("one_death"))
+    assert row_of(seen("clean_own"))["counters"].get("orphan", 0) == 0
+    row = row_of(seen("one_death"))
     assert row["counters"]["orphan"] > 0
     assert row["counters"]["discriminating step"] == row["discriminating"] > 10
     alone = simulate(scenario_of(JobSeed(0, "ps", "own"), Mix(kinds=("slow",), workers=(1,), horizon_ms=300)), KINDS)
     commits = [record.event for record in alone.ordered.events if isinstance(record, EventRecord)]
     short = sum(event["kind"] == "TrainCommit" and event["count"] < 4 for event in commits)
-    row = judged(alone)
+    row = row_of(alone)
     assert row["outcome"] == "Pass"
     assert 0 < row["discriminating"] <= short, "a lone worker can only divide by the size of a full batch"
 

@@ -1,5 +1,6 @@
 """The sweep of training: cases by the seed, rows, totals, and the command (training design, 17)."""
 
+from collections import Counter
 from pathlib import Path
 from sys import float_info
 from typing import Any, Final
@@ -11,6 +12,7 @@ from simharness.cli.main import main
 from simharness.model.canonical_json import parse
 from simharness.model.records import EventRecord
 from simharness.model.scenario import Scenario
+from simharness.properties.judge_run import ExampleResult
 from simharness.registry import Kinds
 from simharness.run import simulate
 from simharness.scenario.emit import emit
@@ -26,8 +28,9 @@ from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, Swee
 from simharness.systems.training.report.step_table import step_of
 from simharness.systems.training.schedules import KINDS as FAULTS
 from simharness.systems.training.schedules import MAX_WORKERS, JobSeed, Mix, scenario_of
-from simharness.systems.training.sweep import MIN_SEEDS, Jobs, coverage_gaps, judged, with_figures
+from simharness.systems.training.sweep import MIN_SEEDS, Jobs, coverage_gaps, with_figures
 from tests.cli.support import Terminal
+from tests.systems.training.sweep_rows import row_of
 
 KINDS: Final = Kinds()
 SMALL: Final = Mix(max_workers=2)
@@ -186,7 +189,9 @@ def test_coverage_is_required_of_enough_seeds(
     simharness: Terminal, monkeypatch: pytest.MonkeyPatch, *, seeds: int, fields: Row, code: int, headline: str
 ) -> None:
     """The first word says that a sweep is inconclusive, and another line says why."""
-    monkeypatch.setattr(Jobs, "run", lambda _, seed, case: faked(case["strategy"], seed=seed, case=case, **fields))
+    monkeypatch.setattr(
+        Jobs, "row", lambda _, seed, case, **__: faked(case["strategy"], seed=seed, case=case, **fields)
+    )
     said = simharness("sweep", "training", "--seeds", f"0..{seeds}", "--jobs", "1")
     assert (said.code, said.out.split()[0]) == (code, headline)
     assert ("uncovered    0 of 800 runs with several" in said.out) == (code == 3 and seeds == MIN_SEEDS)
@@ -194,7 +199,7 @@ def test_coverage_is_required_of_enough_seeds(
 
 def test_an_emitted_case_is_written_over(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """The same command may run again."""
-    monkeypatch.setattr(Jobs, "run", lambda _, seed, case: faked(case["strategy"], seed=seed))
+    monkeypatch.setattr(Jobs, "row", lambda _, seed, case, **__: faked(case["strategy"], seed=seed, case=case))
     for _ in range(2):
         assert simharness("sweep", "training", "--seed", "4", *OPTIONS, "--emit", "new/case.toml").code == 0
     assert Path("new/case.toml").read_text("utf-8").startswith("# Seed 4 of training, ps, own.\n")
@@ -252,5 +257,15 @@ def test_vectors_that_are_no_state_are_a_row(vector: str) -> None:
         if isinstance(record, EventRecord) and record.event["kind"] == "TrainApply":
             count = len(record.event["weights"]) // 16 if vector in (INFINITE, NO_NUMBER) else 1
             record.event["weights"] = vector * count
-    row = judged(played)
-    assert (row["outcome"], row["failed"][0]) == ("Fail", "train_update_matches_reference")
+    row = row_of(played)  # the second run does not have the changed events
+    assert (row["outcome"], row["failed"][0]) == ("Diverged", "train_update_matches_reference")
+
+
+def test_an_undecided_weighting_passes_wherever_it_is_declared() -> None:
+    """A run without a discriminating step passes, unless another assertion is undecided too."""
+    scenario = scenario_of(JobSeed(0, "ps", "own"), Mix(kinds=("slow",), workers=(2,), horizon_ms=300))
+    run = simulate(msgspec.structs.replace(scenario, duration_ns=1, assertions=scenario.assertions[::-1]), KINDS)
+    update = run.verdicts[-1]
+    assert (update.kind, update.outcome) == ("train_update_matches_reference", "Inconclusive")
+    for verdicts, outcome in (((update,), "Pass"), (run.verdicts, "Inconclusive")):
+        assert JOBS.result_fields(run, ExampleResult(verdicts, Counter(), {}, None))["outcome"] == outcome

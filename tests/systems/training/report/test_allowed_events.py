@@ -15,8 +15,8 @@ from simharness.systems.training.coverage import covered
 from simharness.systems.training.reference.ieee import decode
 from simharness.systems.training.report.first_failure import INVARIANTS
 from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
-from simharness.systems.training.sweep import judged
 from tests.scenario_files.library import finished, records, verdicts
+from tests.systems.training.sweep_rows import row_of
 
 ULPS: Final = 1 << 12
 """How many last places two orders of addition may be apart after sixty steps; what they are is far less."""
@@ -118,11 +118,11 @@ def test_8_a_dead_branch_is_held_for_a_while(end: str) -> None:
 @both
 def test_9_orphans_and_other_owners(end: str) -> None:
     """Entry 9: the samples of an absent owner wait for it, and are orphans if the epoch ends first; shared ones change hands."""
-    assert judged(run_of(f"one_death{end}"))["counters"]["orphan"] > 0
+    assert row_of(run_of(f"one_death{end}"))["counters"]["orphan"] > 0
     shared = simulate(
         scenario_of(JobSeed(1, "ps" if end else "ring", "reshard"), Mix(kinds=("kill",), workers=(3,))), Kinds()
     )
-    row = judged(shared)
+    row = row_of(shared)
     assert row["outcome"] == "Pass"
     assert "orphan" not in row["counters"]
     owners: dict[int, set[str]] = {}
@@ -170,7 +170,7 @@ def test_14_nothing_to_contribute() -> None:
     assert counts("clean_own")["empty contribution"] > 0
     table = {"model": "linear", "features": 1, "min_workers": 1}
     mix = Mix(kinds=("total",), workers=(3,), horizon_ms=800, table=table)
-    row = judged(simulate(scenario_of(JobSeed(6, "ring", "own"), mix), Kinds()))
+    row = row_of(simulate(scenario_of(JobSeed(6, "ring", "own"), mix), Kinds()))
     assert row["outcome"] == "Pass"
     assert row["counters"]["view of one member"] > 0
     assert row["counters"]["P < N"] > 0

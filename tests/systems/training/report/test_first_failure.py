@@ -24,9 +24,10 @@ from simharness.systems.training.report.first_failure import WAY_ON, aborted, fi
 from simharness.systems.training.report.report_schema import RunAbort
 from simharness.systems.training.report.runner import run_file
 from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
-from simharness.systems.training.sweep import Jobs, judged, timeline
+from simharness.systems.training.sweep import Jobs, timeline
 from tests.documents import ROOT
 from tests.systems.training.report.reports import KINDS, file
+from tests.systems.training.sweep_rows import row_of
 
 SAID: Final = "aborted at 0.180920 s virtual, at w0: training-guard-hole, the ring of step 7 ended with 64 of 72 bytes"
 CASE: Final = JobSeed(2, "ring", "own")
@@ -151,7 +152,7 @@ def test_a_stopped_run_keeps_its_records() -> None:
 def test_a_row_of_a_stopped_run() -> None:
     """Abort, first in words; then what came until then: steps, counters, and the digest of the records that there are."""
     played = simulate(guarded(), KINDS, catch_abort=True)
-    row = judged(played)
+    row = row_of(played)
     commits = sum(
         record.event["kind"] == "TrainCommit" for record in played.ordered.events if isinstance(record, EventRecord)
     )

@@ -1,0 +1,13 @@
+"""The row that the sweep of training jobs has for a run."""
+
+from simharness.properties.effects import Effects
+from simharness.properties.judge_run import Example, judge_example
+from simharness.registry import KINDS
+from simharness.run import Run
+from simharness.sweep.target import Row
+from simharness.systems.training.sweep import Jobs
+
+
+def row_of(run: Run) -> Row:
+    """Return the fields of its result."""
+    return Jobs("training").result_fields(run, judge_example(Example(run, Effects()), KINDS, twice=False))
