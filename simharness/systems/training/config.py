@@ -32,7 +32,7 @@ POLICIES: Final[tuple[Policy, ...]] = get_args(Policy)
 
 
 class TrainingBug(StrEnum):
-    """A known mistake in data-parallel training. Each is an `if` at the place that cites its name (design, section 18)."""
+    """A known mistake in data-parallel training. Each is a subclass in `bugs/` (design, section 18)."""
 
     UNWEIGHTED_MEAN = "UNWEIGHTED_MEAN"
     OLD_DIVISOR = "OLD_DIVISOR"
