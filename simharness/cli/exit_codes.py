@@ -5,9 +5,9 @@ from typing import Final
 PASSED: Final = 0
 FAILED: Final = 1
 BAD_INPUT: Final = 2
+"""Also for a failure of the environment: in both cases there is no verdict."""
 INCONCLUSIVE: Final = 3
 ABORTED: Final = 4
-ENVIRONMENT_FAILED: Final = 5
 INTERRUPTED: Final = 130
 
 # What the codes mean, for `--help`.

@@ -6,7 +6,7 @@ from importlib import import_module
 from typing import Final
 
 from simharness.cli.arguments import ArgumentParser, add_json_option
-from simharness.cli.exit_codes import ABORTED, BAD_INPUT, ENVIRONMENT_FAILED, INTERRUPTED, JUDGED, PASSED, WRITTEN
+from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, JUDGED, PASSED, WRITTEN
 from simharness.cli.stdio import guarded_stdout, print_error
 from simharness.model.errors import EngineAbort, InputError, OperationalError, RefusedError
 from simharness.model.process import ended_by_signals
@@ -62,7 +62,7 @@ COMMANDS: Final = {
         "2 bad input, 130 interrupted",
     ),
 }
-"""The commands of the harness. Systems add their own. Each command may also exit with 5 or 130."""
+"""The commands of the harness. Systems add their own. Each command may also exit with 130."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -76,7 +76,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             return code
     except OperationalError as error:  # standard output cannot be written
         print_error(error)
-        return ENVIRONMENT_FAILED
+        return BAD_INPUT
     except KeyboardInterrupt:  # before or after the command
         print_error("interrupted")
         return INTERRUPTED
@@ -143,7 +143,7 @@ def _run_command(argv: Sequence[str]) -> int:
     except (OperationalError, OSError) as error:
         if not isinstance(error, OSError) or error.filename is None:
             _report(argv, error, {"message": printable(str(error))})
-            return ENVIRONMENT_FAILED
+            return BAD_INPUT
         refusal = InputError(file=str(error.filename), field="(io)", rule=error.strerror or str(error))
     problems = [{name: printable(text) for name, text in problem._asdict().items()} for problem in refusal.problems]
     _report(argv, refusal, {"problems": problems})

@@ -56,7 +56,7 @@ class UsageError(InputError):
 
 
 class OperationalError(SimharnessError):
-    """The input is fine, but the environment failed: a package is missing, a worker died, output is lost. Exit code 5."""
+    """The input is fine, but the environment failed: a package is missing, a worker died, output is lost. Exit code 2."""
 
 
 class EngineAbort(SimharnessError):  # noqa: N818  # the specification uses this name (§6A.3)

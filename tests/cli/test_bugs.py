@@ -88,7 +88,7 @@ def test_a_missing_library_is_named(simharness: Terminal, monkeypatch: pytest.Mo
     """The search for bugs of training needs numpy. The other systems do not."""
     monkeypatch.setitem(sys.modules, "simharness.systems.training.float_arithmetic", None)
     said = simharness("bugs", "--system", "training")
-    assert (said.code, "simharness[train]" in said.err, said.out) == (5, True, "")
+    assert (said.code, "simharness[train]" in said.err, said.out) == (2, True, "")
     assert simharness("bugs", "--list").code == 0
 
 

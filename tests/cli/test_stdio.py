@@ -46,14 +46,14 @@ def test_output_that_cannot_be_written(simharness: Terminal) -> None:
     """A full device is one clear error."""
     simharness.write("x.toml", HOLDS)
     code, err = _ended(simharness.directory, "check", "x.toml", how="> /dev/full")
-    assert (code, err) == (5, "cannot write to standard output: No space left on device\n")
+    assert (code, err) == (2, "cannot write to standard output: No space left on device\n")
 
 
 def test_closed_streams(simharness: Terminal) -> None:
     """Without a standard output nothing is run; without a standard error the command still has its exit code."""
     simharness.write("x.toml", BREAKS)
     code, err = _ended(simharness.directory, "run", "x.toml", how=">&-")
-    assert (code, err.partition(";")[0]) == (5, "standard output is closed")
+    assert (code, err.partition(";")[0]) == (2, "standard output is closed")
     assert not simharness.directory.joinpath(".simharness").exists()
     assert _ended(simharness.directory, "run", "x.toml", how="> out 2>&-") == (1, "")
     assert _ended(simharness.directory, "run", "gone.toml", how="> out 2>&-") == (2, "")

@@ -206,7 +206,7 @@ def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: C
     assert sweep.stderr.readline() == "waiting: the cluster has no workers\n"
     scheduler.kill()
     said = sweep.communicate()[1].splitlines()
-    assert (sweep.returncode, [line.partition(".")[0] for line in said]) == (5, ["the cluster failed"])
+    assert (sweep.returncode, [line.partition(".")[0] for line in said]) == (2, ["the cluster failed"])
 
 
 def test_a_run_that_kills_its_workers_is_named() -> None:

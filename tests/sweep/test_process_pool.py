@@ -162,7 +162,7 @@ def _sweep_of(code: str, directory: Path, mark: str, *before: str) -> "subproces
     ("code", "before", "exit_code"),
     [
         (_FORKS, (), 0),
-        (f"{_FORKS}; os.kill(os.getpid(), 9)", (), 5),
+        (f"{_FORKS}; os.kill(os.getpid(), 9)", (), 2),
         ("warnings.warn('x', FutureWarning)", (sys.executable, "-W", "error::FutureWarning"), 4),
         ("assert sys.argv[1] == 'sweep'", (), 0),
         ("sys.stderr.write('x')", ("/bin/sh", "-c", 'exec "$@" 2>&-', "sh", sys.executable), 0),

@@ -139,7 +139,7 @@ def test_without_plotly_the_extra_is_named(simharness: Terminal, corpus: Path, m
     """Ruling K4: one error, before anything is run."""
     monkeypatch.setitem(sys.modules, "plotly", None)
     said = simharness("swim", "calibrate", "n3_own_relay_stub", "--out", "c")
-    assert said.code == 5
+    assert said.code == 2
     assert "simharness[report]" in said.err
     assert not simharness.directory.joinpath("c").exists()
 

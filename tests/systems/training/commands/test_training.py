@@ -207,7 +207,7 @@ def without_numpy(directory: Path, *words: str) -> subprocess.CompletedProcess[s
 def test_without_numpy_the_extra_is_named(tmp_path: Path, words: tuple[str, ...]) -> None:
     """One error names the missing extra. `run` refuses the scenario, whose kind cannot be used."""
     said = without_numpy(tmp_path, *words)
-    assert said.returncode == (2 if words[0] == "run" else 5), said
+    assert said.returncode == 2, said
     assert said.stderr.count("numpy, which") == 1
     assert "numpy, which is not installed: pip install 'simharness[train]'" in said.stderr
     assert said.stdout == ""
