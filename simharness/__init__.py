@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from simharness.model.checks import Trace as Trace
     from simharness.model.checks import check as check
     from simharness.model.checks import unique_per_key as unique_per_key
+    from simharness.model.client import Client as Client
     from simharness.model.disk import DiskFullError as DiskFullError
     from simharness.model.disk import append as append
     from simharness.model.disk import write_atomically as write_atomically
@@ -68,6 +69,8 @@ if TYPE_CHECKING:
     from simharness.model.links import LinkRef as LinkRef
     from simharness.model.links import Occupancy as Occupancy
     from simharness.model.links import RelayDecl as RelayDecl
+    from simharness.model.node import Node as Node
+    from simharness.model.node import Timer as Timer
     from simharness.model.rng import HostRng as HostRng
     from simharness.model.rng import Stream as Stream
     from simharness.model.scenario import LinkDecl as LinkDecl

@@ -23,7 +23,8 @@ from tests.documents import ROOT, block, blocks, play
 README = "README.md"
 GUIDE = "docs/guide.md"
 TESTED = {
-    README: {("ci", "main"), ("ci", "test"), ("test", "activate"), ("test", "bug"), ("test", "new")},
+    README: {("ci", "main"), ("ci", "test"), ("test", "activate"), ("test", "bug"), ("test", "new")}
+    | {("new", "test_store.py"), ("new", "failure")},  # see tests/cli/test_new.py
     GUIDE: {
         ("test", name)
         for name in ("flap", "loop", "scenario", "host", "conformance", "entry", "bundle", "lines", "supervisor")

@@ -427,7 +427,7 @@ class KindRegistry(Protocol):
 class JsonKind(Kind):
     """A kind of host whose messages are values that JSON can express.
 
-    `build` makes a host from a `HostContext`; a class with `__init__(context)` will do. The host needs the method
+    `build` makes a host from a `HostContext`; a subclass of `Node` is the shortest way. Any other host needs the method
     `recv(message, now_ns)`. It may have `tick(now_ns)`, and `snapshot()`, which returns its state as a JSON object in bytes.
     Without `snapshot` the state is those attributes that JSON can express, without floats.
 
@@ -483,7 +483,7 @@ class JsonKind(Kind):
         if not hasattr(host, "tick"):
             host.tick = _no_tick
         if not hasattr(host, "snapshot"):
-            host.snapshot = lambda: _state(host)
+            host.snapshot = lambda: default_snapshot(host)
         complete_host: Host = host
         return complete_host
 
@@ -492,7 +492,7 @@ def _no_tick(_now_ns: int) -> Sequence[Action]:
     return ()
 
 
-def _state(host: object) -> bytes:
+def default_snapshot(host: object) -> bytes:
     """Return the attributes of a host that JSON can express without floats."""
     state = {}
     for name, value in vars(host).items():
