@@ -1,61 +1,16 @@
 """The kinds `raft`, a server of the key-value store, and `raft_client`. All peers of a scenario form one cluster."""
 
 from collections.abc import Sequence
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 import orjson
 
-from simharness import (
-    NS_PER_MS,
-    Action,
-    ConfigError,
-    HostContext,
-    HostMessage,
-    Kind,
-    PeerDecl,
-    Received,
-    RecordEvent,
-    Send,
-    Wire,
-)
+from simharness import NS_PER_MS, Client, ConfigError, HostContext, Kind, Node, PeerDecl, Send, Wire
 from simharness.systems.raft.bugs import Bug, with_bugs
-from simharness.systems.raft.client import Client
-from simharness.systems.raft.messages import Message
+from simharness.systems.raft.messages import Message, Reply, Request
 from simharness.systems.raft.raft import Outgoing, Timing
 from simharness.systems.raft.store import Store
-
-
-class RaftHost:
-    """Passes time and messages to the node, and returns its messages and events as actions."""
-
-    def __init__(self, host_id: str, kind_tag: str, node: Store | Client) -> None:
-        self.id, self.kind_tag, self._node = host_id, kind_tag, node
-
-    def tick(self, now_ns: int) -> list[Action]:
-        """Advance the node to the given time."""
-        self._node.tick(now_ns)
-        return self._actions()
-
-    def recv(self, message: HostMessage, now_ns: int) -> list[Action]:
-        """Handle a message. A refused send is treated like a lost one: the next heartbeat or the client's timeout handles both."""
-        if not isinstance(message, Received):
-            return []
-        self._node.receive(message.message, now_ns)
-        return self._actions()
-
-    def _actions(self) -> list[Action]:
-        return [
-            Send(output.to, output.message)
-            if isinstance(output, Outgoing)
-            else RecordEvent({"kind": output.kind, **output.details})
-            for output in self._node.take_outputs()
-        ]
-
-    def snapshot(self) -> bytes:
-        """Return the state of the node."""
-        return orjson.dumps(self._node.view())
-
 
 SERVER: Final = "raft"
 CLIENT: Final = "raft_client"
@@ -80,6 +35,70 @@ class RaftConfig(msgspec.Struct):
     """The longest pause of a client between two operations."""
     bugs: list[Bug] = []
     """The planted bugs that are switched on."""
+
+
+class RaftServer(Node):
+    """Passes time and messages to the store, and sends and records what the store puts out."""
+
+    def __init__(self, context: HostContext) -> None:
+        super().__init__(context)
+        config = context.config
+        self.store = Store(
+            with_bugs(config["bugs"]),
+            server_id=self.id,
+            others=[peer for peer in self.peer_ids() if peer != self.id],
+            disk=self.disk,
+            random=self.rng,
+            timing=Timing(heartbeat_ns=config["heartbeat_ns"], election_timeout_ns=config["election_timeout_ns"]),
+            snapshot_every=config["snapshot_every"],
+        )
+
+    def on_tick(self) -> None:
+        """Advance the store to the current time."""
+        self.store.tick(self.now_ns)
+        self._flush()
+
+    def handle_message(self, sender: str, message: Message) -> None:
+        """Pass on a message. It names its sender itself."""
+        del sender
+        self.store.receive(message, self.now_ns)
+        self._flush()
+
+    def _flush(self) -> None:
+        for output in self.store.take_outputs():
+            if isinstance(output, Outgoing):
+                self.perform(Send(output.to, output.message))
+            else:
+                self.record(output.kind, **output.details)
+
+    def snapshot(self) -> bytes:
+        """Return the state of the store."""
+        return orjson.dumps(self.store.view())
+
+
+class RaftClient(Client):
+    """Reads and writes random keys, and takes the commands `get` and `put`. Keys are text, and values are integers."""
+
+    server_kind = SERVER
+    workload = ("get", "put")
+    reads = ("get",)
+
+    def __init__(self, context: HostContext) -> None:
+        super().__init__(context)
+        self.keys = [f"k{number}" for number in range(context.config["keys"])]
+        self.timeout_ns, self.pause_ns = context.config["timeout_ns"], context.config["pause_ns"]
+
+    def send_request(self, server: str, request: dict[str, Any]) -> None:
+        """Send a request as a message of the store."""
+        own = {"session": f"{self.id}.{self.context.instance}", "value": request["argument"]}
+        self.perform(Send(server, msgspec.convert(request | own, Request)))
+
+    def handle_message(self, sender: str, message: Message) -> None:
+        """Handle the reply of a server."""
+        if isinstance(message, Reply) and message.refused:
+            self.on_redirect(sender, message.number, message.leader)
+        elif isinstance(message, Reply):
+            self.on_reply(sender, message.number, message.value)
 
 
 class RaftCodec:
@@ -119,6 +138,7 @@ class RaftKind(Kind):
 
     def __init__(self, kind_tag: str, event_kinds: tuple[str, ...]) -> None:
         self.kind_tag, self.event_kinds = kind_tag, event_kinds
+        self.accepts = (*Kind.accepts, "command") if kind_tag == CLIENT else Kind.accepts
 
     def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[tuple[str, ConfigError]]:
         """Refuse clients without a server."""
@@ -127,42 +147,9 @@ class RaftKind(Kind):
             return ()
         return [(peers[0].id, ConfigError("kind", f"a {CLIENT} needs at least one peer of kind {SERVER}"))]
 
-    def new(self, context: HostContext) -> RaftHost:
+    def new(self, context: HostContext) -> Node:
         """Build a server or a client."""
-        node = _server(context) if self.kind_tag == SERVER else _client(context)
-        return RaftHost(context.host_id, self.kind_tag, node)
-
-
-def _server(context: HostContext) -> Store:
-    config = context.config
-    return Store(
-        with_bugs(config["bugs"]),
-        server_id=context.host_id,
-        others=[peer for peer in _peers(context, SERVER) if peer != context.host_id],
-        disk=context.disk,
-        random=context.rng,
-        timing=Timing(heartbeat_ns=config["heartbeat_ns"], election_timeout_ns=config["election_timeout_ns"]),
-        snapshot_every=config["snapshot_every"],
-    )
-
-
-def _client(context: HostContext) -> Client:
-    config = context.config
-    return Client(
-        client_id=context.host_id,
-        session=f"{context.host_id}.{context.instance}",
-        first_number=context.instance * 1_000_000,
-        index=_peers(context, CLIENT).index(context.host_id),
-        servers=_peers(context, SERVER),
-        keys=[f"k{number}" for number in range(config["keys"])],
-        random=context.rng,
-        timeout_ns=config["timeout_ns"],
-        pause_ns=config["pause_ns"],
-    )
-
-
-def _peers(context: HostContext, kind: str) -> list[str]:
-    return [peer.id for peer in context.peers if peer.kind == kind]
+        return RaftServer(context) if self.kind_tag == SERVER else RaftClient(context)
 
 
 KIND_SERVER: Final = RaftKind(

@@ -6,9 +6,11 @@ import msgspec
 import pytest
 from hypothesis import strategies as st
 
+from simharness import NS_PER_S, load, simulate
 from simharness.disk.crash import CrashDisk
 from simharness.model.errors import ScenarioError
 from simharness.model.host import HostContext, PeerFacts, Wire
+from simharness.model.mutations import GiveCommand
 from simharness.model.rng import Root
 from simharness.model.scenario import PeerDecl
 from simharness.properties.conformance import HostKindConformance
@@ -26,6 +28,7 @@ from simharness.systems.raft.messages import (
     RequestVote,
     Vote,
 )
+from tests.documents import ROOT
 
 OTHER = st.sampled_from(("b", "c"))
 SMALL = st.integers(0, 5)
@@ -124,3 +127,12 @@ initial_state = "ready"
     with pytest.raises(ScenarioError) as caught:
         loads(text, Kinds())
     assert expected in str(caught.value)
+
+
+def test_a_client_takes_commands() -> None:
+    """One client writes a key that no workload uses, and the other one reads it."""
+    put = GiveCommand(at_ns=2 * NS_PER_S, peer="x", call="put", key="mine", argument=7)
+    get = GiveCommand(at_ns=3 * NS_PER_S, peer="y", call="get", key="mine")
+    healthy = load(ROOT / "scenarios/raft/healthy.toml")
+    run = simulate(msgspec.structs.replace(healthy, mutations=(put, get), duration_ns=4 * NS_PER_S))
+    assert {"kind": "Operation", "type": "ok", "id": "command 1", "result": 7} in [event.event for event in run.events]
