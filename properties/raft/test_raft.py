@@ -34,6 +34,3 @@ class RaftUnderFaults(sim.SimulationMachine):
     max_duration_ms = 10_000
     quiet_ms = 4_000
     max_examples = 400
-
-
-TestRaftUnderFaults = RaftUnderFaults.TestCase

@@ -99,6 +99,7 @@ class RedisLockIsExclusive(SimulationMachine):
 class RaftosNumbersAreUnique(SimulationMachine):
     """raftos: a cluster of four members hands out each number once."""
 
+    __test__ = bool(find_spec("raftos"))  # not in the extra `real`, because it pins packages that no longer install
     scenarios = programs("tickets", peers=4)
     faults = faults(PARTITION, HEAL, PEER_PAUSE, LATENCY_SPIKE)
     assertions = (each_number_once,)
@@ -120,16 +121,3 @@ class WebsocketsKeepOrder(SimulationMachine):
     faults = faults(PARTITION, HEAL, PEER_PAUSE, LATENCY_SPIKE)
     assertions = (EventCount(event_kind="OutOfOrder", max=0),)
     max_examples = 20
-
-
-TestPysyncobjKeepsEntries = PysyncobjKeepsEntries.TestCase
-TestPysyncobjKeepsManyEntries = PysyncobjKeepsManyEntries.TestCase
-TestPysyncobjKeepsSnapshots = PysyncobjKeepsSnapshots.TestCase
-TestKademliaFindsItsNetwork = KademliaFindsItsNetwork.TestCase
-TestKademliaSetDoesNotRaise = KademliaSetDoesNotRaise.TestCase
-TestAmqttDeliversQos1 = AmqttDeliversQos1.TestCase
-TestRedisLockIsExclusive = RedisLockIsExclusive.TestCase
-if find_spec("raftos"):  # not in the extra `real`, because it pins packages that no longer install
-    TestRaftosNumbersAreUnique = RaftosNumbersAreUnique.TestCase
-TestAiohttpAnswersTheRequest = AiohttpAnswersTheRequest.TestCase
-TestWebsocketsKeepOrder = WebsocketsKeepOrder.TestCase

@@ -149,10 +149,6 @@ class AsymmetricLoss(sim.SimulationMachine):
     max_examples = 20
 
 
-TestRelayConnDrop = RelayConnDrop.TestCase
-TestAsymmetricLoss = AsymmetricLoss.TestCase
-
-
 # --- F: compound faults -------------------------------------------------------------------------------------------------
 
 QUIET_S: Final = 25

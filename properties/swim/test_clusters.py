@@ -131,9 +131,3 @@ class MeshUnderShortFaults(sim.SimulationMachine):
     max_duration_ms = 8_000
     max_steps = 15
     max_examples = 60
-
-
-TestConvergence = Convergence.TestCase
-TestMessageSize = MessageSize.TestCase
-TestMeshUnderFaults = MeshUnderFaults.TestCase
-TestMeshUnderShortFaults = MeshUnderShortFaults.TestCase

@@ -103,9 +103,6 @@ class DetectionTime(sim.SimulationMachine):
     max_examples = 30
 
 
-TestKillDetect = KillDetect.TestCase
-TestDetectionTime = DetectionTime.TestCase
-
 PERIOD_MS = 500
 
 

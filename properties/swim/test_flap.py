@@ -46,7 +46,3 @@ class GossipFlapHealthy(sim.SimulationMachine):
     )
     assertions = (NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=2))
     max_examples = 30
-
-
-TestGossipFlap = GossipFlap.TestCase
-TestGossipFlapHealthy = GossipFlapHealthy.TestCase

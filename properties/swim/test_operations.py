@@ -380,14 +380,3 @@ class RollingUpgrade(sim.SimulationMachine):
     )
     assertions = (Template(_all_back),)
     max_examples = 20
-
-
-TestDeathDuringPauses = DeathDuringPauses.TestCase
-TestDeathDuringRestarts = DeathDuringRestarts.TestCase
-TestOutageOfOne = OutageOfOne.TestCase
-TestOutageAfterLoss = OutageAfterLoss.TestCase
-TestOutageSettles = OutageSettles.TestCase
-TestGossipEnds = GossipEnds.TestCase
-TestNamesInOperation = NamesInOperation.TestCase
-TestShortFaults = ShortFaults.TestCase
-TestRollingUpgrade = RollingUpgrade.TestCase

@@ -105,9 +105,3 @@ class SuspicionTimers(sim.SimulationMachine):
     )
     assertions = (suspicion_runs_its_time, answered_is_not_buried)
     max_examples = 30
-
-
-TestHealthyCluster = HealthyCluster.TestCase
-TestDemandServed = DemandServed.TestCase
-TestProbesJoin = ProbesJoin.TestCase
-TestSuspicionTimers = SuspicionTimers.TestCase

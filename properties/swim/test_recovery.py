@@ -220,10 +220,3 @@ class RumoursSettled(sim.SimulationMachine):
     )
     assertions = (answered_is_not_accused,)
     max_examples = 60
-
-
-TestPartitionHeal = PartitionHeal.TestCase
-TestNamesSurvive = NamesSurvive.TestCase
-TestRestartRejoin = RestartRejoin.TestCase
-TestPauseExcused = PauseExcused.TestCase
-TestRumoursSettled = RumoursSettled.TestCase

@@ -64,8 +64,6 @@ class RelayHol(sim.SimulationMachine):
     max_examples = 20
 
 
-TestRelayHol = RelayHol.TestCase
-
 DEPLOYED = Options(seed=0, overrides=Overrides.parse(("COMBINED_PIGGYBACK",)))
 WIDE_BPS = 100_000_000
 

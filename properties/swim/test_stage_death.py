@@ -122,9 +122,6 @@ class StageDeath(sim.SimulationMachine):
     max_examples = 25
 
 
-TestStageDeath = StageDeath.TestCase
-
-
 @pytest.mark.parametrize("seed", range(3))
 def test_without_the_exit_the_claim_is_broken(seed: int) -> None:
     """In the same cluster without an exit, no exit is recorded and no stage is Dead, so the assertions fail."""

@@ -64,7 +64,3 @@ class ServerUnderFaults(RingUnderFaults):
 
     scenarios = training_jobs(strategy="ps", workers=sim.ints(1, 6))
     max_examples = 20
-
-
-TestRingUnderFaults = RingUnderFaults.TestCase
-TestServerUnderFaults = ServerUnderFaults.TestCase

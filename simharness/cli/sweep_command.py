@@ -58,7 +58,11 @@ class _Summary(NamedTuple):
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
     add = parser.add_argument
-    add("target", metavar="TARGET", help="a scenario file, a property (tests/test_x.py::TestX), or a registered name")
+    add(
+        "target",
+        metavar="TARGET",
+        help="a scenario file, a property (tests/test_x.py::MyProperty), or a registered name",
+    )
     add("--seeds", metavar="A..B", help="seeds from A to B, B excluded")
     add("--seed", type=arguments.unsigned, help="this one seed")
     arguments.add_overrides(parser)

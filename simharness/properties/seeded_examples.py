@@ -103,7 +103,7 @@ def _examples(machine: type[SimulationMachine]) -> st.SearchStrategy[DrawnExampl
 
 
 def examples_of(target: str) -> SeededExamples:
-    """Return the examples of a test id such as `tests/test_store.py::TestStore`.
+    """Return the examples of a test id such as `tests/test_store.py::StoreKeepsWrites`.
 
     Raises:
         InputError: If it names no property.
@@ -111,9 +111,7 @@ def examples_of(target: str) -> SeededExamples:
     test = load_reference(target.replace(SEPARATOR, ":", 1).partition(SEPARATOR)[0])
     machine = getattr(test, "machine", test)
     if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
-        raise InputError(
-            file=target, field="TARGET", rule="is no property; name a test class such as TestX = X.TestCase"
-        )
+        raise InputError(file=target, field="TARGET", rule="is no property; name a subclass of SimulationMachine")
     for claim in machine.assertions:
         if isinstance(claim, FunctionType):
             try:

@@ -89,7 +89,7 @@ def _target(task: Task) -> SweepTarget:
         names = ", ".join([*registry.names("targets"), *registry.names("properties")])
         rule = (
             f"{name!r} is no scenario file, no property and no target of a system. "
-            f"Name your property as in tests/test_x.py::TestX; the systems have {names}"
+            f"Name your property as in tests/test_x.py::MyProperty; the systems have {names}"
         )
         raise UsageError("TARGET", rule)
     return FileTarget(name, overrides, load(name, registry.KINDS, reconfigure=overrides.reconfigure).scenario)

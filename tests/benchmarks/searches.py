@@ -1,7 +1,7 @@
 """How soon `pytest` finds the fault that a property is about, and how soon its scenario file is small.
 
 `python -m tests.benchmarks.searches [--seeds N] [TARGET...]` prints a table. A target is a planted bug of Raft, or a test such as
-`properties.real.test_real:TestPysyncobjKeepsEntries`. Without targets, all planted bugs of Raft are searched for. Each search has
+`properties.real.test_real:PysyncobjKeepsEntries`. Without targets, all planted bugs of Raft are searched for. Each search has
 default settings and a process of its own. Times are seconds of processor time since the start of that process, programs included.
 """
 
@@ -37,9 +37,6 @@ class RaftWithBug(property_named("raft_under_faults")):
     """Raft with a planted bug."""
 
     scenarios = clusters(LINK, ["{bug}"])
-
-
-TestRaftWithBug = RaftWithBug.TestCase
 '''
 
 
@@ -100,7 +97,9 @@ def search(target: str, seed: int) -> Search | None:
         os.chdir(directory)
         module, _, test = target.partition(":")
         sys.path.insert(0, ROOT)
-        text = f"from {module} import {test}\n" if test else WITH_BUG.format(bug=target)
+        # pytest collects no property that a module only imports.
+        imported = f"from {module} import {test}\nTestTarget = {test}.TestCase\n"
+        text = imported if test else WITH_BUG.format(bug=target)
         Path("test_target.py").write_text(text, encoding="utf-8")
         with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
             pytest.main(

@@ -217,7 +217,7 @@ def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
     [
         ("test_odd.py::Nothing", "has no attribute"),
         ("test_odd.py::faults", "is no property"),
-        ("test_odd.py", "test_x.py::TestX"),
+        ("test_odd.py", "test_x.py::MyProperty"),
     ],
 )
 def test_what_is_no_property_is_refused(simharness: Terminal, target: str, rule: str) -> None:
