@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from simharness.checks.checker import SnapshotView as SnapshotView
     from simharness.checks.checker import Subscription as Subscription
     from simharness.checks.checker import int_field as int_field
-    from simharness.checks.checker import mutation_of as mutation_of
+    from simharness.checks.checker import recorded_mutation as recorded_mutation
     from simharness.checks.checker import whole_stream as whole_stream
     from simharness.checks.counts import EventCount as EventCount
     from simharness.checks.counts import EventRate as EventRate

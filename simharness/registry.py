@@ -12,7 +12,7 @@ from typing import Final, Literal
 from simharness.model.assertions import Assertion
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import InputError
-from simharness.model.host import Kind, why_no_kind
+from simharness.model.host import Kind, describe_invalid_kind
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.system import System
 
@@ -200,7 +200,7 @@ def _load_kind(name: str, target: str) -> Kind:
     """Import a kind and check its members. Any exception in its code becomes a structured error."""
     kind: Kind = load_reference(target, field=f"host kind {name}")
     # A built-in kind imports its codec on first use, which `simharness check` must not cause.
-    reason = None if target.startswith(_OUR_MODULES) else why_no_kind(kind)
+    reason = None if target.startswith(_OUR_MODULES) else describe_invalid_kind(kind)
     if reason is not None:
         raise InputError(file=target, field=f"host kind {name}", rule=f"is no host kind: {reason}")
     return kind

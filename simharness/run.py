@@ -27,7 +27,7 @@ from simharness.model.assertions import Verdict
 from simharness.model.call_trace import CallTrace, read_messages
 from simharness.model.checks import Event, Trace
 from simharness.model.errors import EngineAbort, InputError
-from simharness.model.execution import RUNAWAY, DeliveryObserver, Limits, LiveEvaluator, RecordSink, Termination
+from simharness.model.execution import DEFAULT_LIMITS, DeliveryObserver, Limits, LiveEvaluator, RecordSink, Termination
 from simharness.model.host import Kind, KindRegistry
 from simharness.model.program_events import as_logged
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
@@ -125,8 +125,8 @@ def simulate(
     *,
     catch_abort: bool = False,
     observer: DeliveryObserver | None = None,
-    limits: Limits = RUNAWAY,
-    trace: CallTrace | None = None,
+    limits: Limits = DEFAULT_LIMITS,
+    call_trace: CallTrace | None = None,
     wanted_events: frozenset[str] | None = None,
 ) -> Run:
     """Run a scenario, or a scenario file, in memory from beginning to end. The last four options are those of `engine_for`.
@@ -141,7 +141,7 @@ def simulate(
     sink, engine = MemorySink(), None
     try:
         engine = engine_for(
-            scenario, kinds, sink, observer=observer, limits=limits, trace=trace, wanted_events=wanted_events
+            scenario, kinds, sink, observer=observer, limits=limits, call_trace=call_trace, wanted_events=wanted_events
         )
         return Run(scenario, sink.records, engine.run())
     except EngineAbort as abort:
@@ -199,14 +199,15 @@ def engine_for(
     *,
     evaluator: LiveEvaluator | None = None,
     observer: DeliveryObserver | None = None,
-    limits: Limits = RUNAWAY,
-    trace: CallTrace | None = None,
+    limits: Limits = DEFAULT_LIMITS,
+    call_trace: CallTrace | None = None,
     root: Root | None = None,
     wanted_events: frozenset[str] | None = None,
 ) -> Engine:
     """Create the engine, the hosts and the network of a scenario. The streaming evaluator is added if the scenario may end early.
 
-    With a `trace`, the engine also notes each call of a host and each message there. `root` replaces the source of random numbers.
+    With a `call_trace`, the engine also notes each call of a host and each message there.
+    `root` replaces the source of random numbers.
     With `wanted_events`, hosts record only events of these kinds, and those that trigger faults.
 
     Raises:
@@ -217,8 +218,8 @@ def engine_for(
     if wanted_events is not None:
         wanted_events |= {fault.after.event for fault in scenario.triggered}
     engine: Callable[..., Engine] = Engine
-    if trace is not None:
-        engine = partial(CallTracingEngine if trace.max_messages is None else MessageTracingEngine, trace)
+    if call_trace is not None:
+        engine = partial(CallTracingEngine if call_trace.max_messages is None else MessageTracingEngine, call_trace)
     return engine(
         scenario,
         network=LinkNetwork(scenario, root, splits_delays=observer is not None),
@@ -256,7 +257,7 @@ class BundleResult(msgspec.Struct, frozen=True, kw_only=True):
     bundle: Path
     verdicts: tuple[Verdict, ...]
     termination: Termination
-    digest: str
+    bundle_digest: str
     """SHA-256 over events, snapshots and verdicts."""
     not_applied: tuple[str, ...] = ()
     """A sentence for each mutation that was to follow an event and was not applied."""
@@ -272,7 +273,7 @@ def run_to_bundle(
     drive: Drive = Engine.finish,
     keep_partial: bool = False,
     observer: DeliveryObserver | None = None,
-    limits: Limits = RUNAWAY,
+    limits: Limits = DEFAULT_LIMITS,
     max_messages: int = 0,
     inspect: Callable[[Bundle, Sequence[Verdict]], object] | None = None,
 ) -> BundleResult:
@@ -298,19 +299,23 @@ def run_to_bundle(
             inspect(bundle, verdicts)
 
     with BundleWriter(out, scenario_toml=emit(scenario), facts=facts, keep_partial=keep_partial) as writer:
-        trace = CallTrace(max_messages) if max_messages else None
+        call_trace = CallTrace(max_messages) if max_messages else None
         ids = [peer.id for peer in scenario.peers]
         writer.messages = lambda: (
-            None if trace is None or trace.is_too_long else message_lines(read_messages(trace.messages, scenario), ids)
+            None
+            if call_trace is None or call_trace.is_too_long
+            else message_lines(read_messages(call_trace.messages, scenario), ids)
         )
-        with closing(engine_for(scenario, kinds, writer, observer=observer, limits=limits, trace=trace)) as engine:
+        with closing(
+            engine_for(scenario, kinds, writer, observer=observer, limits=limits, call_trace=call_trace)
+        ) as engine:
             termination = drive(engine, scenario.duration_ns)
         writer.finish(termination, finalize_received=not engine.dead_peers(), judge=judge)
     return BundleResult(
         bundle=out,
         verdicts=tuple(verdicts),
         termination=termination,
-        digest=digests[0],
+        bundle_digest=digests[0],
         not_applied=engine.not_applied(),
         interrupted_calls=tuple(engine.interrupted_calls),
     )

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.host import accepted
+from simharness.model.host import accepted_mutations
 from simharness.model.links import LinkPolicy, RelayDecl
 from simharness.model.mutations import MUTATION_TYPES, kind_of
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, SnapshotDecl
@@ -77,7 +77,9 @@ def test_every_kind_is_described() -> None:
         if ":" not in entry["kind"]  # a check, which has no name of its own
     }
     registry = Kinds()
-    accepted_ones = {kind for name in Kinds().names() if (host := registry.get(name)) for kind in accepted(host)}
+    accepted_ones = {
+        kind for name in Kinds().names() if (host := registry.get(name)) for kind in accepted_mutations(host)
+    }
     assert shown == kinds - ({"process_exit", "process_signal"} - accepted_ones)
 
 

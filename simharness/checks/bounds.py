@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import ClassVar
 
-from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, int_field, mutation_of
+from simharness.checks.checker import Checker, EvidenceRef, Payload, Subscription, int_field, recorded_mutation
 from simharness.checks.templates import Facts, Template
 from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.scenario import Scenario
@@ -121,7 +121,7 @@ class _RelayQueueDepthBoundedChecker(Checker):
 
     def on_mutation(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         """Empty the relay when it is killed."""
-        mutation = mutation_of(event)
+        mutation = recorded_mutation(event)
         if mutation.get("kind") == "relay_kill" and mutation.get("relay") == self._relay:
             self._set(0)
 

@@ -213,7 +213,7 @@ def whole_stream(at_ns: int) -> EvidenceRef:
     return EvidenceRef(at_ns, "", WHOLE_STREAM)
 
 
-def mutation_of(event: Payload) -> Payload:
+def recorded_mutation(event: Payload) -> Payload:
     """Return the mutation in a `Mutation` event; empty for any other event."""
     mutation = event.get("mutation")
     return mutation if isinstance(mutation, dict) else {}

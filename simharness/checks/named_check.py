@@ -13,7 +13,7 @@ from simharness.model.errors import InputError
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import Scenario
-from simharness.scenario.named_check import load_check
+from simharness.scenario.named_check import import_check
 
 _MAX_EVIDENCE = 32
 
@@ -39,7 +39,7 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
         Raises:
             InputError: If the code cannot be imported, or is neither of the two.
         """
-        code = load_check(self.kind)
+        code = import_check(self.kind)
         if not isinstance(code, type):
             return _FunctionChecker(self, scenario)
         assertion: Any = msgspec.convert(self.parameters, code)
@@ -89,7 +89,7 @@ class _FunctionChecker(Checker):
 
     def _result(self) -> CheckResult:
         reference = self._named.kind
-        function: Any = load_check(reference)
+        function: Any = import_check(reference)
         try:
             with side_effects_limited():
                 result: Any = function(Trace(self._scenario, list(self._events)), **self._named.parameters)

@@ -16,7 +16,7 @@ from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.model.errors import choose
 from simharness.model.units import NS_PER_S
 from simharness.sweep.planted_bugs import BugRow, PlantedBug, SearchResult, bugs_of
-from simharness.sweep.process_pool import ordered
+from simharness.sweep.process_pool import parallel_map
 
 _MARK: Final = "# Planted bug "
 
@@ -87,7 +87,7 @@ def _chosen(args: argparse.Namespace) -> list[tuple[str, PlantedBug]]:
 def _search_all(args: argparse.Namespace, bugs: Sequence[PlantedBug]) -> Iterator[_TimedSearch]:
     """Search for each bug, one in each process, and write the scenario files."""
     jobs = min(args.jobs or os.cpu_count() or 1, len(bugs))
-    results = map(_search, bugs) if jobs == 1 else ordered(_search, iter(bugs), jobs)
+    results = map(_search, bugs) if jobs == 1 else parallel_map(_search, iter(bugs), jobs)
     for bug, result in zip(bugs, results, strict=True):
         if result.search.scenario:
             text = f"{_MARK}{bug.name}, found by {result.search.by}.\n{result.search.scenario}"

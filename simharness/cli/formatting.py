@@ -42,7 +42,7 @@ def plain_abort(abort: EngineAbort) -> dict[str, object]:
     return {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns, "detail": abort.detail}
 
 
-def seconds(at_ns: int) -> str:
+def exact_seconds(at_ns: int) -> str:
     """Return a virtual time in seconds, exactly."""
     whole, part = divmod(at_ns, NS_PER_S)
     fraction = f".{part:09}".rstrip("0") if part else ""
@@ -57,7 +57,7 @@ def count(number: int, singular: str, plural: str = "") -> str:
 def describe_size(scenario: Scenario) -> str:
     """Return the numbers of peers and mutations of a scenario, and its duration."""
     counts = count(len(scenario.peers), "peer"), count(len(faults_of(scenario)), "mutation")
-    return ", ".join((*counts, seconds(scenario.duration_ns)))
+    return ", ".join((*counts, exact_seconds(scenario.duration_ns)))
 
 
 def coloured(outcome: str) -> str:
@@ -75,7 +75,7 @@ def parameters(verdict: Verdict) -> str:
         if name == "kind":
             continue
         if name.endswith("_ns") and isinstance(value, int):
-            words.append(f"{name[:-3]}={seconds(value)}")
+            words.append(f"{name[:-3]}={exact_seconds(value)}")
         elif isinstance(value, list | tuple):
             words.append(f"{name}={','.join(map(str, value))}")
         else:
@@ -99,7 +99,7 @@ def print_verdicts(verdicts: Sequence[Verdict], quotes: Mapping[str, str]) -> No
             continue
         for evidence in verdict.evidence[:_MAX_EVIDENCE]:
             reference = evidence.event_or_snapshot_ref
-            print(f"{_INDENT}at {seconds(evidence.virtual_time_ns)}  {reference}{quotes.get(reference, '')}")
+            print(f"{_INDENT}at {exact_seconds(evidence.virtual_time_ns)}  {reference}{quotes.get(reference, '')}")
         if len(verdict.evidence) > _MAX_EVIDENCE:
             print(f"{_INDENT}and {len(verdict.evidence) - _MAX_EVIDENCE} more")
     counts = Counter[str](verdict.outcome for verdict in verdicts)

@@ -49,7 +49,7 @@ def run(args: argparse.Namespace) -> int:
     if not args.json:
         formatting.print_bugs(bugs)
         processes = formatting.count(len(scenario.peers) + len(scenario.relays), "process", "processes")
-        head = f"{file}  seed {scenario.seed}  {formatting.seconds(scenario.duration_ns)} real  {processes}"
+        head = f"{file}  seed {scenario.seed}  {formatting.exact_seconds(scenario.duration_ns)} real  {processes}"
         print(f"scenario     {head}", flush=True)
     try:
         with progress.bar("live", scenario.duration_ns) as show:
@@ -80,10 +80,10 @@ def run(args: argparse.Namespace) -> int:
         print(f"latest tick  {_ms(result.late_ns)} late, of a period of {_ms(result.tick_period_ns)}")
         if result.foreign_datagrams:
             print(f"dropped      {formatting.count(result.foreign_datagrams, 'datagram')} from outside of the run")
-        if not result.believable:
+        if not result.on_time:
             print(_TOO_LATE)
     code = formatting.exit_code(result.verdicts)
-    return INCONCLUSIVE if code == PASSED and not result.believable else code
+    return INCONCLUSIVE if code == PASSED and not result.on_time else code
 
 
 def _view(result: LiveResult, scenario: Scenario, kinds: Kinds) -> str:
@@ -102,11 +102,11 @@ def _ms(time_ns: int) -> str:
 def _result(result: LiveResult) -> dict[str, Any]:
     return {
         "bundle": printable(str(result.bundle)),
-        "digest": result.digest,
+        "digest": result.bundle_digest,
         "termination": formatting.plain(result.termination),
         "late_ns": result.late_ns,
         "tick_period_ns": result.tick_period_ns,
-        "believable": result.believable,
+        "on_time": result.on_time,
         "foreign_datagrams": result.foreign_datagrams,
         "verdicts": [verdict.as_json() for verdict in result.verdicts],
     }

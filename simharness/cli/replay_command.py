@@ -38,12 +38,12 @@ def run(args: argparse.Namespace) -> int:
         formatting.print_bugs(bugs_switched_on(loaded.scenario))
     with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
-        same = result.digest == recorded
+        same = result.bundle_digest == recorded
         difference = None if same else bundle_divergence(original, Bundle(result.bundle), context=3)
     if args.json:
         divergence = None if difference is None else difference._asdict()
         formatting.print_json(
-            {"equal": same, "recorded": recorded, "replayed": result.digest, "divergence": divergence}
+            {"equal": same, "recorded": recorded, "replayed": result.bundle_digest, "divergence": divergence}
         )
     elif same:
         print(f"replayed to the same digest {recorded}")

@@ -19,7 +19,7 @@ from simharness.model import canonical_json
 from simharness.model.assertions import Verdict
 from simharness.model.disk import interrupted_call_note
 from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError, UsageError
-from simharness.model.execution import BUDGET_RULES, MAX_MESSAGES, RUNAWAY, Limits, Termination
+from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS, MAX_MESSAGES, Limits, Termination
 from simharness.model.links import Delay
 from simharness.model.program_events import PROGRAM_KIND, PROGRAM_WAITING, program_output
 from simharness.model.records import ENGINE_EVENTS
@@ -66,14 +66,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--max-dispatches",
         type=arguments.count,
-        default=RUNAWAY.dispatches,
+        default=DEFAULT_LIMITS.dispatches,
         metavar="N",
         help="abort after N dispatches (default: %(default)s)",
     )
     parser.add_argument(
         "--max-pending",
         type=arguments.count,
-        default=RUNAWAY.pending,
+        default=DEFAULT_LIMITS.pending,
         metavar="N",
         help="abort above N queue entries (default: %(default)s)",
     )
@@ -220,7 +220,7 @@ def _run_one(
     report: dict[str, Any] = {"file": file, "seed": scenario.seed, "bugs": bugs}
     if not args.json:
         formatting.print_bugs(bugs)
-        print(f"scenario     {file}  seed {scenario.seed}  {formatting.seconds(scenario.duration_ns)} virtual")
+        print(f"scenario     {file}  seed {scenario.seed}  {formatting.exact_seconds(scenario.duration_ns)} virtual")
     quotes: dict[str, str] = {}
     waits = None if args.json else LinkWaits(scenario)
 
@@ -258,7 +258,7 @@ def _run_one(
             _show_page(args, path, ("replay", str(path)), drive.dispatches, scenario, kinds)
     return formatting.exit_code(result.verdicts), report | {
         "bundle": printable(str(result.bundle)),
-        "digest": result.digest,
+        "digest": result.bundle_digest,
         "termination": formatting.plain(result.termination),
         "verdicts": [verdict.as_json() for verdict in result.verdicts],
     }
@@ -305,10 +305,12 @@ def _print_result(result: BundleResult, quotes: Mapping[str, str], note: str | N
     if result.interrupted_calls and any(verdict.outcome == "Fail" for verdict in result.verdicts):
         print(f"note         {interrupted_call_note(*result.interrupted_calls[0])}")
     if result.termination.reason == "early":
-        print(f"ended early  {formatting.seconds(result.termination.at_ns)}: every assertion had its final verdict")
+        print(
+            f"ended early  {formatting.exact_seconds(result.termination.at_ns)}: every assertion had its final verdict"
+        )
     formatting.print_verdicts(result.verdicts, quotes)
     print(f"bundle       {printable(str(result.bundle))}")
-    print(f"digest       {result.digest}", flush=True)  # the page of a failure takes longer than the run
+    print(f"digest       {result.bundle_digest}", flush=True)  # the page of a failure takes longer than the run
 
 
 def _print_output(bundle: Bundle) -> None:

@@ -63,7 +63,7 @@ def run(args: argparse.Namespace) -> int:
         counts = {"before": before, "after": after, "runs": shrunk.runs, "complete": shrunk.complete}
         formatting.print_json(report | counts)
     else:
-        print(f"{shrunk}, at {formatting.seconds(shrunk.failure.at_ns)}")
+        print(f"{shrunk}, at {formatting.exact_seconds(shrunk.failure.at_ns)}")
         for what, count in before.items():
             print(f"{what:<12} {count} -> {after[what]}")
         print(f"{'minimum' if shrunk.complete else 'stopped'}      after {formatting.count(shrunk.runs, 'run')}")

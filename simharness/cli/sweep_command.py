@@ -224,7 +224,7 @@ def _as_json(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -
         "sums": _sorted(totals.sums),
         "maxima": _sorted(totals.maxima),
         "counters": {case: _sorted(counters) for case, counters in totals.counters.items()},
-        "silent": totals.silent,
+        "faults_without_effect": totals.faults_without_effect,
         "untested": missed_goals(totals.goals),
         "uncovered": summary.uncovered,
         "differs": summary.comparison.lines,
@@ -277,8 +277,8 @@ def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: _Sum
         _print("coverage", "" if summary.uncovered else "every required counter was met")
     elif target.coverage_from_seeds is not None and args.seed is None:
         _print("coverage", f"not checked: that needs {target.coverage_from_seeds} seeds, or --coverage")
-    for kind in totals.silent:
-        _print("silent", f"{kind} was injected and never had an effect")
+    for kind in totals.faults_without_effect:
+        _print("no effect", f"{kind} was injected and never had an effect")
     for line in () if summary.failure else missed_goals(totals.goals):
         _print("untested", line)
 

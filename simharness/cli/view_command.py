@@ -67,31 +67,31 @@ def run(args: argparse.Namespace) -> int:
         raise UsageError("--out", "a comparison of two runs can only be written as .html")
     if args.field and (is_comparison or out.suffix in (".svg", *_EXPORTS)):
         raise UsageError("--field", "needs the .html page of a single run")
-    stories = [_story(target, kinds) for target in (args.target, args.other) if target is not None]
+    run_views = [_record_target(target, kinds) for target in (args.target, args.other) if target is not None]
     names = [args.target, args.other]
     if changed:
-        names[1], scenario = _changed(stories[0].trace.scenario, args.seed, args.without)
-        stories.append(record_run(scenario, kinds, "")[0])
-    _check_peers(args.peer, stories)
-    start_ns, end_ns = _within(args.start, args.end, max(story.end_ns for story in stories))
+        names[1], scenario = _apply_options(run_views[0].trace.scenario, args.seed, args.without)
+        run_views.append(record_run(scenario, kinds, "")[0])
+    _check_peers(args.peer, run_views)
+    start_ns, end_ns = _within(args.start, args.end, max(run_view.end_ns for run_view in run_views))
     selection = {"only": args.peer, "start_ns": start_ns, "end_ns": end_ns, "segments": args.segments}
     if is_comparison:
-        content = compare_runs(names, stories, kinds, **selection)
+        content = compare_runs(names, run_views, kinds, **selection)
     elif out.suffix in _EXPORTS:
-        content = _EXPORTS[out.suffix](stories[0])
+        content = _EXPORTS[out.suffix](run_views[0])
     else:
-        content = draw_run(stories[0], kinds, fields=args.field, alone=out.suffix == ".svg", **selection)
+        content = draw_run(run_views[0], kinds, fields=args.field, alone=out.suffix == ".svg", **selection)
     write_file(out, content.encode())
     if args.open:
         webbrowser.open(out.resolve().as_uri())
     if args.json:
-        print_json({"view": printable(str(out)), "failures": sum(len(story.failures) for story in stories)})
+        print_json({"view": printable(str(out)), "failures": sum(len(run_view.failures) for run_view in run_views)})
     else:
         print(f"view         {printable(str(out))}")
     return PASSED
 
 
-def _changed(scenario: Scenario, seed: int | None, text: str | None) -> tuple[str, Scenario]:
+def _apply_options(scenario: Scenario, seed: int | None, text: str | None) -> tuple[str, Scenario]:
     """Return a scenario with another seed, or without the faults whose description contains a text, and a name for it.
 
     Raises:
@@ -124,15 +124,15 @@ def _within(start_ns: int | None, end_ns: int | None, last_ns: int) -> tuple[int
     return start_ns, None if end_ns is None else min(end_ns, last_ns)
 
 
-def _check_peers(peers: Sequence[str], stories: Sequence[RunView]) -> None:
-    known = dict.fromkeys(peer.id for story in stories for peer in story.trace.scenario.peers)
+def _check_peers(peers: Sequence[str], run_views: Sequence[RunView]) -> None:
+    known = dict.fromkeys(peer.id for run_view in run_views for peer in run_view.trace.scenario.peers)
     for peer in peers:
         if peer not in known:
             rule = f"{peer!r} is unknown; choose from {', '.join(known)}"
             raise UsageError("--peer", rule)
 
 
-def _story(target: str, kinds: Kinds) -> RunView:
+def _record_target(target: str, kinds: Kinds) -> RunView:
     """Run a scenario file, or the scenario of a bundle.
 
     Raises:
@@ -145,7 +145,7 @@ def _story(target: str, kinds: Kinds) -> RunView:
     scenario = load(bundle.root / "scenario.toml", kinds).scenario
     if bundle.manifest["termination"].get("source") == "live":
         return read_live_run(bundle, scenario, shlex.join(("simharness", "live", f"{target}/scenario.toml")))
-    story, digest = record_run(scenario, kinds, shlex.join(("simharness", "replay", target)))
+    run_view, digest = record_run(scenario, kinds, shlex.join(("simharness", "replay", target)))
     if digest != bundle.manifest["events_ndjson_sha256"]:
         if bundle.manifest["termination"]["reason"] == "aborted":
             view_command = shlex.join(("simharness", "view", f"{target}/scenario.toml"))
@@ -154,4 +154,4 @@ def _story(target: str, kinds: Kinds) -> RunView:
         replay_command = shlex.join(("simharness", "replay", target))
         rule = f"its scenario now gives other events: code has changed, or the bundle was edited. `{replay_command}` shows where"
         raise InputError(file=target, field="events_ndjson_sha256", rule=rule)
-    return story
+    return run_view

@@ -194,7 +194,7 @@ class Engine(HostRuntime):
         """Dispatch every entry before `at_ns`."""
         if self._termination is None:
             self._reached_ns = max(self._reached_ns, at_ns)
-            self._guarded_loop(at_ns)
+            self._run_and_close_on_error(at_ns)
 
     def inject(self, item: Mutation | SnapshotDecl) -> None:
         """Enqueue a mutation or a snapshot request as if the scenario had declared it.
@@ -275,26 +275,26 @@ class Engine(HostRuntime):
             if at_ns < self._reached_ns:
                 self._abort("finish-in-the-past", f"{at_ns} < {self._reached_ns}")
             heappush(self._heap, (at_ns, next(self._end_seq), END))
-            self._guarded_loop(None)
+            self._run_and_close_on_error(None)
         assert self._termination is not None
         return self._termination
 
-    def _guarded_loop(self, before_ns: int | None) -> None:
+    def _run_and_close_on_error(self, before_ns: int | None) -> None:
         """Run the loop. Turn exceptions of hosts into aborts, and record every abort (ruling E21).
 
         Hosts are closed when the run is over, however it ended.
         """
         try:
-            self._recorded_loop(before_ns)
+            self._run_and_record_abort(before_ns)
         except BaseException:
             with suppress(EngineAbort):  # the first error is the one to report
                 self.close()
             raise
 
-    def _recorded_loop(self, before_ns: int | None) -> None:
+    def _run_and_record_abort(self, before_ns: int | None) -> None:
         try:
             with side_effects_limited(), rare_collections():
-                while not self._loop_until_crash(before_ns):
+                while not self._run_until_disk_crash(before_ns):
                     pass
             if self._termination is not None:
                 self.close()
@@ -308,7 +308,7 @@ class Engine(HostRuntime):
             self._termination = Termination(reason="aborted", at_ns=self._now_ns, detail=str(wrapped))
             raise wrapped from error
 
-    def _loop_until_crash(self, before_ns: int | None) -> bool:
+    def _run_until_disk_crash(self, before_ns: int | None) -> bool:
         """Run the loop. Kill a peer that a fault of its disk crashes, and return False: the loop has to go on."""
         try:
             self._loop(before_ns)

@@ -47,7 +47,7 @@ from simharness.model.host import (
     TimerFired,
     Wire,
 )
-from simharness.model.mutations import GiveCommand, Mutation, PeerResurrect, Triggered, aimed, from_file
+from simharness.model.mutations import GiveCommand, Mutation, PeerResurrect, Triggered, from_file, resolve_targets
 from simharness.model.network import Arrive, Drop, Notice, SendOutcome
 from simharness.model.process import side_effects_limited
 from simharness.model.records import EventRecord, Record, delivered_event, sent_event
@@ -440,7 +440,7 @@ class HostRuntime:
     def _aim(self, triggered: Triggered, numbers: range, event_ns: int, host_id: str) -> None:
         """Enqueue the mutations that follow an event of a host."""
         kinds = {peer.id: peer.decl.kind for peer in self._peers.values()}
-        mutations = aimed(triggered.mutation, event_ns + triggered.after.delay_ns, host_id, kinds)
+        mutations = resolve_targets(triggered.mutation, event_ns + triggered.after.delay_ns, host_id, kinds)
         if not mutations:
             self._without_target.append(triggered)
         for number, mutation in zip(numbers, mutations, strict=False):

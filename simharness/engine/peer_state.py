@@ -7,7 +7,7 @@ from simharness.engine.clocks import TRUE, WallClock, WallClockHost
 from simharness.model.disk import CrashableDisk, DiskFullError, PowerLostError
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import DeliveryObserver
-from simharness.model.host import Clock, Host, HostContext, Kind, accepted, why_no_host
+from simharness.model.host import Clock, Host, HostContext, Kind, accepted_mutations, describe_invalid_host
 from simharness.model.idle_ticks import IdleTicks
 from simharness.model.mutations import DiskCrash, DiskFull
 from simharness.model.records import records_sizes
@@ -118,7 +118,7 @@ class PeerState:
         self.notified_x100 = FULL_SPEED  # the factor of the last notification
         self._slowings: list[tuple[int, int]] = []  # (end, factor), in the order of application
         self.clock = TRUE
-        self.accepts = accepted(kind)
+        self.accepts = accepted_mutations(kind)
         self.evidence = kind.evidence_tags
         self.sizes_wanted = records_sizes(scenario, kind)
         self._observer, self._read_now, self._wanted_events = observer, read_now, wanted_events
@@ -147,7 +147,7 @@ class PeerState:
             )
         )
         self.closed = False
-        wrong = why_no_host(host, ticked=self.ticked)
+        wrong = describe_invalid_host(host, ticked=self.ticked)
         if wrong is not None:
             raise EngineAbort(rule="kind-contract", detail=f"kind {self.tag}: {wrong}", host_id=self.id, at_ns=now_ns)
         return host

@@ -24,7 +24,7 @@ from simharness.model.host import (
     SlowedDown,
     TimerFired,
     Wire,
-    why_no_host,
+    describe_invalid_host,
 )
 from simharness.model.mutations import Mutation, PeerPause, PeerSlow
 from simharness.model.network import Arrive, DropReason
@@ -72,7 +72,7 @@ class PeerProcess(NodeProcess):
                 clock=Clock(lambda: self.time_at_least(0)),
             )
         )
-        mistake = why_no_host(self._host, ticked=ticked)
+        mistake = describe_invalid_host(self._host, ticked=ticked)
         if mistake is not None:
             raise EngineAbort(rule="kind-contract", detail=f"kind {self._tag}: {mistake}", host_id=self.id)
         self._halted = self._recv_halted = False

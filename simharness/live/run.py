@@ -40,7 +40,7 @@ class LiveResult(msgspec.Struct, frozen=True, kw_only=True):
     bundle: Path
     verdicts: tuple[Verdict, ...]
     termination: Termination
-    digest: str
+    bundle_digest: str
     """SHA-256 over events, snapshots and verdicts."""
     late_ns: int
     """How late the latest tick of any peer was, without declared pauses."""
@@ -50,7 +50,7 @@ class LiveResult(msgspec.Struct, frozen=True, kw_only=True):
     """Number of datagrams that did not belong to this run. They were dropped."""
 
     @property
-    def believable(self) -> bool:
+    def on_time(self) -> bool:
         """Whether no tick was late by a whole period.
 
         Otherwise this machine was too busy, and the run does not match the scenario.
@@ -104,7 +104,7 @@ def run_live(
         bundle=out,
         verdicts=verdicts,
         termination=termination,
-        digest=bundle_digest(out),
+        bundle_digest=bundle_digest(out),
         late_ns=coordinator.late_ns,
         tick_period_ns=min(filter(None, map(scenario.tick_period_ns, scenario.peers)), default=0),
         foreign_datagrams=coordinator.foreign_datagrams,

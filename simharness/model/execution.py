@@ -23,7 +23,7 @@ MAX_MESSAGES: Final = 20_000
 """The most messages that a bundle holds, if its command has no other limit."""
 BUDGET_RULES: Final = ("dispatch-budget", "pending-budget")
 """The rules of the aborts at these limits."""
-RUNAWAY: Final = Limits(100_000_000, 1_000_000)
+DEFAULT_LIMITS: Final = Limits(100_000_000, 1_000_000)
 UNLIMITED: Final = Limits(None, None)
 
 

@@ -381,7 +381,7 @@ class Kind(ABC):
         return None
 
 
-def why_no_kind(value: object) -> str | None:
+def describe_invalid_kind(value: object) -> str | None:
     """Return why a user's object is not a usable host kind, or None (ruling C8)."""
     if isinstance(value, type):
         return "it is a class; give an instance of it"
@@ -393,12 +393,12 @@ def why_no_kind(value: object) -> str | None:
     return f"it has no {', '.join(missing)}" if missing else None
 
 
-def accepted(kind: Kind) -> tuple[str, ...]:
+def accepted_mutations(kind: Kind) -> tuple[str, ...]:
     """Return the mutation kinds that may be aimed at a peer of this kind: its `accepts`, and `restart`, which consists of kills."""
     return (*kind.accepts, "restart") if "peer_kill" in kind.accepts else kind.accepts
 
 
-def why_no_host(built: object, *, ticked: bool = True) -> str | None:
+def describe_invalid_host(built: object, *, ticked: bool = True) -> str | None:
     """Return why an object that a kind's `new` returned is not a valid host, or None (ruling C8)."""
     if isinstance(built, type):
         return f"`new` returned {shown(built)}, which is a class; it has to return an instance"

@@ -394,7 +394,7 @@ def mutation_of(fault: Mutation | Triggered) -> Mutation:
     return fault.mutation if isinstance(fault, Triggered) else fault
 
 
-def aimed(mutation: Mutation, at_ns: int, recorder: str, kinds: Mapping[str, str]) -> tuple[Mutation, ...]:
+def resolve_targets(mutation: Mutation, at_ns: int, recorder: str, kinds: Mapping[str, str]) -> tuple[Mutation, ...]:
     """Return the concrete mutations of a triggered one, in the order of the peers.
 
     Args:

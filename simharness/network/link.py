@@ -31,6 +31,7 @@ class Link:
 
     __slots__ = (
         "_borrowed",
+        "_cache_changes",
         "_host_id",
         "_last_arrive_ns",
         "_last_send_ns",
@@ -43,7 +44,6 @@ class Link:
         "_splits_delays",
         "_state",
         "_stream",
-        "_turns",
         "_wire",
         "_wire_free_ns",
         "effects",
@@ -73,7 +73,7 @@ class Link:
         self._since_ns = 0  # the time of the last dial
         # Messages enter a relay's outbound leg at future times. The leg therefore stores the last cache change and all future ones,
         # because a mutation may undo the future ones.
-        self._turns: list[tuple[int, int]] | None = None if from_host else [(0, _COLD)]
+        self._cache_changes: list[tuple[int, int]] | None = None if from_host else [(0, _COLD)]
 
     def skip_draws(self) -> None:
         """Skip the draws of a send that is refused before it reaches this leg."""
@@ -107,11 +107,11 @@ class Link:
             sent_ns: When the message enters the leg; on a relay's outbound leg that is ahead of the clock.
             now_ns: The clock; never before that of the last call.
         """
-        policy, spike_x100, floor = self._policy, _UNSPIKED, 0
+        policy, spike_x100, min_delay = self._policy, _UNSPIKED, 0
         if self.effects:
-            policy, spike_x100, floor = self._apply_effects(sent_ns, now_ns)
+            policy, spike_x100, min_delay = self._apply_effects(sent_ns, now_ns)
         if self._noisy or policy.loss_prob_ppm:
-            loss_draw, jitter_draw, reorder_draw = self._borrowed or self._caught_up().triple(
+            loss_draw, jitter_draw, reorder_draw = self._borrowed or self._catch_up_stream().triple(
                 policy.loss_prob_ppm, policy.reorder_prob_ppm
             )
             if loss_draw % PPM < policy.loss_prob_ppm:
@@ -140,8 +140,8 @@ class Link:
             spike = travel * spike_x100 // _UNSPIKED - travel
             travel += spike
         arrival = end + travel
-        if floor and sent_ns + floor > arrival:
-            lift = sent_ns + floor - arrival
+        if min_delay and sent_ns + min_delay > arrival:
+            lift = sent_ns + min_delay - arrival
             arrival += lift
 
         # Step 8. The idle rule is checked here, because refused sends must not affect it (rulings N5, N6).
@@ -159,14 +159,14 @@ class Link:
             self._wire_free_ns = end
         self._last_arrive_ns = arrival  # without the reorder delay, so that the next message can overtake (ruling N4)
         if swapped:
-            reach = (latency + 3 * policy.jitter_stddev_ns) * spike_x100 // _UNSPIKED
-            swap = transmission + reach + 1
+            max_travel = (latency + 3 * policy.jitter_stddev_ns) * spike_x100 // _UNSPIKED
+            swap = transmission + max_travel + 1
             arrival += swap
 
         delay = NO_DELAY
         if self._splits_delays:
             delay = Delay(latency, start - sent_ns, transmission, jitter, clamp, spike, lift, dial, wait, swap)
-        notices = () if self._state == _WARM and not idle else self._cache_follows(sent_ns, arrival, now_ns, idle=idle)
+        notices = () if self._state == _WARM and not idle else self._update_cache(sent_ns, arrival, now_ns, idle=idle)
         if quiet > 0:
             self._last_send_ns = sent_ns
         return Arrive(arrival, message_id, notices, delay)
@@ -176,11 +176,11 @@ class Link:
         if self._policy.dials_can_fail:
             return None
         idle_limit = self._last_send_ns + self._policy.cache_invalidate_after_idle_ns
-        state, turns = self._state, self._turns
-        while turns and turns[-1][0] > at_ns:
-            turns.pop()  # a future dial, whose message is lost
-        was_cold = state == _COLD or bool(turns and turns[-1][1] == _COLD)
-        self._turn(at_ns, _COLD, at_ns)
+        state, changes = self._state, self._cache_changes
+        while changes and changes[-1][0] > at_ns:
+            changes.pop()  # a future dial, whose message is lost
+        was_cold = state == _COLD or bool(changes and changes[-1][1] == _COLD)
+        self._set_cache_state(at_ns, _COLD, at_ns)
         if state != _COLD and at_ns > idle_limit:  # the leg had already cooled down by the idle rule (rulings N9, N10)
             return self._change(idle_limit, "idle_cooled")
         return None if was_cold else self._change(at_ns, "invalidated")
@@ -199,10 +199,10 @@ class Link:
                 policy = mutation.changed(policy)
             elif isinstance(mutation, LatencySpike):
                 spike_x100 = mutation.factor_x100
-        floors = [mutation.floor_ns for mutation in active if isinstance(mutation, RelayBuffer)]
-        return policy, spike_x100, max(floors, default=0)
+        min_delays = [mutation.floor_ns for mutation in active if isinstance(mutation, RelayBuffer)]
+        return policy, spike_x100, max(min_delays, default=0)
 
-    def _caught_up(self) -> Stream:
+    def _catch_up_stream(self) -> Stream:
         """Return the leg's stream after making all skipped draws."""
         stream = self._stream
         if stream is None:
@@ -213,17 +213,17 @@ class Link:
             self._skipped = 0
         return stream
 
-    def _cache_follows(self, sent_ns: int, arrival_ns: int, now_ns: int, *, idle: bool) -> tuple[Notice, ...]:
+    def _update_cache(self, sent_ns: int, arrival_ns: int, now_ns: int, *, idle: bool) -> tuple[Notice, ...]:
         """Update the cache state after an accepted send; return its notices (§5.4 steps 8 and 10)."""
         notices: list[Notice] = []
         policy, host_id, source, target = self._policy, self._host_id, self.source, self.target
         if idle and self._state != _COLD:
             cooled_ns = self._last_send_ns + policy.cache_invalidate_after_idle_ns
-            self._turn(cooled_ns, _COLD, now_ns)
+            self._set_cache_state(cooled_ns, _COLD, now_ns)
             notices.append(self._change(cooled_ns, "idle_cooled"))
         if self._state == _COLD:
             self._since_ns = sent_ns
-            self._turn(sent_ns, _WARMING, now_ns)
+            self._set_cache_state(sent_ns, _WARMING, now_ns)
             notices.append(dial_start(sent_ns, host_id, source, target))
             notices.append(dial_outcome(arrival_ns, host_id, source, target))
         if self._state == _WARMING and sent_ns - self._since_ns >= policy.cache_warm_after_ns:
@@ -231,14 +231,14 @@ class Link:
             notices.append(self._change(self._since_ns + policy.cache_warm_after_ns, "warmed"))
         return tuple(notices)
 
-    def _turn(self, at_ns: int, state: int, now_ns: int) -> None:
+    def _set_cache_state(self, at_ns: int, state: int, now_ns: int) -> None:
         """Change the cache state at `at_ns`."""
         self._state = state
-        turns = self._turns
-        if turns is not None:
-            while len(turns) > 1 and turns[1][0] <= now_ns:
-                turns.pop(0)
-            turns.append((at_ns, state))
+        changes = self._cache_changes
+        if changes is not None:
+            while len(changes) > 1 and changes[1][0] <= now_ns:
+                changes.pop(0)
+            changes.append((at_ns, state))
 
     def _change(self, at_ns: int, transition: str) -> Notice:
         return cache_change(at_ns, self._host_id, self.source, self.target, transition)

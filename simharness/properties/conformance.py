@@ -28,9 +28,9 @@ from simharness.model.host import (
     SendFailed,
     SlowedDown,
     TimerFired,
-    accepted,
-    why_no_host,
-    why_no_kind,
+    accepted_mutations,
+    describe_invalid_host,
+    describe_invalid_kind,
 )
 from simharness.model.rng import Root
 from simharness.model.scenario import PeerDecl
@@ -107,7 +107,7 @@ class HostKindConformance:
                 disk=CrashDisk(),
             )
         )
-        wrong = why_no_host(host, ticked=self.kind.ticks)
+        wrong = describe_invalid_host(host, ticked=self.kind.ticks)
         assert wrong is None, wrong
         return host
 
@@ -119,7 +119,7 @@ class HostKindConformance:
             st.builds(TimerFired, st.integers(0, 7)),
             st.builds(SendFailed, st.sampled_from(self.peer_ids[1:]), st.just("lossy")),
         )
-        if "peer_slow" in accepted(self.kind):
+        if "peer_slow" in accepted_mutations(self.kind):
             arriving = st.one_of(arriving, st.builds(SlowedDown, st.sampled_from((100, 50, 300, 2_000))))
         return st.lists(st.tuples(st.sampled_from((0, 1, self.tick_period_ns)), arriving), max_size=12)
 
@@ -135,7 +135,7 @@ class HostKindConformance:
 
     def test_trait_conformance(self) -> None:
         """§6.4 Trait conformance: the members of §6.1 exist, and the tag is not empty."""
-        assert (why := why_no_kind(self.kind)) is None, f"`kind` is no host kind: {why}"
+        assert (why := describe_invalid_kind(self.kind)) is None, f"`kind` is no host kind: {why}"
         host = self.build()
         assert self.kind.kind_tag
         assert host.kind_tag == self.kind.kind_tag
@@ -160,9 +160,9 @@ class HostKindConformance:
     def law_host_determinism(self, data: st.DataObject) -> None:
         """§6.4 Host determinism: same configuration, seed and calls give the same actions and the same snapshot."""
         steps, seed = data.draw(self.steps()), data.draw(st.integers(0, 3))
-        one, two = self.build(seed), self.build(seed)
-        assert self.drive(one, steps) == self.drive(two, steps)
-        assert one.snapshot() == two.snapshot()
+        first, second = self.build(seed), self.build(seed)
+        assert self.drive(first, steps) == self.drive(second, steps)
+        assert first.snapshot() == second.snapshot()
 
     def law_actions_are_well_formed(self, data: st.DataObject) -> None:
         """Every returned action follows §4.6: events can be written, targets are known, and encodings match the codec."""

@@ -31,11 +31,11 @@ def _find(run: Trace, name: str, judge: Callable[[Sequence[Operation], Model], J
     judgement = judge(operations, model)
     if judgement.outcome == "Inconclusive":
         return CheckResult(0, ())
-    places = sorted(place for one in judgement.operations for place in (one.start, one.end) if place is not None)
+    indices = sorted(index for cited in judgement.operations for index in (cited.start, cited.end) if index is not None)
     # The last answer shows the violation, so it is the time of the failure. Its call comes next: a terminal shows few lines.
-    first = places[-1:] + [one.start for one in judgement.operations if one.end == places[-1]]
+    first = indices[-1:] + [cited.start for cited in judgement.operations if cited.end == indices[-1]]
     # Operations without an answer fit any order. So a dead server leaves nothing to judge.
     return CheckResult(
         sum(operation.end is not None for operation in operations),
-        [run.events[place] for place in dict.fromkeys(first + places)],
+        [run.events[index] for index in dict.fromkeys(first + indices)],
     )

@@ -17,13 +17,13 @@ Declared = Template | Assertion | Callable[..., CheckResult]
 
 def bound(declared: tuple[Declared, ...], facts: Facts) -> tuple[Assertion, ...]:
     """Return the assertions that the declarations create from these facts, in declared order; then the default ones."""
-    found: list[Assertion] = []
+    assertions: list[Assertion] = []
     for item in declared:
         if isinstance(item, Template):
-            found += item(facts)
+            assertions += item(facts)
         else:
-            found.append(with_parameters(item) if isinstance(item, FunctionType) else item)  # type: ignore[arg-type]  # an assertion
-    return *found, *default_assertions(facts.scenario.peers, found)
+            assertions.append(with_parameters(item) if isinstance(item, FunctionType) else item)  # type: ignore[arg-type]  # an assertion
+    return *assertions, *default_assertions(facts.scenario.peers, assertions)
 
 
 def deadline_ns(assertion: Assertion) -> int:

@@ -96,28 +96,38 @@ class Effects:
 
     def called(self, peer: str, at_ns: int) -> int:
         """Return how many messages a peer received or sent after a time, and how many events it recorded."""
-        exchanged = [one for one in self.deliveries if one.sent_at_ns >= at_ns and peer in (one.source, one.target)]
+        exchanged = [
+            delivery
+            for delivery in self.deliveries
+            if delivery.sent_at_ns >= at_ns and peer in (delivery.source, delivery.target)
+        ]
         return len(exchanged) + sum(acted_ns > at_ns for acted_ns in self.acted(peer))
 
     def disk_refused(self, fault: DiskCrash | DiskFull, reason: str) -> int:
         """Return how many changes of its disk a peer was refused during a fault."""
-        refused = [one for one in self.events if one.host_id == fault.peer and one.event["kind"] == "DiskFault"]
+        refused = [
+            record for record in self.events if record.host_id == fault.peer and record.event["kind"] == "DiskFault"
+        ]
         end_ns = fault.at_ns + fault.duration_ns
-        return sum(one.event["reason"] == reason and fault.at_ns <= one.virtual_time_ns < end_ns for one in refused)
+        return sum(
+            record.event["reason"] == reason and fault.at_ns <= record.virtual_time_ns < end_ns for record in refused
+        )
 
     def healed(self, at_ns: int) -> int:
         """Return how many messages were delivered, from `at_ns` on, between peers that were separated until then."""
-        earlier = [one.at_ns for one in self.mutations if isinstance(one, Heal) and one.at_ns < at_ns]
+        earlier = [item.at_ns for item in self.mutations if isinstance(item, Heal) and item.at_ns < at_ns]
         since_ns = max(earlier, default=0)
-        cuts = [one for one in self.mutations if isinstance(one, Partition | OneWayCut)]
-        cuts = [one for one in cuts if since_ns <= one.at_ns <= at_ns]
+        cuts = [item for item in self.mutations if isinstance(item, Partition | OneWayCut)]
+        cuts = [item for item in cuts if since_ns <= item.at_ns <= at_ns]
         pairs = {pair for cut in cuts for a in cut.peers_a for b in cut.peers_b for pair in ((a, b), (b, a))}
-        return sum(one.sent_at_ns >= at_ns and (one.source, one.target) in pairs for one in self.deliveries)
+        return sum(item.sent_at_ns >= at_ns and (item.source, item.target) in pairs for item in self.deliveries)
 
     def late_receipts(self, fault: PeerSlow) -> int:
         """Return how many messages a slow peer processed at a time without a delivery: they had waited in its queue."""
-        handed = {(one.target, one.at_ns) for one in self.deliveries}
-        handed |= {(one.peer, one.at_ns + one.duration_ns) for one in self.mutations if isinstance(one, PeerPause)}
-        received = (one for one in self.events if one.host_id == fault.peer and one.event["kind"] == "MessageReceived")
-        times = [one.virtual_time_ns for one in received if one.virtual_time_ns >= fault.at_ns]
+        handed = {(item.target, item.at_ns) for item in self.deliveries}
+        handed |= {(item.peer, item.at_ns + item.duration_ns) for item in self.mutations if isinstance(item, PeerPause)}
+        received = (
+            item for item in self.events if item.host_id == fault.peer and item.event["kind"] == "MessageReceived"
+        )
+        times = [item.virtual_time_ns for item in received if item.virtual_time_ns >= fault.at_ns]
         return sum((fault.peer, at_ns) not in handed for at_ns in times)

@@ -13,7 +13,7 @@ from simharness.bundle.event_encoding import encode_line
 from simharness.checks.claims import claim_of, milliseconds
 from simharness.model.assertions import Evidence, Verdict
 from simharness.model.disk import interrupted_call_note
-from simharness.model.execution import RUNAWAY, Limits
+from simharness.model.execution import DEFAULT_LIMITS, Limits
 from simharness.model.host import PeerFacts
 from simharness.model.mutations import GiveCommand, as_table
 from simharness.model.program_events import PROGRAM_FAILED, program_report
@@ -60,7 +60,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     test_id: str = ""
     digest: str = ""
     """The digest of the events; empty if the run did not finish."""
-    limits: Limits = RUNAWAY
+    limits: Limits = DEFAULT_LIMITS
     """The limits that its run has exceeded, which a replay needs too."""
     known_from: str = ""
     """The file in which an earlier session has stored it; empty if this session found it."""
@@ -118,7 +118,7 @@ def failed_class(kind: str, *, ends_search: bool = False) -> type[PropertyFailed
     return type(name, bases, {"__doc__": f"The failure kind `{kind}`.", "__module__": __name__})
 
 
-def raised(failure: Failure, session: Session, *, ends_search: bool = False) -> PropertyFailedError:
+def failure_error(failure: Failure, session: Session, *, ends_search: bool = False) -> PropertyFailedError:
     """Return the exception that reports a failure."""
     return failed_class(failure.kind, ends_search=ends_search)(failure, describe(failure, session))
 
@@ -208,11 +208,11 @@ def look_lines(failure: Failure, session: Session) -> tuple[str, ...]:
         return (f"{folder(failure, session)}/{VIEW}",)
     if not failure.test_id or failure.kind == SHARED_STATE:
         return ()
-    place = shlex.quote(f"{folder(failure, session)}/bundle")
+    path = shlex.quote(f"{folder(failure, session)}/bundle")
     if failure.kind == "nondeterminism":
-        again = with_hash_seed(f"simharness replay {place}", failure.hash_seeds[1:])
-        return (_run_line(failure, session, f" --out {place}"), again)
-    return (_run_line(failure, session), f"{place}/events.ndjson")
+        again = with_hash_seed(f"simharness replay {path}", failure.hash_seeds[1:])
+        return (_run_line(failure, session, f" --out {path}"), again)
+    return (_run_line(failure, session), f"{path}/events.ndjson")
 
 
 def _run_line(failure: Failure, session: Session, option: str = "") -> str:
@@ -227,7 +227,7 @@ def _run_line(failure: Failure, session: Session, option: str = "") -> str:
 def run_command(file: str, limits: Limits) -> str:
     """Return the shell command that runs a scenario file under some limits."""
     options = ["--max-dispatches", str(limits.dispatches), "--max-pending", str(limits.pending)]
-    return shlex.join(["simharness", "run", *(() if limits == RUNAWAY else options), file])
+    return shlex.join(["simharness", "run", *(() if limits == DEFAULT_LIMITS else options), file])
 
 
 def kinds_only_this_process_knows(scenario: Scenario) -> list[str]:

@@ -5,7 +5,7 @@ from functools import cached_property
 
 from simharness.model.errors import InputError
 from simharness.model.fault_ends import active_after, end_of, over_ns
-from simharness.model.host import Kind, accepted
+from simharness.model.host import Kind, accepted_mutations
 from simharness.model.mutations import (
     Mutation,
     OneWayCut,
@@ -45,7 +45,7 @@ class FaultState:
             raise InputError(file="(faults)", field="peers", rule=rule)
         self.relays = tuple(relay.id for relay in scenario.relays)
         self._topology = Topology(scenario)
-        self._accepted = {peer.id: accepted(kinds[peer.kind]) for peer in scenario.peers}
+        self._accepted = {peer.id: accepted_mutations(kinds[peer.kind]) for peer in scenario.peers}
         self.in_force: tuple[Mutation, ...] = ()
         self.busy_until_ns = 0
         """The end of the last timed effect."""

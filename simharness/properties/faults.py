@@ -199,10 +199,10 @@ def _cuts(of: Callable[..., Mutation]) -> Strategy:
     def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
         del allowed
         peers = fault_state.peers
-        one = draw(_groups(fault_state.exposed, most=len(peers) - 1))
-        rest = tuple(peer for peer in peers if peer not in one)
+        group = draw(_groups(fault_state.exposed, most=len(peers) - 1))
+        rest = tuple(peer for peer in peers if peer not in group)
         is_split = draw(st.sampled_from((False, True)))
-        return of(at_ns=at_ns, peers_a=one, peers_b=rest if is_split else draw(_groups(rest, most=len(rest))))
+        return of(at_ns=at_ns, peers_a=group, peers_b=rest if is_split else draw(_groups(rest, most=len(rest))))
 
     return draws
 
@@ -336,7 +336,7 @@ def _refused_pairs(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at
 # --- the table -------------------------------------------------------------------------------------------------------
 
 
-class Fault(NamedTuple):
+class FaultKind(NamedTuple):
     """Everything that properties need to know about one kind of mutation."""
 
     draws: Strategy
@@ -398,61 +398,61 @@ def _held(fault: PeerPause, seen: Effects) -> int:
     return sum(peer == fault.peer and fault.at_ns <= at_ns < end_ns for peer, at_ns in seen.held_calls)
 
 
-FAULTS: Final[Mapping[str, Fault]] = {
-    PARTITION: Fault(
+FAULTS: Final[Mapping[str, FaultKind]] = {
+    PARTITION: FaultKind(
         draws=_cuts(Partition),
         possible=lambda now: len(now.senders) > 1,
         effect=_cut_off,
     ),
-    HEAL: Fault(
+    HEAL: FaultKind(
         draws=_heals,
         possible=lambda now: now.is_cut,
         effect=lambda fault, seen: seen.healed(fault.at_ns),
         in_delays=True,
     ),
-    LATENCY_SPIKE: Fault(
+    LATENCY_SPIKE: FaultKind(
         draws=_on_links(LatencySpike, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: seen.delayed(fault, "latency_spike"),
         in_delays=True,
     ),
-    LOSS_BURST: Fault(
+    LOSS_BURST: FaultKind(
         draws=_on_links(LossBurst, prob_ppm="loss_ppm", duration_ns="duration_ms"),
         possible=_has_links,
         effect=_lost_on_links,
     ),
-    RELAY_BUFFER: Fault(
+    RELAY_BUFFER: FaultKind(
         draws=_on_links(RelayBuffer, floor_ns="floor_ms", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: seen.delayed(fault, "relay_buffer"),
         in_delays=True,
     ),
-    PEER_KILL: Fault(
+    PEER_KILL: FaultKind(
         draws=_at_peer(PeerKill),
         possible=lambda now: (
             sum(map(now.is_up, now.peers)) > 1 and _has_target(PeerKill)(now)
         ),  # one must remain to detect it
         effect=lambda fault, seen: sum(target == fault.peer for _, target in seen.lost(fault, "host_killed")),
     ),
-    PEER_RESURRECT: Fault(
+    PEER_RESURRECT: FaultKind(
         draws=_at_peer(PeerResurrect, preserve_state="preserve_state"),
         possible=_has_target(PeerResurrect),
         effect=lambda fault, seen: seen.called(fault.peer, fault.at_ns),
         in_delays=True,
     ),
-    WORKER_EXIT: Fault(draws=_worker_exits, possible=_has_target(WorkerExit), effect=_records_at_fault),
-    RELAY_KILL: Fault(
+    WORKER_EXIT: FaultKind(draws=_worker_exits, possible=_has_target(WorkerExit), effect=_records_at_fault),
+    RELAY_KILL: FaultKind(
         draws=_at_relay(RelayKill, up=True),
         possible=_relay_up,
         effect=lambda fault, seen: len(seen.lost(fault, "relay_down")),
     ),
-    RELAY_BOOT: Fault(
+    RELAY_BOOT: FaultKind(
         draws=_at_relay(RelayBoot, up=False),
         possible=lambda now: not all(map(now.relay_is_up, now.relays)),
         effect=lambda fault, seen: seen.delayed(fault, "relay_cold_start"),
         in_delays=True,
     ),
-    RELAY_CAPACITY_CHANGE: Fault(
+    RELAY_CAPACITY_CHANGE: FaultKind(
         draws=_capacity_changes,
         possible=_relay_up,
         effect=lambda fault, seen: (
@@ -460,86 +460,86 @@ FAULTS: Final[Mapping[str, Fault]] = {
         ),
         in_delays=True,
     ),
-    RELAY_PEER_CONN_DOWN: Fault(
+    RELAY_PEER_CONN_DOWN: FaultKind(
         draws=_refused_pairs,
         possible=lambda now: any(now.through(relay, peer) for relay in now.relays for peer in now.exposed),
         effect=lambda fault, seen: seen.lost(fault, "relay_peer_conn_down").count((fault.source, fault.target)),
     ),
-    PEER_PAUSE: Fault(
+    PEER_PAUSE: FaultKind(
         draws=_at_peer(PeerPause, duration_ns="duration_ms", last_sender_first="last_sender_first"),
         possible=_has_target(PeerPause),
         effect=_held,
         in_delays=True,
     ),
-    PEER_SLOW: Fault(
+    PEER_SLOW: FaultKind(
         draws=_at_peer(PeerSlow, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_target(PeerSlow),
         effect=lambda fault, seen: _records_at_fault(fault, seen) + seen.late_receipts(fault),
         in_delays=True,
     ),
-    PROCESS_EXIT: Fault(draws=_at_peer(ProcessExit), possible=_has_target(ProcessExit), effect=_records_at_fault),
-    PROCESS_SIGNAL: Fault(
+    PROCESS_EXIT: FaultKind(draws=_at_peer(ProcessExit), possible=_has_target(ProcessExit), effect=_records_at_fault),
+    PROCESS_SIGNAL: FaultKind(
         draws=_at_peer(ProcessSignal), possible=_has_target(ProcessSignal), effect=_records_since_fault
     ),
-    CLOCK_OFFSET: Fault(
+    CLOCK_OFFSET: FaultKind(
         draws=_clock_offsets,
         possible=_has_target(ClockOffset),
         effect=_misread,
         in_delays=True,
     ),
-    CLOCK_DRIFT: Fault(
+    CLOCK_DRIFT: FaultKind(
         draws=_at_peer(ClockDrift, drift_ppm="drift_ppm"),
         possible=_has_target(ClockDrift),
         effect=_misread,
         in_delays=True,
     ),
-    DUPLICATE_BURST: Fault(
+    DUPLICATE_BURST: FaultKind(
         draws=_on_links(DuplicateBurst, prob_ppm="duplicate_ppm", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: sum(at_ns >= fault.at_ns for at_ns in seen.copied_at),
         in_delays=True,
     ),
-    BANDWIDTH_DROP: Fault(
+    BANDWIDTH_DROP: FaultKind(
         draws=_on_links(BandwidthDrop, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: sum(
-            one.delay.serialisation > 0
-            for one in seen.sent_over(fault.links, fault.at_ns, fault.at_ns + fault.duration_ns)
+            delivery.delay.serialisation > 0
+            for delivery in seen.sent_over(fault.links, fault.at_ns, fault.at_ns + fault.duration_ns)
         ),
         in_delays=True,
     ),
-    ONE_WAY_CUT: Fault(draws=_cuts(OneWayCut), possible=lambda now: len(now.senders) > 1, effect=_cut_off),
-    RESTART: Fault(
+    ONE_WAY_CUT: FaultKind(draws=_cuts(OneWayCut), possible=lambda now: len(now.senders) > 1, effect=_cut_off),
+    RESTART: FaultKind(
         draws=_restarts,
         possible=_has_target(Restart),
         effect=lambda fault, seen: sum(seen.called(peer, fault.at_ns + fault.down_ns) for peer in fault.peers),
         in_delays=True,
     ),
-    DISK_CRASH: Fault(
+    DISK_CRASH: FaultKind(
         draws=_at_peer(DiskCrash, nth="change", duration_ns="duration_ms", kept_ppm="kept_ppm"),
         possible=_has_target(DiskCrash),
         effect=lambda fault, seen: seen.disk_refused(fault, "power_lost"),
     ),
-    DISK_FULL: Fault(
+    DISK_FULL: FaultKind(
         draws=_at_peer(DiskFull, duration_ns="duration_ms"),
         possible=_has_target(DiskFull),
         effect=lambda fault, seen: seen.disk_refused(fault, "full"),
     ),
-    MESSAGE_LOSS: Fault(
+    MESSAGE_LOSS: FaultKind(
         draws=_on_messages(MessageLoss, duration_ns="duration_ms"),
         possible=lambda now: bool(now.message_kinds),
         applies=lambda start: bool(start.senders),
         effect=lambda fault, seen: len(seen.lost(fault, "message_loss")),
         in_delays=True,
     ),
-    MESSAGE_DELAY: Fault(
+    MESSAGE_DELAY: FaultKind(
         draws=_on_messages(MessageDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
         possible=lambda now: bool(now.message_kinds),
         applies=lambda start: bool(start.senders),
         effect=lambda fault, seen: sum(
-            one.message_kind == fault.message_kind and one.delay.relay_buffer >= fault.delay_ns > 0
-            for one in seen.deliveries
-            if fault.at_ns <= one.sent_at_ns < fault.at_ns + fault.duration_ns
+            delivery.message_kind == fault.message_kind and delivery.delay.relay_buffer >= fault.delay_ns > 0
+            for delivery in seen.deliveries
+            if fault.at_ns <= delivery.sent_at_ns < fault.at_ns + fault.duration_ns
         ),
         in_delays=True,
     ),

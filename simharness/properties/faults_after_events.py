@@ -114,14 +114,14 @@ def triggered(
         steps += [
             (end, later_ns + length_ns) for end in end_of(fault, 0, now.scenario) if kind_of(end) in allowed.kinds
         ]
-    first, found = max(1, counts.get(event, 0)), []
+    first, faults = max(1, counts.get(event, 0)), []
     step = draw(_STEPS)
     for nth in range(first, first + _TIMES * step, step):
         passed_ns = -(-run.since(event) // NS_PER_MS) * NS_PER_MS if nth == counts.get(event, 0) else 0
         for mutation, after_ns in steps:
             after = After(event=event, nth=nth, delay_ns=passed_ns + soon_ns + after_ns, peers=now.recorders)
-            found.append(Triggered(after=after, mutation=mutation))
-    return tuple(found)
+            faults.append(Triggered(after=after, mutation=mutation))
+    return tuple(faults)
 
 
 _RANKS: Final = st.sampled_from((0, 0, 0, 1, 1, 2, 3, 4, 5, 6))

@@ -12,7 +12,7 @@ from simharness.bundle.digest import event_lines
 from simharness.model.assertions import Verdict, worst_outcome
 from simharness.model.canonical_json import compact
 from simharness.model.errors import EngineAbort
-from simharness.model.execution import BUDGET_RULES, RUNAWAY, Limits
+from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS, Limits
 from simharness.model.host import KindRegistry
 from simharness.model.scenario import Scenario, faults_of
 from simharness.properties.coverage import count
@@ -31,7 +31,7 @@ class Example(NamedTuple):
     run: Run
     effects: Effects
     """The observer of the run."""
-    limits: Limits = RUNAWAY
+    limits: Limits = DEFAULT_LIMITS
     goals: Mapping[str, bool] = MappingProxyType({})
     """The goals of its property; see `vacuity`."""
     step_error: str = ""
@@ -55,7 +55,7 @@ class ExampleResult(msgspec.Struct, frozen=True):
         return {"nondeterminism": "Diverged", "engine_abort": "Abort"}.get(self.failure.kind, "Fail")
 
 
-def run_example(scenario: Scenario, kinds: KindRegistry, limits: Limits = RUNAWAY) -> Example:
+def run_example(scenario: Scenario, kinds: KindRegistry, limits: Limits = DEFAULT_LIMITS) -> Example:
     """Run a complete scenario as an example."""
     effects = Effects()
     observer = effects if faults_of(scenario) else None
@@ -71,7 +71,7 @@ def judge_example(example: Example, kinds: KindRegistry, *, twice: bool, test_id
     scenario = run.scenario
     abort = run.abort or _abort_of_checkers(run)
     if abort is not None:
-        failure: Failure | None = aborted(abort, scenario, test_id=test_id, limits=example.limits)
+        failure: Failure | None = abort_failure(abort, scenario, test_id=test_id, limits=example.limits)
         return ExampleResult((), Counter(), {}, failure, abort)
     counters = count(run.records, scenario, run.verdicts, example.effects)
     failure = of_verdicts(run.verdicts, run.records, property_name=scenario.name, scenario=scenario, test_id=test_id)
@@ -79,13 +79,13 @@ def judge_example(example: Example, kinds: KindRegistry, *, twice: bool, test_id
         failure = msgspec.structs.replace(failure, digest=run.digest)
     if example.step_error and failure is None:
         advice = "a rule must depend only on its arguments and on the run, not on global state, the clock or `random`"
-        failure = diverged(
+        failure = divergence_failure(
             scenario, (example.step_error, f"the same steps passed when they ran again; {advice}"), test_id=test_id
         )
     elif twice or failure is not None:
-        difference = first_difference_again(run, kinds)
+        difference = rerun_and_diff(run, kinds)
         if difference is not None:
-            failure = diverged(scenario, tuple(difference.splitlines()), test_id=test_id)
+            failure = divergence_failure(scenario, tuple(difference.splitlines()), test_id=test_id)
     return ExampleResult(run.verdicts, counters, goals_of_run(run, counters, example.goals, kinds), failure)
 
 
@@ -98,18 +98,18 @@ def _abort_of_checkers(run: Run) -> EngineAbort | None:
     return None
 
 
-def first_difference_again(played: Run, kinds: KindRegistry) -> str | None:
+def rerun_and_diff(run: Run, kinds: KindRegistry) -> str | None:
     """Run the scenario file of a run and return where the events differ, None if they are the same."""
     try:
-        second = simulate(loads(emit(played.scenario), kinds, name=played.scenario.name), kinds)
+        second = simulate(loads(emit(run.scenario), kinds, name=run.scenario.name), kinds)
     except EngineAbort as abort:
         return f"the second run was aborted: {abort}"
-    if second.digest == played.digest:
+    if second.digest == run.digest:
         return None
-    return str(first_divergence(event_lines(played.records), event_lines(second.records)))
+    return str(first_divergence(event_lines(run.records), event_lines(second.records)))
 
 
-def diverged(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:
+def divergence_failure(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:
     """Return the failure of a scenario whose runs differ."""
     return Failure(
         kind="nondeterminism",
@@ -121,14 +121,14 @@ def diverged(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> 
     )
 
 
-def aborted(abort: EngineAbort, scenario: Scenario, *, test_id: str, limits: Limits = RUNAWAY) -> Failure:
+def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limits: Limits = DEFAULT_LIMITS) -> Failure:
     """Return the failure of an aborted run."""
     return Failure(
         kind="engine_abort",
         headline=f"{abort} in {scenario.name}",
         property_name=scenario.name,
         scenario=scenario,
-        limits=limits if abort.rule in BUDGET_RULES else RUNAWAY,
+        limits=limits if abort.rule in BUDGET_RULES else DEFAULT_LIMITS,
         test_id=test_id,
     )
 

@@ -36,7 +36,7 @@ from simharness.properties._hypothesis import Draws, Rules, SessionSeed, is_poss
 from simharness.properties.coverage import needs_observer
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
-from simharness.properties.failures import Failure, of_verdicts, raised
+from simharness.properties.failures import Failure, failure_error, of_verdicts
 from simharness.properties.faults import FAULTS, Faults, faults
 from simharness.properties.faults_after_events import aimable, triggered
 from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example, run_example
@@ -705,7 +705,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if failure is not None:
             # Hypothesis would repeat a nondeterministic example, and report it as flaky in place of our evidence.
             ends_search = self._hypothesis_shrinks or failure.kind == "nondeterminism"
-            raise raised(self._shrunk(failure), self._session, ends_search=ends_search) from None
+            raise failure_error(self._shrunk(failure), self._session, ends_search=ends_search) from None
         self._session.observer.searching(self.name, self._session.options.profile.examples(self.max_examples), stats)
 
     def origin(self) -> MachineOrigin:

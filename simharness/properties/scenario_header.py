@@ -28,7 +28,7 @@ def header_of(text: str, *, file: str) -> Header:
     Raises:
         InputError: If a line is missing, given twice, or has an invalid value. The error names file and line.
     """
-    found: dict[str, tuple[str, str]] = {}
+    fields: dict[str, tuple[str, str]] = {}
     end = 1
     for number, line in enumerate(text.splitlines(), 1):
         if not line.startswith("#"):
@@ -36,29 +36,29 @@ def header_of(text: str, *, file: str) -> Header:
         end = number
         field, colon, value = line.lstrip("# ").partition(":")
         if colon and field in _FIELDS:
-            place = f"line {number}"
-            if field in found:
-                raise InputError(file=file, field=place, rule=f"# {field}: is given twice")
-            found[field] = value.strip(), place
+            location = f"line {number}"
+            if field in fields:
+                raise InputError(file=file, field=location, rule=f"# {field}: is given twice")
+            fields[field] = value.strip(), location
     for field in _FIELDS[:3]:
-        if not found.get(field, ("", ""))[0]:
+        if not fields.get(field, ("", ""))[0]:
             rule = f"the comment block that opens a scenario lacks its line `# {field}: ...`"
             raise InputError(file=file, field=f"line {end}", rule=rule)
-    expected, place = found["expected"]
+    expected, location = fields["expected"]
     if expected not in EXPECTATIONS:
         raise InputError(
-            file=file, field=place, rule=f"# expected: is one of {', '.join(EXPECTATIONS)}, not {expected!r}"
+            file=file, field=location, rule=f"# expected: is one of {', '.join(EXPECTATIONS)}, not {expected!r}"
         )
-    if (expected == "sensitivity-study") != ("counter" in found):
+    if (expected == "sensitivity-study") != ("counter" in fields):
         rule = "a sensitivity-study, and nothing else, names the counter that must be non-zero: `# counter: ...`"
-        raise InputError(file=file, field=place, rule=rule)
+        raise InputError(file=file, field=location, rule=rule)
     counter = None
-    if "counter" in found:
-        counter, place = found["counter"]
-        check_counter(counter, file=file, field=place)
+    if "counter" in fields:
+        counter, location = fields["counter"]
+        check_counter(counter, file=file, field=location)
     return Header(
-        reproduces=found["reproduces"][0],
+        reproduces=fields["reproduces"][0],
         expected=cast("Expectation", expected),
-        extends=found["extends"][0],
+        extends=fields["extends"][0],
         counter=counter,
     )

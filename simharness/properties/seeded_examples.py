@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from simharness.model.code_reference import load_reference, reference_of
 from simharness.model.errors import InputError, SimharnessError
-from simharness.model.execution import RUNAWAY, Limits
+from simharness.model.execution import DEFAULT_LIMITS, Limits
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
@@ -31,7 +31,7 @@ class DrawnExample(NamedTuple):
     """A scenario of a sweep."""
 
     scenario: Scenario
-    limits: Limits = RUNAWAY
+    limits: Limits = DEFAULT_LIMITS
     goals: Mapping[str, bool] = MappingProxyType({})
     """The goals of its property, if it has not run yet."""
     ran: Example | None = None

@@ -160,8 +160,8 @@ class Session:
     @property
     def root(self) -> str:
         """The output directory."""
-        place = self.options.artefacts
-        return place if place.startswith("/") else f"{self.options.directory}/{place}"
+        path = self.options.artefacts
+        return path if path.startswith("/") else f"{self.options.directory}/{path}"
 
 
 def short(test_id: str) -> str:

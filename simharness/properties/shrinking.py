@@ -38,7 +38,7 @@ from simharness.properties.declared_assertions import Declared, bound, deadline_
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Faults
-from simharness.properties.judge_run import aborted, first_difference_again
+from simharness.properties.judge_run import abort_failure, rerun_and_diff
 from simharness.properties.session_options import Session
 from simharness.properties.steps import TEARDOWN, Replayed, RulesHold, Step, reference_to, replay
 from simharness.properties.strategies import POOL
@@ -219,7 +219,7 @@ class MachineOrigin(Origin):
             return  # the quiet phase would begin at another time
         injected = self._of_rules(scenario)
         for ids in self._renamings(scenario, injected, base):
-            moved = self._on_base(scenario, base, passes.renamed(injected, ids))
+            moved = self._on_base(scenario, base, passes.rename_peers(injected, ids))
             if not injected or self._is_possible(moved):
                 yield _without_idle_ends(moved, faults_of(base)), replace(self, choices=choices, base=base)
 
@@ -231,7 +231,9 @@ class MachineOrigin(Origin):
         A peer takes the place of one that has its kind and that faults may hit alike. Either the first peers stay, or those
         that the most faults name.
         """
-        named = {peer.id: len(injected) - len(passes.renamed(injected, {peer.id: None})) for peer in scenario.peers}
+        named = {
+            peer.id: len(injected) - len(passes.rename_peers(injected, {peer.id: None})) for peer in scenario.peers
+        }
         old, new = self._roles(scenario), self._roles(base)
         if [(role, len(ids)) for role, ids in new.items() if len(ids) > len(old.get(role, ()))]:
             return []  # a cut of all peers, say, would miss the additional ones
@@ -321,7 +323,7 @@ _RERUNS: Final = 4
 
 def runs_differ(scenario: Scenario, kinds: KindRegistry) -> bool:
     """Tell whether two runs of a scenario differ, in any of a few attempts."""
-    return any(first_difference_again(simulate(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
+    return any(rerun_and_diff(simulate(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
 
 
 def shrink_failure(
@@ -341,7 +343,7 @@ def shrink_failure(
     def update(progress: Progress) -> None:
         nonlocal best
         if progress.best != best.scenario:
-            best = _judged(progress.best, best, kinds, limits)
+            best = _failure_of(progress.best, best, kinds, limits)
         session.observer.shrinking(best, progress.percent)
 
     if not shrinks:
@@ -364,7 +366,7 @@ def shrink_failure(
     except KeyboardInterrupt:
         session.observer.interrupted(best)
         raise
-    small, last = _judged(shrunk.scenario, best, kinds, limits), shrinker.best
+    small, last = _failure_of(shrunk.scenario, best, kinds, limits), shrinker.best
     assert isinstance(last.origin, MachineOrigin)
     # Once more, outside Hypothesis' shrinker, which drops the notes.
     origins = [completed for _, completed in last.origin.completed(last.scenario)]
@@ -377,12 +379,12 @@ def shrink_failure(
     )
 
 
-def _judged(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Limits) -> Failure:
+def _failure_of(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Limits) -> Failure:
     """Return the failure of a smaller scenario, with its own time and evidence."""
     if before.kind == "nondeterminism":
         return structs.replace(before, scenario=scenario)
-    played = simulate(scenario, kinds, limits=limits, catch_abort=True)
-    if played.abort is not None:
-        return aborted(played.abort, scenario, test_id=before.test_id, limits=limits)
+    run = simulate(scenario, kinds, limits=limits, catch_abort=True)
+    if run.abort is not None:
+        return abort_failure(run.abort, scenario, test_id=before.test_id, limits=limits)
     about = {"property_name": before.property_name, "scenario": scenario, "test_id": before.test_id}
-    return of_verdicts(played.verdicts, played.records, digest=played.digest, **about) or before
+    return of_verdicts(run.verdicts, run.records, digest=run.digest, **about) or before

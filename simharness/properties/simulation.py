@@ -11,10 +11,10 @@ from simharness.checks.evaluation import StreamingEvaluator
 from simharness.checks.templates import Facts
 from simharness.model.assertions import SafetyAssertion, Verdict
 from simharness.model.errors import EngineAbort
-from simharness.model.execution import RUNAWAY, Limits, Termination
+from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.fault_ends import end_of, ends, is_end, over_ns
 from simharness.model.host import Answer, Host, KindRegistry
-from simharness.model.mutations import Mutation, Triggered, aimed
+from simharness.model.mutations import Mutation, Triggered, resolve_targets
 from simharness.model.records import MutationRecord, Record
 from simharness.model.scenario import Scenario, SnapshotDecl
 from simharness.model.units import NS_PER_S
@@ -48,7 +48,7 @@ class Simulation:
         kinds: KindRegistry,
         declared: tuple[Declared, ...],
         delays: Effects | None = None,
-        limits: Limits = RUNAWAY,
+        limits: Limits = DEFAULT_LIMITS,
         exposed: Collection[str] = (),
     ) -> None:
         self._script = sorted(base.mutations, key=_TIME)
@@ -149,8 +149,8 @@ class Simulation:
 
     def inject_after(self, *triggered: Triggered) -> None:
         """Add mutations that follow the latest event of a kind, or a future one."""
-        for one in triggered:
-            self._engine.inject_after(one)
+        for entry in triggered:
+            self._engine.inject_after(entry)
         self.triggered = (*self.triggered, *triggered)
 
     def inject(self, mutation: Mutation) -> None:
@@ -172,12 +172,12 @@ class Simulation:
     def newly_failed(self) -> Verdict | None:
         """Return an assertion that has failed since the last call and may end the run, or None."""
         self._evaluator.all_final(self.now_ns)
-        for place in self._evaluator.newly_final():
-            verdict = self._evaluator.verdict(place)
+        for index in self._evaluator.newly_final():
+            verdict = self._evaluator.verdict(index)
             if (
                 verdict is not None
                 and verdict.outcome == "Fail"
-                and isinstance(self._base.assertions[place], SafetyAssertion)
+                and isinstance(self._base.assertions[index], SafetyAssertion)
             ):
                 return verdict
         return None
@@ -226,7 +226,7 @@ class Simulation:
     def _possible_faults(self, entry: Triggered) -> list[Mutation]:
         """Return what a mutation becomes at time 0, for each peer that may record its event."""
         kinds = {peer.id: peer.kind for peer in self._base.peers}
-        return [fault for peer in self.fault_state.exposed for fault in aimed(entry.mutation, 0, peer, kinds)]
+        return [fault for peer in self.fault_state.exposed for fault in resolve_targets(entry.mutation, 0, peer, kinds)]
 
     def scenario(self, name: str) -> Scenario:
         """Return a scenario that reproduces this run so far.

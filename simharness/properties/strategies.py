@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.model.errors import InputError, Problem, ScenarioError
-from simharness.model.host import Kind, PeerFacts, why_no_kind
+from simharness.model.host import Kind, PeerFacts, describe_invalid_kind
 from simharness.model.links import LinkPolicy, Occupancy, RelayDecl
 from simharness.model.safe_repr import shown
 from simharness.model.scenario import LinkDecl, MeshDecl, MeshShape, PeerDecl, Scenario, SnapshotDecl
@@ -96,13 +96,13 @@ def _roundest(values: range) -> list[int]:
     """Return the roundest of many values, evenly spread. Leave room in the pool for the boundary values."""
     room = POOL - 4
     unit = 10 ** len(str(values[-1] - values[0]))
-    found: list[int] = []
-    while len(found) < room:
-        finer = [value for value in _near_multiples(values, unit) if value not in found]
-        thin = -(-len(finer) // (room - len(found)))
-        found += finer[:: max(1, thin)]
+    roundest: list[int] = []
+    while len(roundest) < room:
+        finer = [value for value in _near_multiples(values, unit) if value not in roundest]
+        thin = -(-len(finer) // (room - len(roundest)))
+        roundest += finer[:: max(1, thin)]
         unit = max(1, unit // 10)
-    return found
+    return roundest
 
 
 def _near_multiples(values: range, unit: int) -> list[int]:
@@ -149,7 +149,7 @@ def peer_ids(count: int) -> tuple[str, ...]:
     if count <= len(LETTERS):
         return tuple(LETTERS[:count])
     digits = len(str(count - 1))
-    return tuple(f"p{place:0{digits}d}" for place in range(count))
+    return tuple(f"p{index:0{digits}d}" for index in range(count))
 
 
 def use_kind(kind: Kind | str) -> Kind:
@@ -159,12 +159,12 @@ def use_kind(kind: Kind | str) -> Kind:
         InputError: If the name is unknown, or an object is no host kind.
     """
     if isinstance(kind, str):
-        found = KINDS.get(kind)
-        if found is None:
+        registered = KINDS.get(kind)
+        if registered is None:
             rule = f"unknown host kind {kind!r}; choose from {', '.join(KINDS.names())}"
             raise InputError(file="(strategy)", field="kind", rule=rule)
-        return found
-    if (why := why_no_kind(kind)) is not None:
+        return registered
+    if (why := describe_invalid_kind(kind)) is not None:
         raise InputError(file="(strategy)", field="kind", rule=f"{shown(kind)} is no host kind: {why}")
     known = KINDS.get(kind.kind_tag)
     if known is None or type(known) is not type(kind):
@@ -269,7 +269,7 @@ def meshes(
         ScenarioError: If the kind refuses the configuration. The error lists every mistake.
     """
     numbers = kind if isinstance(kind, Mapping) else {kind: peers}
-    counts = {use_kind(one): value_of(draw, number) for one, number in numbers.items()}
+    counts = {use_kind(peer_kind): value_of(draw, number) for peer_kind, number in numbers.items()}
     ids = peer_ids(sum(counts.values()))
     seed = draw(seeds())
     policy = draw(links() if link is None else link)

@@ -22,7 +22,7 @@ _NEAR_PERCENT: Final = 80
 def first_error(machine: type, base: type) -> str | None:
     """Return the first mistake in the attributes of a subclass of the machine class `base`, or None."""
     return next(
-        (found for slips in (_unknown_attributes(machine, base), _type_errors(machine)) for found in slips), None
+        (error for errors in (_unknown_attributes(machine, base), _type_errors(machine)) for error in errors), None
     )
 
 
@@ -64,9 +64,9 @@ def _nearest(name: str, attributes: list[str]) -> str:
     return max(attributes, key=lambda attribute: _likeness_percent(name, attribute))
 
 
-def _likeness_percent(one: str, other: str) -> int:
-    same = sum(block.size for block in SequenceMatcher(None, one, other, autojunk=False).get_matching_blocks())
-    return 2 * 100 * same // (len(one) + len(other))
+def _likeness_percent(name: str, other: str) -> int:
+    same = sum(block.size for block in SequenceMatcher(None, name, other, autojunk=False).get_matching_blocks())
+    return 2 * 100 * same // (len(name) + len(other))
 
 
 # --- values ---------------------------------------------------------------------------------------------------------
@@ -85,12 +85,12 @@ def _type_errors(machine: type) -> Iterator[str]:
         if not isinstance(members, tuple | list):
             yield f"`{name}` is {shown(members)}; it has to be a tuple, of which each member is {wanted}"
             continue
-        for place, member in enumerate(members):
+        for index, member in enumerate(members):
             if not isinstance(member, kinds):
-                yield f"`{name}[{place}]` is {shown(member)}; it has to be {wanted}"
+                yield f"`{name}[{index}]` is {shown(member)}; it has to be {wanted}"
             elif isinstance(member, Assertion) and assertion_class(kind_of(member)) is None:
                 reference = f"{type(member).__module__}:{type(member).__qualname__}"
-                yield f'no scenario file can name `{name}[{place}]`; give its class `tag="{reference}"`, or register it'
+                yield f'no scenario file can name `{name}[{index}]`; give its class `tag="{reference}"`, or register it'
 
 
 def _is_computed(value: Any) -> bool:

@@ -47,8 +47,10 @@ def write_failure(failure: Failure, session: Session, *, with_bundle: bool = Tru
         try:
             loaded = load(folder.joinpath("scenario.toml"), session.kinds)
             if failure.shown_by_file:
-                story, _ = record_run(loaded.scenario, session.kinds, replay_lines(failure, session)[0], failure.limits)
-                folder.joinpath(VIEW).write_text(draw_run(story, session.kinds), "utf-8")
+                run_view, _ = record_run(
+                    loaded.scenario, session.kinds, replay_lines(failure, session)[0], failure.limits
+                )
+                folder.joinpath(VIEW).write_text(draw_run(run_view, session.kinds), "utf-8")
             run_to_bundle(
                 loaded,
                 folder.joinpath("bundle"),

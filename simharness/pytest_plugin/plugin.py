@@ -56,13 +56,13 @@ def load_recorder(config: pytest.Config) -> "Recorder":
     Raises:
         UsageError: If one of our options has an unknown value.
     """
-    found: Recorder | None = config.pluginmanager.get_plugin(_RECORDER)
-    if found is None:
+    recorder: Recorder | None = config.pluginmanager.get_plugin(_RECORDER)
+    if recorder is None:
         from simharness.pytest_plugin import session_hooks  # noqa: PLC0415  # slow to import
 
-        found = session_hooks.Recorder(config)
-        config.pluginmanager.register(found, _RECORDER)
-    return found
+        recorder = session_hooks.Recorder(config)
+        config.pluginmanager.register(recorder, _RECORDER)
+    return recorder
 
 
 def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Collector | None:
@@ -73,7 +73,7 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Col
 
 
 def _is_scenario(path: Path, parent: pytest.Collector) -> bool:
-    if any(path.is_relative_to(place) for place in parent.config.getini(SCENARIOS)):
+    if any(path.is_relative_to(directory) for directory in parent.config.getini(SCENARIOS)):
         return True
     with suppress(OSError):
         return parent.session.isinitpath(path) and _HEADER.search(path.read_bytes()) is not None

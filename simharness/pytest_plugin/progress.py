@@ -63,8 +63,8 @@ class TerminalObserver(Observer):
 
     def interrupted(self, failure: Failure) -> None:
         """Print where the smallest scenario is, and how to go on."""
-        place = f"{folder(failure, self._session)}/scenario.toml"
-        self._print(f"interrupted: {_size(failure.scenario)} left\n  go on with: simharness shrink {place}")
+        path = f"{folder(failure, self._session)}/scenario.toml"
+        self._print(f"interrupted: {_size(failure.scenario)} left\n  go on with: simharness shrink {path}")
 
     def _write(self, failure: Failure) -> str:
         self._written = failure.scenario

@@ -16,9 +16,9 @@ from simharness.model.safe_repr import without_controls
 from simharness.model.scenario import Scenario
 from simharness.overrides import Overrides
 from simharness.properties import session_options
-from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, folder, raised
+from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, failure_error, folder
 from simharness.properties.faults import ENDS
-from simharness.properties.judge_run import add_to_stats, diverged, judge_example
+from simharness.properties.judge_run import add_to_stats, divergence_failure, judge_example
 from simharness.properties.machine import SimulationMachine, limits_of, required_counters
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options
 from simharness.properties.settings import remembers_failures
@@ -55,9 +55,9 @@ def options_of(config: pytest.Config) -> Options:
 
     def given(name: str, choices: Collection[str] = ()) -> Any:
         value = session_state.option(config, name)
-        for one in (value or ()) if isinstance(value, list) else (value,):
-            if choices and one is not None and one not in choices:
-                raise pytest.UsageError(f"{name}: {one!r} is unknown; choose from {', '.join(choices)}")
+        for item in (value or ()) if isinstance(value, list) else (value,):
+            if choices and item is not None and item not in choices:
+                raise pytest.UsageError(f"{name}: {item!r} is unknown; choose from {', '.join(choices)}")
         return value
 
     profile = PROFILES[given("--sim-profile", PROFILES) or "dev"]
@@ -157,7 +157,7 @@ class Recorder:
                 failure = replace(result.failure, known_from=known.shown_path, machine=machine.__name__)
                 stats.examples += 1
                 add_to_stats(stats, example.run.scenario.seed, replace(result, failure=failure))
-                raise raised(failure, session)
+                raise failure_error(failure, session)
         has_seed = item.config.getoption("hypothesis_seed", None) is not None
         if known.repeat_search(has_seed=has_seed, has_profile=bool(session_state.option(item.config, "--sim-profile"))):
             words = " ".join(session.options.words())
@@ -176,11 +176,11 @@ class Recorder:
         if machine is not None and not (stats := self._session.stats(machine.name)).failures:
             comparison = self._compare(item, machine, stats.largest[1], has_failed=False)
             if comparison.lines:
-                failure = diverged(stats.largest[1], comparison.lines, test_id=self._session.test_id)
+                failure = divergence_failure(stats.largest[1], comparison.lines, test_id=self._session.test_id)
                 if comparison.shares_state:
                     failure = replace(failure, kind=SHARED_STATE, headline=f"hosts share state in {machine.name}")
                 stats.failures[failure.kind] = failure = replace(failure, hash_seeds=comparison.hash_seeds)
-                raise raised(failure, self._session)
+                raise failure_error(failure, self._session)
         return result
 
     def pytest_fixture_setup(self, fixturedef: "pytest.FixtureDef[object]") -> None:
@@ -238,8 +238,8 @@ class Recorder:
                     report.sections += self._write(name, stats)
             # The quiet phase ends all faults, also with mutations that the property does not name.
             unused = () if machine is None else ENDS.difference(machine.faults.kinds, requires)
-            found = [summary.summary_of(name, stats, requires, unused) for name, stats in by_name.items()]
-            setattr(report, session_state.REPORTED, msgspec.to_builtins(found))
+            summaries = [summary.summary_of(name, stats, requires, unused) for name, stats in by_name.items()]
+            setattr(report, session_state.REPORTED, msgspec.to_builtins(summaries))
         if self._options.overrides.settings:
             # A scenario that was built at import did not get its overrides during this test.
             examples = [stats.largest[1] for stats in by_name.values() if stats.largest[1] is not None]

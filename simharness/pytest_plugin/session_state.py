@@ -63,4 +63,9 @@ def seed(config: pytest.Config) -> int:
 def reported(terminalreporter: Any) -> list[Any]:
     """Return the summaries of all properties that ran, from all workers."""
     reports = (report for group in terminalreporter.stats.values() for report in group)
-    return [one for report in reports if isinstance(report, pytest.TestReport) for one in getattr(report, REPORTED, ())]
+    return [
+        summary
+        for report in reports
+        if isinstance(report, pytest.TestReport)
+        for summary in getattr(report, REPORTED, ())
+    ]

@@ -94,9 +94,9 @@ def added_up(reported: Sequence[Any]) -> list[PropertySummary]:
         reported: The summaries, as plain data if a worker has sent them.
     """
     summaries = msgspec.convert(reported, list[PropertySummary])
-    found: dict[str, PropertySummary] = {}
+    totals: dict[str, PropertySummary] = {}
     for item in sorted(summaries, key=lambda item: item.name):
-        total = found.setdefault(item.name, PropertySummary(name=item.name))
+        total = totals.setdefault(item.name, PropertySummary(name=item.name))
         total.examples += item.examples
         total.reruns += item.reruns
         total.outcomes = dict(Counter(total.outcomes) + Counter(item.outcomes))
@@ -105,7 +105,7 @@ def added_up(reported: Sequence[Any]) -> list[PropertySummary]:
         total.failed |= item.failed
         total.left_out = total.left_out or item.left_out
         total.remarks = {**item.remarks, **total.remarks}
-    return list(found.values())
+    return list(totals.values())
 
 
 def silent_counters(summaries: Sequence[PropertySummary]) -> list[str]:
@@ -117,9 +117,9 @@ def silent_counters(summaries: Sequence[PropertySummary]) -> list[str]:
 def doubtful_passes(summaries: Sequence[PropertySummary]) -> list[str]:
     """Return a line for every event kind that a Pass has limited although no host is known to record it (ruling C10)."""
     return [
-        f"{item.name}: {said}"
+        f"{item.name}: {remark}"
         for item in summaries
-        for name, said in sorted(item.remarks.items())
+        for name, remark in sorted(item.remarks.items())
         if not item.counters.get(f"{_EVENT}{name}")
     ]
 

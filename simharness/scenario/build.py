@@ -9,7 +9,7 @@ import msgspec
 
 from simharness.model.assertions import Assertion
 from simharness.model.errors import InputError
-from simharness.model.host import Kind, KindRegistry, PeerFacts, accepted
+from simharness.model.host import Kind, KindRegistry, PeerFacts, accepted_mutations
 from simharness.model.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.model.mutations import (
     MUTATION_TYPES,
@@ -24,7 +24,7 @@ from simharness.model.mutations import (
     RelayCapacityChange,
     RelayPeerConnDown,
     Triggered,
-    aimed,
+    resolve_targets,
 )
 from simharness.model.scenario import (
     LinkDecl,
@@ -36,7 +36,7 @@ from simharness.model.scenario import (
 )
 from simharness.registry import assertion_class, assertion_table
 from simharness.scenario.default_assertions import default_assertions
-from simharness.scenario.error_text import shown, type_word, unknown
+from simharness.scenario.error_text import quote_text, type_word, unknown
 from simharness.scenario.host_ids import DeclaredIds, PeerIds
 from simharness.scenario.merged_tables import SCALARS, Document
 from simharness.scenario.peer_groups import Groups, find_kind, validate_peer
@@ -189,7 +189,7 @@ def _peers(
         kind = None
         if "kind" in values and (kind := lookup(values["kind"])) is None:
             name = values["kind"]
-            complain("kind", unknown(f"host kind {shown(name)}", name, kinds.names()))
+            complain("kind", unknown(f"host kind {quote_text(name)}", name, kinds.names()))
         elif isinstance(kind, InputError):
             if values["kind"] not in broken:  # report a broken kind once, not for each of its peers
                 complain("kind", f"{kind.problem.field} ({kind.problem.file}) {kind.problem.rule}")
@@ -274,7 +274,7 @@ def _type_of(
         complain("kind", error.problem.rule)
         return None
     if cls is None:
-        complain("kind", unknown(f"{what} kind {shown(kind)}", kind, tuple(known())))
+        complain("kind", unknown(f"{what} kind {quote_text(kind)}", kind, tuple(known())))
     return cls
 
 
@@ -372,7 +372,9 @@ def _with_peers(
     They are those of the first peer that can record the event and has a target. Without `recorders`, any peer can.
     """
     try:
-        concrete = next(filter(None, (aimed(cls(**values), 0, peer, kinds) for peer in recorders or kinds)), ())
+        concrete = next(
+            filter(None, (resolve_targets(cls(**values), 0, peer, kinds) for peer in recorders or kinds)), ()
+        )
     except TypeError:  # a field is missing: already reported
         return values
     if not kinds:  # already reported
@@ -391,8 +393,8 @@ def _check_aim(mutation: str, values: dict[str, Any], kind_of: dict[str, Kind], 
     fields |= {f"peers[{index}]": peer for index, peer in enumerate(values.get("peers", ()))}
     for field, peer in fields.items():
         kind = kind_of.get(peer)
-        if kind is not None and mutation not in accepted(kind):
-            complain(field, f"host kind {kind.kind_tag} of {shown(peer)} accepts no {mutation}")
+        if kind is not None and mutation not in accepted_mutations(kind):
+            complain(field, f"host kind {kind.kind_tag} of {quote_text(peer)} accepts no {mutation}")
 
 
 def _snapshots(document: Document, duration_ns: int | None) -> Iterator[SnapshotDecl]:
@@ -408,9 +410,9 @@ def _assertions(document: Document, names: DeclaredIds, duration_ns: int | None)
     for _, entry, complain in _rows(document, "assertions"):
         cls = _type_of(entry, complain, "assertion", assertion_class, assertion_table)
         if cls is not None and cls.__struct_config__.tag is None:  # a reference to a user's code
-            from simharness.scenario.named_check import loaded_check  # noqa: PLC0415  # slow to import, and few files name checks
+            from simharness.scenario.named_check import resolve_check_table  # noqa: PLC0415  # slow to import, and few files name checks
 
-            code = loaded_check(entry, complain)
+            code = resolve_check_table(entry, complain)
             if code is not None and not isinstance(code, type):
                 yield by_reference(cls, entry)
             cls = code if isinstance(code, type) else None
@@ -468,7 +470,7 @@ def _check_partition(values: dict[str, Any], complain: Complain) -> None:
     side = dict.fromkeys(values.get("peers_a", ()))
     for index, name in enumerate(values.get("peers_b", ())):
         if name in side:
-            complain(f"peers_b[{index}]", f"peer {shown(name)} is in both groups")
+            complain(f"peers_b[{index}]", f"peer {quote_text(name)} is in both groups")
 
 
 def _check_clock(values: dict[str, Any], complain: Complain) -> None:

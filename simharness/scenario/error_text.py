@@ -27,14 +27,14 @@ def type_word(value: Any) -> str:
     return _TYPE_WORDS.get(type(value).__name__, "a date or time")
 
 
-def shown(text: str) -> str:
+def quote_text(text: str) -> str:
     """Return a string from the file, quoted, printable and shortened to one line."""
     return repr(text if len(text) <= _MAX_CHARS else text[:_MAX_CHARS] + "...")
 
 
 def key_shown(key: str) -> str:
     """Return a key in TOML syntax: bare if possible, else quoted."""
-    return key if _BARE_KEY.fullmatch(key) else shown(key)
+    return key if _BARE_KEY.fullmatch(key) else quote_text(key)
 
 
 def first_line(text: str) -> str:

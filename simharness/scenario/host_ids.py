@@ -5,7 +5,7 @@ from typing import Any, Final, Literal
 
 from simharness.model.links import LinkRef
 from simharness.model.scenario import ID_RULE, is_valid_id
-from simharness.scenario.error_text import shown
+from simharness.scenario.error_text import quote_text
 from simharness.scenario.merged_tables import Document
 from simharness.scenario.schema import Complain
 
@@ -54,9 +54,9 @@ class DeclaredIds:
         if name in declared:
             return True
         if name in others:
-            complain(field, f"{shown(name)} is a {'relay' if kind == 'peer' else 'peer'}, not a {kind}")
+            complain(field, f"{quote_text(name)} is a {'relay' if kind == 'peer' else 'peer'}, not a {kind}")
         elif self.complete:
-            complain(field, f"undeclared {kind} {shown(name)}")
+            complain(field, f"undeclared {kind} {quote_text(name)}")
         return False
 
     def check_vertex(self, name: str, field: str, complain: Complain) -> bool:
@@ -64,7 +64,7 @@ class DeclaredIds:
         if name in self.peers or name in self.relays:
             return True
         if self.complete:
-            complain(field, f"undeclared peer or relay {shown(name)}")
+            complain(field, f"undeclared peer or relay {quote_text(name)}")
         return False
 
     def check_references(self, values: dict[str, Any], complain: Complain) -> bool:
@@ -92,7 +92,7 @@ def _complain_twice(document: Document, name: str, first: tuple[str, int], secon
     earlier = document.entries(first[0])[first[1]]["id"]
     where = document.describe_entry(*first, reader=second)
     if earlier == name:
-        rule = f"duplicate id {shown(name)}; first declared at {where}"
+        rule = f"duplicate id {quote_text(name)}; first declared at {where}"
     else:
-        rule = f"id {shown(name)} differs only in case from {shown(earlier)} at {where}"
+        rule = f"id {quote_text(name)} differs only in case from {quote_text(earlier)} at {where}"
     document.at_entry(*second, "id", rule)

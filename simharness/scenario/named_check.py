@@ -7,11 +7,11 @@ from simharness.model.assertions import Assertion
 from simharness.model.checks import MARK
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import InputError
-from simharness.scenario.error_text import shown
+from simharness.scenario.error_text import quote_text
 from simharness.scenario.schema import Complain
 
 
-def load_check(reference: str) -> Any:
+def import_check(reference: str) -> Any:
     """Import a check function or an assertion class.
 
     Raises:
@@ -21,19 +21,19 @@ def load_check(reference: str) -> Any:
     if isinstance(code, type) and issubclass(code, Assertion):
         if code.__struct_config__.tag == reference:
             return code
-        rule = f"the tag of this assertion is {shown(str(code.__struct_config__.tag))}; name it by its tag"
+        rule = f"the tag of this assertion is {quote_text(str(code.__struct_config__.tag))}; name it by its tag"
     elif hasattr(code, MARK) and not isinstance(code, type):
         return code
     else:
-        rule = f"{shown(reference)} is no check; decorate the function with simharness.check"
+        rule = f"{quote_text(reference)} is no check; decorate the function with simharness.check"
     raise InputError(file=reference, field="(check)", rule=rule)
 
 
-def loaded_check(entry: dict[str, Any], complain: Complain) -> Any:
+def resolve_check_table(entry: dict[str, Any], complain: Complain) -> Any:
     """Return the function or the class that a table names; None after reporting what is wrong."""
     kind, parameters = entry["kind"], {key: value for key, value in entry.items() if key != "kind"}
     try:
-        code = load_check(kind)
+        code = import_check(kind)
         if not isinstance(code, type):  # the loader checks the fields of a class
             inspect.signature(code).bind(None, **parameters)
     except InputError as error:

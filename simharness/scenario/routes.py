@@ -9,7 +9,7 @@ from typing import Any
 from simharness.model.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
 from simharness.model.topology import Topology
-from simharness.scenario.error_text import shown
+from simharness.scenario.error_text import quote_text
 from simharness.scenario.host_ids import DeclaredIds
 from simharness.scenario.merged_tables import Document
 from simharness.scenario.schema import Complain
@@ -46,7 +46,7 @@ class Routes:
             return False
         complain = self._document.entry_complaints("links", index)
         if source == target:
-            complain("to", f"a link joins two different ids; both are {shown(source)}")
+            complain("to", f"a link joins two different ids; both are {quote_text(source)}")
             return False
         names = self._names
         ends = names.check_vertex(source, "from", complain) & names.check_vertex(target, "to", complain)
@@ -60,7 +60,7 @@ class Routes:
     def _check_via(self, source: str, target: str, via: str, complain: Complain) -> bool:
         for end in (source, target):
             if end in self._names.relays:
-                complain("via", f"a link with via joins two peers; {shown(end)} is a relay")
+                complain("via", f"a link with via joins two peers; {quote_text(end)} is a relay")
                 return False
         return self._names.check(via, "via", complain, "relay")
 
@@ -91,7 +91,7 @@ class Routes:
             seen: dict[str, int] = {}
             for position, name in enumerate(members):
                 if seen.setdefault(name, position) != position:
-                    complain(f"peers[{position}]", f"duplicate peer {shown(name)}; see peers[{seen[name]}]")
+                    complain(f"peers[{position}]", f"duplicate peer {quote_text(name)}; see peers[{seen[name]}]")
         self.meshes.append(mesh)
 
     # --- all together ------------------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.model.errors import Problem, ScenarioError
 from simharness.model.safe_repr import printable
-from simharness.scenario.error_text import first_line, key_shown, shown, type_word, unknown
+from simharness.scenario.error_text import first_line, key_shown, quote_text, type_word, unknown
 
 MAX_FILE_BYTES: Final = 64 * 2**20
 """Largest scenario file that is read (ruling L18)."""
@@ -148,7 +148,7 @@ def read_chain(path: str) -> tuple[SourceFile, ...]:
     while (base_path := extends_of(chain[-1])) is not None:
         child = chain[-1]
         if "\0" in base_path or "://" in base_path or not base_path:
-            raise refuse(child.name, EXTENDS, f"{shown(base_path)} is not the path of a file")
+            raise refuse(child.name, EXTENDS, f"{quote_text(base_path)} is not the path of a file")
         folder = os.path.dirname(child.real)
         real = os.path.realpath(os.path.join(folder, base_path))
         _check_base(child, base_path, real, tree)
@@ -186,13 +186,13 @@ def extends_of(file: SourceFile) -> str | None:
 def _check_base(child: SourceFile, base_path: str, real: str, tree: str) -> None:
     """Refuse a base outside the tree before any access to it, and one that is not a regular file before opening it."""
     if os.path.commonpath([real, tree]) != tree:
-        raise refuse(child.name, EXTENDS, f"{shown(base_path)} leaves the scenario tree {printable(tree)}")
+        raise refuse(child.name, EXTENDS, f"{quote_text(base_path)} leaves the scenario tree {printable(tree)}")
     try:
         mode = os.stat(real).st_mode
     except OSError as error:
-        raise refuse(child.name, EXTENDS, f"{shown(base_path)} cannot be read: {error.strerror}") from None
+        raise refuse(child.name, EXTENDS, f"{quote_text(base_path)} cannot be read: {error.strerror}") from None
     if not stat.S_ISREG(mode):
-        raise refuse(child.name, EXTENDS, f"{shown(base_path)} is not a regular file")
+        raise refuse(child.name, EXTENDS, f"{quote_text(base_path)} is not a regular file")
 
 
 def _read_base(real: str, name: str, child: SourceFile) -> SourceFile:

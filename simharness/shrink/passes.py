@@ -16,7 +16,7 @@ from simharness.model.scenario import PeerDecl, Scenario, faults_of
 _Item = TypeVar("_Item")
 _Entry = TypeVar("_Entry", bound=Struct)
 
-Fault = tuple[int, ...]
+FaultIndices = tuple[int, ...]
 """The index of a fault in `faults_of`, then those of the mutations that end it."""
 
 _MAX_ALIKE: Final = 4
@@ -26,7 +26,7 @@ _MAX_ALIKE: Final = 4
 # --- faults and their ends -----------------------------------------------------------------------------------------
 
 
-def faults_with_ends(scenario: Scenario) -> tuple[Fault, ...]:
+def faults_with_ends(scenario: Scenario) -> tuple[FaultIndices, ...]:
     """Return each fault with its ends. A mutation that could end a fault but ends none counts as a fault."""
     injected = faults_of(scenario)
     starts = [index for index, entry in enumerate(injected) if not is_end(mutation_of(entry), scenario)]
@@ -69,7 +69,7 @@ def is_presumed(entry: Mutation | Triggered, scenario: Scenario) -> bool:
     return bool(peers) and (getattr(mutation_of(entry), "peer", None) or "@") in (*peers, "@recorder", "@others")
 
 
-def removable(scenario: Scenario) -> tuple[Fault, ...]:
+def removable(scenario: Scenario) -> tuple[FaultIndices, ...]:
     """Return the faults that the limits of a scenario allow to remove."""
     injected, kinds = faults_of(scenario), scenario.shrink.faults
     return tuple(
@@ -80,7 +80,7 @@ def removable(scenario: Scenario) -> tuple[Fault, ...]:
     )
 
 
-def without(scenario: Scenario, gone: Iterable[Fault]) -> Scenario:
+def without(scenario: Scenario, gone: Iterable[FaultIndices]) -> Scenario:
     """Return the scenario without some faults. An end stays as long as one of its faults does."""
     injected, removed = faults_of(scenario), set(gone)
     kept = {index for fault in faults_with_ends(scenario) if fault not in removed for index in fault}
@@ -117,7 +117,7 @@ def without_unused(scenario: Scenario, applied: Container[Triggered]) -> Iterato
 def without_series(scenario: Scenario) -> Iterator[Scenario]:
     """Keep one series of faults, or remove one, or keep only its first fault. A series is the same fault after several events."""
     injected, faults = faults_of(scenario), removable(scenario)
-    series: dict[object, list[Fault]] = {}
+    series: dict[object, list[FaultIndices]] = {}
     for fault in faults:
         if isinstance(entry := injected[fault[0]], Triggered):
             series.setdefault((entry.mutation, entry.after.event, entry.after.delay_ns), []).append(fault)
@@ -189,13 +189,13 @@ def without_peers(scenario: Scenario) -> Iterator[Scenario]:
     kinds = [peer.kind for peer in scenario.peers]
     for gone in reversed(scenario.peers):
         ids = {gone.id: None}
-        assertions = renamed(scenario.assertions, ids)
+        assertions = rename_peers(scenario.assertions, ids)
         if kinds.count(gone.kind) > 1 and len(assertions) == len(scenario.assertions):
             yield replace(
-                with_mutations(scenario, renamed(faults_of(scenario), ids)),
+                with_mutations(scenario, rename_peers(faults_of(scenario), ids)),
                 peers=tuple(_forgetting(peer, gone.id) for peer in scenario.peers if peer != gone),
-                meshes=tuple(mesh for mesh in renamed(scenario.meshes, ids) if len(mesh.peers or "all") > 1),
-                links=renamed(scenario.links, ids),
+                meshes=tuple(mesh for mesh in rename_peers(scenario.meshes, ids) if len(mesh.peers or "all") > 1),
+                links=rename_peers(scenario.links, ids),
                 assertions=assertions,
             )
 
@@ -209,7 +209,7 @@ def _forgetting(peer: PeerDecl, gone: str) -> PeerDecl:
     return replace(peer, kind_config=config)
 
 
-def renamed(entries: Iterable[_Entry], ids: Mapping[str, str | None]) -> tuple[_Entry, ...]:
+def rename_peers(entries: Iterable[_Entry], ids: Mapping[str, str | None]) -> tuple[_Entry, ...]:
     """Return entries of a scenario with other peer ids. None removes a peer, and the entries of which nothing is left then."""
     kept = []
     for entry in entries:
@@ -223,9 +223,9 @@ def renamed(entries: Iterable[_Entry], ids: Mapping[str, str | None]) -> tuple[_
             elif field in ("peers", "peers_a", "peers_b", "observers"):
                 changed[field] = tuple(filter(None, [ids.get(peer, peer) for peer in value]))
             elif field == "links":
-                changed[field] = renamed(value, ids)
+                changed[field] = rename_peers(value, ids)
             elif field in ("after", "mutation"):
-                changed[field] = next(iter(renamed([value], ids)), None)
+                changed[field] = next(iter(rename_peers([value], ids)), None)
         if all(changed.values()):
             kept.append(replace(entry, **changed))
     return tuple(kept)

@@ -16,7 +16,7 @@ from simharness.checks.named_check import NamedCheck
 from simharness.engine.engine import Engine
 from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.errors import InputError, RefusedError
-from simharness.model.execution import RUNAWAY, Limits, Termination
+from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.host import KindRegistry
 from simharness.model.mutations import mutation_of
 from simharness.model.rng import Stream
@@ -128,7 +128,7 @@ class Shrinker:
         origin: Origin | None = None,
         max_runs: int = 5_000,
         max_total_dispatches: int = 1 << 62,
-        limits: Limits = RUNAWAY,
+        limits: Limits = DEFAULT_LIMITS,
         differs: Callable[[Scenario], bool] | None = None,
         progress: Callable[[Progress], None] | None = None,
     ) -> None:
@@ -219,7 +219,7 @@ class Shrinker:
             candidate
             for index, value in enumerate(origin.choices[:_MAX_SIZE_CHOICES])
             for other in (dict.fromkeys((*_SMALL_CHOICES, value - 1)) if type(value) is int else (type(value)(),))
-            for candidate in origin.redrawn(scenario, _replaced(origin.choices, index, other))
+            for candidate in origin.redrawn(scenario, _replace_choice(origin.choices, index, other))
             if len(candidate.scenario.peers) < len(scenario.peers)
         ]
         return sorted(candidates, key=measure)
@@ -232,7 +232,7 @@ class Shrinker:
         (scenario, origin), random = self.best, Stream(b"shrink")
         if origin.choices and len(passes.removable(scenario)) > _FEW_FAULTS:
             for _ in range(_MAX_TRIES_FOR_FAULTS):
-                yield from origin.redrawn(passes.random_part(scenario, random), _varied(origin.choices, random))
+                yield from origin.redrawn(passes.random_part(scenario, random), _vary_choices(origin.choices, random))
 
     def _resampled_with_fewer_peers(self) -> Iterator[Candidate]:
         """Yield scenarios with fewer peers and other choices. Fewer peers record fewer events, so faults follow earlier ones."""
@@ -240,7 +240,9 @@ class Shrinker:
         for _ in range(_MAX_TRIES_FOR_PEERS if smaller else 0):
             scenario, origin = smaller[random.below(len(smaller))]
             earlier = {nth: 1 + random.below(nth) for nth in passes.event_numbers(scenario)}
-            for candidate in origin.redrawn(passes.after_events(scenario, earlier), _varied(origin.choices, random)):
+            for candidate in origin.redrawn(
+                passes.after_events(scenario, earlier), _vary_choices(origin.choices, random)
+            ):
                 if len(candidate.scenario.peers) < len(self.best.scenario.peers):
                     yield candidate
 
@@ -299,10 +301,10 @@ class Shrinker:
         claims = self._claims(assertions, candidate.scenario)
         if self.failure.assertion is not None and not claims:
             return False
-        failure = self._reproduce(_claiming(candidate.scenario, claims, assertions))
+        failure = self._reproduce(_with_assertions(candidate.scenario, claims, assertions))
         if failure is None:
             return False
-        scenario = _claiming(candidate.scenario, [failure.assertion] if failure.assertion else [], assertions)
+        scenario = _with_assertions(candidate.scenario, [failure.assertion] if failure.assertion else [], assertions)
         self.best, self.failure = Candidate(scenario, candidate.origin), failure
         self._written = candidate.origin.with_limits(scenario)
         return True
@@ -357,7 +359,7 @@ class Shrinker:
         return max(0, min(self._max_runs - _RUNS_TO_TRIM - self._runs, by_dispatches))
 
 
-def _claiming(scenario: Scenario, claims: Sequence[Assertion], before: Sequence[Assertion]) -> Scenario:
+def _with_assertions(scenario: Scenario, claims: Sequence[Assertion], before: Sequence[Assertion]) -> Scenario:
     """Return the scenario with these assertions. It still tolerates as many failures of programs as it did with those before."""
     tolerances = [
         EventCount(event_kind=count.event_kind, min=0 if count.max is None else None, max=count.max)
@@ -368,12 +370,12 @@ def _claiming(scenario: Scenario, claims: Sequence[Assertion], before: Sequence[
     return replace(scenario, assertions=assertions, early_terminate_on_all_assertions_resolved=False)
 
 
-def _replaced(choices: Choices, index: int, value: object) -> Choices:
+def _replace_choice(choices: Choices, index: int, value: object) -> Choices:
     return (*choices[:index], value, *choices[index + 1 :])
 
 
-def _varied(choices: Choices, random: Stream) -> Choices:
+def _vary_choices(choices: Choices, random: Stream) -> Choices:
     """Replace one to three choices. One alone often gives a scenario that was tried before, because it has few values."""
     for _ in range(1 + random.below(3)):
-        choices = _replaced(choices, random.below(len(choices)), random.below(_CHOICE_VALUES))
+        choices = _replace_choice(choices, random.below(len(choices)), random.below(_CHOICE_VALUES))
     return choices

@@ -10,7 +10,7 @@ from simharness.checks.evaluation import StreamingEvaluator
 from simharness.engine.engine import Engine
 from simharness.model.assertions import Assertion
 from simharness.model.errors import EngineAbort
-from simharness.model.execution import RUNAWAY, Limits, Termination
+from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.host import KindRegistry
 from simharness.model.mutations import Triggered, as_table, kind_of
 from simharness.model.program_events import PROGRAM_FAILED
@@ -83,7 +83,7 @@ def first_failure(
     *,
     root: Root | None = None,
     drive: Callable[[Engine], Termination] = Engine.run,
-    limits: Limits = RUNAWAY,
+    limits: Limits = DEFAULT_LIMITS,
 ) -> Reproduction | None:
     """Run a scenario and return its first failure, or None.
 

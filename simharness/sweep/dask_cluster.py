@@ -50,7 +50,9 @@ _IDLE: Final[list[tuple[str, WorkerProcess, threading.Timer]]] = []
 _IDLE_LOCK: Final = threading.Lock()
 
 
-def ordered(function: Callable[[Item], Result], items: Iterator[Item], address: str, jobs: int) -> Iterator[Result]:
+def parallel_map(
+    function: Callable[[Item], Result], items: Iterator[Item], address: str, jobs: int
+) -> Iterator[Result]:
     """Yield the result of a function for each item, in order. The scheduler repeats the items of a worker that is lost.
 
     Args:

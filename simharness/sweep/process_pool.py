@@ -22,7 +22,7 @@ _AHEAD: Final = 4
 """The most items for each process that may be started before the oldest one is finished."""
 
 
-def ordered(
+def parallel_map(
     function: Callable[[Item], Found], items: Iterator[Item], jobs: int, *, start: Callable[[], object] = int
 ) -> Iterator[Found]:
     """Yield the result of a function for each item, in order. Up to `jobs` processes run it; each first calls `start`.
@@ -41,8 +41,8 @@ def ordered(
     try:
         while True:
             while len(busy) < jobs and len(busy) + len(done) < jobs * _AHEAD:
-                place, item = next(todo, (-1, None))
-                if place < 0:
+                index, item = next(todo, (-1, None))
+                if index < 0:
                     break
                 if not idle:
                     with signals_blocked():  # until the worker is in the list of those that are killed at the end
@@ -50,15 +50,15 @@ def ordered(
                     idle.append(workers[-1])
                 worker = idle.pop()
                 worker.send(pickle.dumps(item))
-                busy[worker.pipe] = place, item, worker
+                busy[worker.pipe] = index, item, worker
             if due in done:
                 # An error is raised only now, so that it does not depend on the number of workers.
                 yield result_of(done.pop(due))
                 due += 1
             elif busy:
                 for pipe in wait([*busy]):
-                    place, running, worker = busy.pop(cast("Connection", pipe))
-                    done[place] = _answer(worker, running)
+                    index, running, worker = busy.pop(cast("Connection", pipe))
+                    done[index] = _answer(worker, running)
                     idle.append(worker)
             else:
                 return

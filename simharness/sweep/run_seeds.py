@@ -13,7 +13,7 @@ from simharness.overrides import Overrides
 from simharness.properties.seeded_examples import SEPARATOR
 from simharness.scenario.loader import load
 from simharness.sweep import dask_cluster
-from simharness.sweep.process_pool import ordered
+from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.row_file import Header, RowFile, read_rows
 from simharness.sweep.scenario_targets import FileTarget, PropertyTarget
 from simharness.sweep.target import Case, Row, SweepTarget
@@ -140,11 +140,11 @@ def rows(task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask:
     if file is not None:
         yield from resumed_rows(file, runs, task.row)
     if dask is not None:
-        new_rows = dask_cluster.ordered(task.row, runs, dask, jobs)
+        new_rows = dask_cluster.parallel_map(task.row, runs, dask, jobs)
     elif jobs == 1 or len(seeds[: _FEW_RUNS + 1]) * len(task.target().cases) <= _FEW_RUNS:
         new_rows = map(task.row, runs)
     else:
-        new_rows = ordered(task.row, runs, jobs, start=task.target)
+        new_rows = parallel_map(task.row, runs, jobs, start=task.target)
     for row in new_rows:
         if file is not None:
             file.append(row)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from simharness.bundle.digest import event_lines
 from simharness.model.assertions import Verdict
 from simharness.model.code_reference import load_reference
-from simharness.model.execution import BUDGET_RULES, RUNAWAY
+from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS
 from simharness.model.mutations import kind_of
 from simharness.model.scenario import Scenario, faults_of
 from simharness.overrides import Overrides
@@ -129,7 +129,7 @@ class ExampleTarget(SweepTarget):
         if not _is_shown_by_file(row):
             return None
         has_exceeded = any(rule in BUDGET_RULES for rule in row["failed"])
-        return run_command(file, self._example_of(row).limits if has_exceeded else RUNAWAY)
+        return run_command(file, self._example_of(row).limits if has_exceeded else DEFAULT_LIMITS)
 
     def compare_processes(self, row: Row) -> Comparison:
         """Run the scenario in new processes."""

@@ -20,7 +20,7 @@ from simharness.bundle.diff import first_divergence
 from simharness.bundle.digest import event_lines
 from simharness.checks.claims import milliseconds
 from simharness.model.execution import Limits
-from simharness.model.host import Action, HostContext, HostMessage, Kind, Received, Send, accepted
+from simharness.model.host import Action, HostContext, HostMessage, Kind, Received, Send, accepted_mutations
 from simharness.model.mutations import Restart
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
@@ -186,7 +186,9 @@ def shared_state(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> 
 def _with_restart(scenario: Scenario, kinds: dict[str, Kind]) -> tuple[Scenario, str]:
     """Return the scenario with a late restart of each peer, which it may lack, and words that say so. It has no assertions."""
     at_ns = scenario.duration_ns * 3 // 4
-    peers = tuple(peer.id for peer in scenario.peers if peer.kind in kinds and "restart" in accepted(kinds[peer.kind]))
+    peers = tuple(
+        peer.id for peer in scenario.peers if peer.kind in kinds and "restart" in accepted_mutations(kinds[peer.kind])
+    )
     restart = (Restart(at_ns=at_ns, peers=peers, down_ns=1),) if peers else ()
     changed = replace(
         scenario,

@@ -259,9 +259,9 @@ class Totals:
     def is_inconclusive(self) -> bool:
         """Whether a verdict was Inconclusive, a fault kind never had an effect, or the Pass is vacuous."""
         is_undecided = self.verdicts["Inconclusive"] or self.outcomes["Inconclusive"]
-        return bool(is_undecided or self.silent or missed_goals(self.goals))
+        return bool(is_undecided or self.faults_without_effect or missed_goals(self.goals))
 
     @property
-    def silent(self) -> tuple[str, ...]:
+    def faults_without_effect(self) -> tuple[str, ...]:
         """The fault kinds that were injected and never had an effect."""
         return tuple(kind for kind, count in sorted(self.faults.items()) if not count)

@@ -93,10 +93,10 @@ class WorkerProcess:
 
 def result_of(answer: bytes) -> Any:
     """Return the result in an answer, or raise its exception."""
-    found = pickle.loads(answer)  # noqa: S301  # a worker of this command wrote it
-    if isinstance(found, BaseException):
-        raise found
-    return found
+    result = pickle.loads(answer)  # noqa: S301  # a worker of this command wrote it
+    if isinstance(result, BaseException):
+        raise result
+    return result
 
 
 def lost_worker_error(item: object, how: str) -> OperationalError:

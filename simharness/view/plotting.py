@@ -38,7 +38,7 @@ def plotly_script() -> str:
     return source
 
 
-def styled(figure: Any, height: int) -> Any:
+def apply_style(figure: Any, height: int) -> Any:
     """Apply the common style to a figure; return it."""
     figure.update_layout(
         template="none",
@@ -58,7 +58,7 @@ def figure(height: int = 360) -> Any:
     """Return an empty figure."""
     from plotly.graph_objects import Figure  # noqa: PLC0415  # optional, and slow to import
 
-    return styled(Figure(), height)
+    return apply_style(Figure(), height)
 
 
 def html(figure: Any, div_id: str) -> str:

@@ -14,7 +14,7 @@ from simharness.model.assertions import Evidence, Verdict
 from simharness.model.call_trace import UNDECODABLE, Call, CallTrace, Message, decoded_content, read_messages
 from simharness.model.canonical_json import readable
 from simharness.model.checks import Event, Trace
-from simharness.model.execution import RUNAWAY, Limits
+from simharness.model.execution import DEFAULT_LIMITS, Limits
 from simharness.model.fault_ends import LASTING, ends
 from simharness.model.host import JsonKind, KindRegistry, Wire
 from simharness.model.mutations import Mutation
@@ -81,14 +81,16 @@ class RunView(NamedTuple):
         return min(self.failures, key=lambda failure: (failure.at_ns is None, failure.at_ns or 0), default=None)
 
 
-def record_run(scenario: Scenario, kinds: KindRegistry, replay: str, limits: Limits = RUNAWAY) -> tuple[RunView, str]:
+def record_run(
+    scenario: Scenario, kinds: KindRegistry, replay: str, limits: Limits = DEFAULT_LIMITS
+) -> tuple[RunView, str]:
     """Run a scenario; return what happened, and the digest of its events.
 
     Raises:
         InputError: If a kind is not known.
     """
     calls = CallTrace()
-    run = simulate(scenario, kinds, trace=calls, limits=limits, catch_abort=True)
+    run = simulate(scenario, kinds, call_trace=calls, limits=limits, catch_abort=True)
     call_of = {
         number: calls.call_of_record[record.sequence]
         for number, record in enumerate(run.ordered.events)

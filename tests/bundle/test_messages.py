@@ -85,5 +85,5 @@ def test_a_host_that_crashes_during_a_message(simharness: Terminal) -> None:
         run_to_bundle(loaded, simharness.directory / name, Kinds(), max_messages=most)
         for name, most in (("x", 999), ("y", 0))
     )
-    assert traced.digest == plain.digest
+    assert traced.bundle_digest == plain.bundle_digest
     assert b'"DiskFault"' in (simharness.directory / "x" / "events.ndjson").read_bytes()

@@ -16,7 +16,7 @@ def test_the_trace_changes_no_record(file: str) -> None:
     """The digest is the same with and without it. Each cause comes before its effect."""
     scenario, trace = sim.load(ROOT / f"scenarios/{file}.toml"), CallTrace()
     assert (
-        simulate(scenario, Kinds(), trace=trace, catch_abort=True).digest
+        simulate(scenario, Kinds(), call_trace=trace, catch_abort=True).digest
         == simulate(scenario, Kinds(), catch_abort=True).digest
     )
     assert all(cause < number for number, call in enumerate(trace.calls) for cause in call.after)

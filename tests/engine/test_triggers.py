@@ -20,7 +20,7 @@ from simharness.model.mutations import (
     PeerKill,
     PeerPause,
     Triggered,
-    aimed,
+    resolve_targets,
 )
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
@@ -125,7 +125,7 @@ def test_the_run_says_what_was_not_applied() -> None:
 )
 def test_what_a_target_stands_for(mutation: Mutation, meant: list[Mutation]) -> None:
     """`@recorder` is the peer that recorded the event, `@others` is every other one, `@same_kind` every other one of its kind."""
-    assert list(aimed(mutation, 7, "b", {"a": "raft", "b": "raft", "c": "raft_client"})) == meant
+    assert list(resolve_targets(mutation, 7, "b", {"a": "raft", "b": "raft", "c": "raft_client"})) == meant
 
 
 HEAD = """

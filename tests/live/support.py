@@ -92,17 +92,17 @@ class Run:
 
     def __init__(self, directory: Path, *parts: str) -> None:
         self.loaded = loaded(directory, *parts)
-        self.seen, self.result = self._believable(directory)
+        self.seen, self.result = self._run_on_time(directory)
         self.bundle = Bundle(self.result.bundle)
         simulated = run_to_bundle(self.loaded, directory.joinpath("simulated"), Kinds(), max_messages=MAX_MESSAGES)
         self.simulated = Bundle(simulated.bundle)
 
-    def _believable(self, directory: Path) -> tuple[list[ActivityReport], LiveResult]:
+    def _run_on_time(self, directory: Path) -> tuple[list[ActivityReport], LiveResult]:
         """Run until this machine kept time, so often and no oftener: what others do on it is not what is tested."""
         for attempt in range(_ATTEMPTS):
             seen = list[ActivityReport]()
             result = run_live(self.loaded, directory.joinpath(f"live-{attempt}"), tap=seen.append)
-            if result.believable:
+            if result.on_time:
                 break
         return seen, result
 

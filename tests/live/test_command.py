@@ -70,7 +70,7 @@ def test_a_run_that_is_not_believed_passes_nothing(
     assert lines[-1].startswith(last)
     assert f"latest tick  {late_ns // MS} ms late, of a period of 25 ms" in lines
     said = simharness("live", "breaks.toml", "--json")
-    assert (said.code, said.json["believable"], said.json["tick_period_ns"]) == (codes[1], codes[0] == 0, 25 * MS)
+    assert (said.code, said.json["on_time"], said.json["tick_period_ns"]) == (codes[1], codes[0] == 0, 25 * MS)
 
 
 def test_a_declared_pause_makes_no_tick_late() -> None:

@@ -102,7 +102,7 @@ def test_the_digest_of_our_own_form(tmp_path: Path) -> None:
     registry = Kinds()
     done = run_to_bundle(load(PARITY / "own_form.toml", registry), tmp_path / "bundle", registry)
     assert Bundle(done.bundle).manifest["events_ndjson_sha256"] == OWN["own_form"]["events"]
-    assert done.digest == OWN["own_form"]["bundle"]
+    assert done.bundle_digest == OWN["own_form"]["bundle"]
 
 
 def test_our_own_form_covers_what_the_published_runs_do_not() -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from simharness.model.errors import EngineAbort
-from simharness.model.execution import RUNAWAY, UNLIMITED, Limits
+from simharness.model.execution import DEFAULT_LIMITS, UNLIMITED, Limits
 from simharness.registry import Kinds
 from simharness.run import MemorySink, engine_for, run_to_bundle
 from simharness.scenario.loader import load
@@ -18,7 +18,9 @@ SCENARIO = ROOT / "scenarios" / "reproduction" / "gossip_flap_fixed.toml"
 def test_the_limits_are_those_of_the_command_line() -> None:
     """Whoever says nothing gets them: sweep, shrink and properties never say anything."""
     for function in (engine_for, run_to_bundle):
-        assert inspect.signature(function).parameters["limits"].default == RUNAWAY == Limits(100_000_000, 1_000_000)
+        assert (
+            inspect.signature(function).parameters["limits"].default == DEFAULT_LIMITS == Limits(100_000_000, 1_000_000)
+        )
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 
 from simharness.model.errors import Problem, ScenarioError
 from simharness.scenario.emit import emit
-from simharness.scenario.error_text import first_line, key_shown, shown, suggestion, type_word, unknown
+from simharness.scenario.error_text import first_line, key_shown, quote_text, suggestion, type_word, unknown
 from simharness.scenario.loader import Source, load, loads
 from tests.scenario.support import ABC, BASE, HEAD, KINDS, LINK, TICK, broken, link, mutation, peer, relay
 
@@ -138,7 +138,7 @@ def test_suggestions(name: str, known: tuple[str, ...], meant: str | None) -> No
 
 def test_wording() -> None:
     """Values in messages are quoted, escaped and shortened; types have TOML's names."""
-    assert shown("a\n" * 50) == repr("a\n" * 30 + "...")
+    assert quote_text("a\n" * 50) == repr("a\n" * 30 + "...")
     assert (key_shown("a-B_9"), key_shown("a b")) == ("a-B_9", "'a b'")
     assert first_line("a\u2028b\nc") == r"a\u2028b"
     assert unknown("field", "x", ()) == "unknown field"

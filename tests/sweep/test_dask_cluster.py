@@ -132,16 +132,16 @@ def test_a_cluster_has_the_hash_seed_of_the_command(cluster: Cluster, monkeypatc
     """Its workers were started without one."""
     monkeypatch.setenv("PYTHONHASHSEED", "5")
     expected = int(subprocess.check_output([sys.executable, "-c", "print(hash('a'))"]))
-    assert list(dask_cluster.ordered(hash, iter("aaaa"), cluster[0], 0)) == [expected] * 4
+    assert list(dask_cluster.parallel_map(hash, iter("aaaa"), cluster[0], 0)) == [expected] * 4
 
 
 def test_a_run_that_never_ends_is_killed_with_its_sweep(cluster: Cluster) -> None:
     """Both workers are busy with such runs when the first sweep is closed."""
-    stuck = dask_cluster.ordered(time.sleep, iter([0, *[999] * 6]), cluster[0], 0)
+    stuck = dask_cluster.parallel_map(time.sleep, iter([0, *[999] * 6]), cluster[0], 0)
     assert next(stuck) is None
     time.sleep(1)
     stuck.close()
-    assert list(dask_cluster.ordered(abs, iter(range(-8, 0)), cluster[0], 0)) == list(range(8, 0, -1))
+    assert list(dask_cluster.parallel_map(abs, iter(range(-8, 0)), cluster[0], 0)) == list(range(8, 0, -1))
 
 
 def dies_once(mark: Path) -> str:
@@ -152,7 +152,7 @@ def dies_once(mark: Path) -> str:
 
 
 def test_a_lost_process_is_replaced(tmp_path: Path) -> None:
-    assert list(dask_cluster.ordered(dies_once, iter([tmp_path / "a", tmp_path / "b"]), "", 1)) == ["a", "b"]
+    assert list(dask_cluster.parallel_map(dies_once, iter([tmp_path / "a", tmp_path / "b"]), "", 1)) == ["a", "b"]
 
 
 def own_pid(_: int) -> int:
@@ -164,7 +164,7 @@ def test_idle_processes_are_replaced_if_dead_and_end_after_their_sweep(monkeypat
     monkeypatch.setattr(dask_cluster, "_RETRIES", 0)
     monkeypatch.setattr(dask_cluster, "_IDLE_S", 1)
     items = [0]
-    pids = dask_cluster.ordered(own_pid, _Refilled(items), "", 1)
+    pids = dask_cluster.parallel_map(own_pid, _Refilled(items), "", 1)
     first = next(pids)
     os.kill(first, signal.SIGKILL)
     time.sleep(0.2)
@@ -211,7 +211,7 @@ def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: C
 
 def test_a_run_that_kills_its_workers_is_named() -> None:
     with pytest.raises(OperationalError, match="exit code 7, in the run of seed 9"):
-        list(dask_cluster.ordered(kills_its_worker, iter([RunId(9, {})]), "", 1))
+        list(dask_cluster.parallel_map(kills_its_worker, iter([RunId(9, {})]), "", 1))
 
 
 def kills_at_seed_77(seed: int) -> int:
@@ -219,11 +219,11 @@ def kills_at_seed_77(seed: int) -> int:
 
 
 def test_short_runs_share_a_task_and_keep_their_seeds() -> None:
-    seeds = dask_cluster.ordered(kills_at_seed_77, iter(range(200)), "", 2)
+    seeds = dask_cluster.parallel_map(kills_at_seed_77, iter(range(200)), "", 2)
     assert list(islice(seeds, 40)) == list(range(40))
     with pytest.raises(OperationalError, match="in the run of 77"):
         list(seeds)
-    assert list(dask_cluster.ordered(abs, iter(range(5_000)), "", 2)) == list(range(5_000))
+    assert list(dask_cluster.parallel_map(abs, iter(range(5_000)), "", 2)) == list(range(5_000))
 
 
 @given(st.lists(st.integers()), st.integers(1, 9))
@@ -235,7 +235,7 @@ def test_batches_keep_the_order(items: list[int], most: int) -> None:
 
 def test_a_local_cluster_leaves_the_usual_port_free() -> None:
     """Else a second sweep prints a warning."""
-    results = dask_cluster.ordered(abs, iter([-1, -2]), "", 1)
+    results = dask_cluster.parallel_map(abs, iter([-1, -2]), "", 1)
     assert next(results) == 1
     assert distributed.default_client().cluster.scheduler.http_server.port != 8787
     assert list(results) == [2]

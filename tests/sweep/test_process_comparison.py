@@ -8,7 +8,7 @@ from pathlib import Path
 import orjson
 import pytest
 
-from simharness.model.execution import RUNAWAY
+from simharness.model.execution import DEFAULT_LIMITS
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
 from simharness.sweep import process_comparison
@@ -88,7 +88,7 @@ def compared(folder: Path, monkeypatch: pytest.MonkeyPatch, *, has_failed: bool 
     monkeypatch.setattr(sys, "path", [*sys.path])
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
     try:
-        return compare_processes(loads(_SCENARIO, Kinds()), RUNAWAY, has_failed=has_failed)
+        return compare_processes(loads(_SCENARIO, Kinds()), DEFAULT_LIMITS, has_failed=has_failed)
     finally:
         del sys.modules["picking"]
 

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from simharness.model.execution import RUNAWAY
+from simharness.model.execution import DEFAULT_LIMITS
 from simharness.registry import Kinds
 from simharness.sweep.shared_state import shared_state
 from tests.cli.support import command
@@ -85,7 +85,7 @@ def lines_for(tmp_path, monkeypatch):
 
     def check(value):
         write(tmp_path, value)
-        return shared_state(_SCENARIO, Kinds, RUNAWAY)
+        return shared_state(_SCENARIO, Kinds, DEFAULT_LIMITS)
 
     return check
 

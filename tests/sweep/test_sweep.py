@@ -90,7 +90,7 @@ def test_totals_keep_the_first_failing_row_and_silent_faults() -> None:
         for seed, outcome in enumerate(("Pass", "Fail", "Diverged", "Fail"))
     )
     assert [row["seed"] for row in totals.failing] == [1, 2, 3]
-    assert totals.silent == ("heal",)
+    assert totals.faults_without_effect == ("heal",)
 
 
 def test_lost_determinism_is_seen(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

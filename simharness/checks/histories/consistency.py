@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from simharness.checks.histories.models import Model, State
+from simharness.checks.histories.models import Model, ModelState
 from simharness.checks.histories.operations import Operation
 from simharness.checks.histories.search import GaveUpError, Search, bits
 from simharness.model.assertions import Outcome
@@ -65,7 +65,7 @@ def _worst(judgements: Sequence[Judgement]) -> Judgement:
 def _together(model: Model, keys: Sequence[object]) -> Model:
     """Return the model of one object that holds the objects of all keys."""
 
-    def step(states: State, operation: Operation) -> Sequence[State]:
+    def step(states: ModelState, operation: Operation) -> Sequence[ModelState]:
         index = keys.index(operation.key)
         after = model.step(states[index], operation)
         return [(*states[:index], state, *states[index + 1 :]) for state in after]
@@ -90,7 +90,7 @@ def _start(operation: Operation) -> int:
     return operation.start
 
 
-def _smallest(search: Search, ended: int, initial: State, *, by_client: bool) -> int:
+def _smallest(search: Search, ended: int, initial: ModelState, *, by_client: bool) -> int:
     """Return a small set of operations that have no valid order, even with any of the others. More steps give a smaller set."""
     shown, reached = (1 << ended) - 1, tuple(search.states)
 

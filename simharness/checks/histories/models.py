@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.checks.histories.operations import Operation
 
-State = Any
+ModelState = Any
 """Anything hashable."""
 
 
@@ -18,10 +18,10 @@ class Model(NamedTuple):
     """A sequential object: its first state, and the effect of each operation."""
 
     initial: Hashable
-    step: Callable[[State, Operation], Sequence[State]]
+    step: Callable[[ModelState, Operation], Sequence[ModelState]]
 
 
-def _register(value: State, operation: Operation) -> Sequence[State]:
+def _register(value: ModelState, operation: Operation) -> Sequence[ModelState]:
     match operation.call:
         case "read" | "get":
             return _if_result(operation, value, then=value)
@@ -35,7 +35,7 @@ def _register(value: State, operation: Operation) -> Sequence[State]:
     raise _unknown(operation, "read, get, write, put, delete, cas")
 
 
-def _queue(items: State, operation: Operation) -> Sequence[State]:
+def _queue(items: ModelState, operation: Operation) -> Sequence[ModelState]:
     match operation.call:
         case "enqueue":
             return ((*items, operation.argument),)
@@ -44,7 +44,7 @@ def _queue(items: State, operation: Operation) -> Sequence[State]:
     raise _unknown(operation, "enqueue, dequeue")
 
 
-def _lock(holder: State, operation: Operation) -> Sequence[State]:
+def _lock(holder: ModelState, operation: Operation) -> Sequence[ModelState]:
     match operation.call:
         case "acquire":
             return (operation.client,) if holder is None else ()
@@ -53,7 +53,7 @@ def _lock(holder: State, operation: Operation) -> Sequence[State]:
     raise _unknown(operation, "acquire, release")
 
 
-def _if_result(operation: Operation, result: Any, *, then: State) -> Sequence[State]:
+def _if_result(operation: Operation, result: Any, *, then: ModelState) -> Sequence[ModelState]:
     """Return the next state if the client got this result, or got none."""
     return (then,) if operation.end is None or operation.result == result else ()
 

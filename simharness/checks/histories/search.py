@@ -15,10 +15,10 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import accumulate
 from operator import or_
 
-from simharness.checks.histories.models import Model, State
+from simharness.checks.histories.models import Model, ModelState
 from simharness.checks.histories.operations import Operation
 
-_Visited = dict[tuple[int, State], list[int]]
+_Visited = dict[tuple[int, ModelState], list[int]]
 """For the required operations that are done, and a state: the sets of other operations with which the search got there."""
 
 
@@ -42,7 +42,7 @@ class Search:
             operations, key=lambda operation: (operation.end is None, operation.end or operation.start)
         )
         self._model, self._steps_left = model, max_steps
-        self.states: dict[State, None] = {}
+        self.states: dict[ModelState, None] = {}
         """Every state that was reached, in the order of the search."""
         self.stuck_at = 0
         """The number of the operation that no order has got past."""
@@ -84,7 +84,7 @@ class Search:
             if operation.end is not None and operation.end < start
         )
 
-    def finds_order(self, required: int, states: Collection[State], done: int = 0) -> bool:
+    def finds_order(self, required: int, states: Collection[ModelState], done: int = 0) -> bool:
         """Tell whether all `required` operations have an order from one of the states, with any others that are not `done`.
 
         Raises:
@@ -102,7 +102,7 @@ class Search:
 
     def _changing_call(self, visited: _Visited) -> str | None:
         """Return the call of an operation that was executed at once, and that changes a state in which it could still come."""
-        checked: dict[State, int] = {}
+        checked: dict[ModelState, int] = {}
         for done, state in visited:
             for number in self._could_wait(done & self._early & ~checked.get(state, 0), done & ~self._early):
                 checked[state] = checked.get(state, 0) | 1 << number
@@ -118,16 +118,16 @@ class Search:
                 yield last
                 left ^= 1 << last
 
-    def _step(self, state: State, number: int) -> Sequence[State]:
+    def _step(self, state: ModelState, number: int) -> Sequence[ModelState]:
         if not self._steps_left:
             raise GaveUpError
         self._steps_left -= 1
         return self._model.step(state, self.operations[number])
 
-    def _explore(self, required: int, states: Collection[State], done: int, visited: _Visited) -> bool:
-        stack: list[tuple[int, State]] = []
+    def _explore(self, required: int, states: Collection[ModelState], done: int, visited: _Visited) -> bool:
+        stack: list[tuple[int, ModelState]] = []
 
-        def add(ways: Iterable[tuple[int, State]]) -> None:
+        def add(ways: Iterable[tuple[int, ModelState]]) -> None:
             """Add those that no earlier one replaces. The first is tried next."""
             new = []
             for done, state in ways:
@@ -149,7 +149,7 @@ class Search:
             add(self._next(done, state, required, next_to_end))
         return False
 
-    def _next(self, done: int, state: State, required: int, next_to_end: int) -> list[tuple[int, State]]:
+    def _next(self, done: int, state: ModelState, required: int, next_to_end: int) -> list[tuple[int, ModelState]]:
         """Return every way to execute one more operation: first those that make the next one to end possible."""
         candidates = []
         next_operation = self.operations[next_to_end.bit_length() - 1]

@@ -17,7 +17,7 @@ from simharness.programs.python import threads
 from simharness.programs.python.failures import Failures
 from simharness.programs.python.frames import CodeOrigin, SourceLine
 from simharness.programs.python.ownership import Ownership
-from simharness.programs.python.waiters import Waiter, idle_loop_of, shortened
+from simharness.programs.python.waiters import Waiter, idle_loop_of, truncate_lines
 
 _OWNERSHIP: Final = "_simharness_ownership"
 _ACQUIRING: Final = ("Semaphore.acquire", "Lock.acquire", "Lock.__enter__", "RLock.acquire", "RLock._acquire_restore")
@@ -116,7 +116,7 @@ def add_deadlock(failures: Failures, waiters: Sequence[Waiter], *, is_idle: bool
             if waiter.key in waits:
                 lines.append(f"  for {_describe(waits[waiter.key], by_key, stuck)}")
         first = min((waiter.line for waiter in stuck), key=lambda line: (line.origin, line))
-        failures.add("deadlock", summary, at=first, details="\n".join(f"  {line}" for line in shortened(lines)))
+        failures.add("deadlock", summary, at=first, details="\n".join(f"  {line}" for line in truncate_lines(lines)))
 
 
 # --- the wait-for graph ----------------------------------------------------------------------------------------------

@@ -111,10 +111,10 @@ def describe(waiters: Sequence[Waiter]) -> list[str]:
     for line, group in names.items():
         omitted = f" and {len(group) - _MAX_NAMES} more" if len(group) > _MAX_NAMES else ""
         lines.append(f"{', '.join(group[:_MAX_NAMES])}{omitted} {line.quoted()}")
-    return shortened(lines)
+    return truncate_lines(lines)
 
 
-def shortened(lines: list[str]) -> list[str]:
+def truncate_lines(lines: list[str]) -> list[str]:
     """Return the first `MAX_LINES` lines, and how many are left out."""
     return lines if len(lines) <= MAX_LINES else [*lines[:MAX_LINES], f"and {len(lines) - MAX_LINES} more lines"]
 

@@ -11,7 +11,7 @@ from simharness.systems.raft.messages import Entry
 T = TypeVar("T")
 
 
-class Disk(Protocol):
+class LogDisk(Protocol):
     """A directory of files. A write is durable after `sync`, a new name after `sync_dir`."""
 
     def read(self, name: str) -> bytes:
@@ -61,7 +61,7 @@ class Log:
     Each change writes the whole file. That is simple, and fast enough while snapshots keep the log short.
     """
 
-    def __init__(self, disk: Disk) -> None:
+    def __init__(self, disk: LogDisk) -> None:
         self._disk = disk
         self.ballot = self._load("ballot", Ballot())
         file = self._load("log", _LogFile())

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from simharness.systems.raft.log import Disk, Log
+from simharness.systems.raft.log import Log, LogDisk
 from simharness.systems.raft.messages import Entry, Message, Reply, Request
 from simharness.systems.raft.raft import NO_COMMAND, Happened, Outgoing, Raft, Random, Timing
 
@@ -45,7 +45,7 @@ class Store:
         *,
         server_id: str,
         others: Sequence[str],
-        disk: Disk,
+        disk: LogDisk,
         random: Random,
         timing: Timing,
         snapshot_every: int,

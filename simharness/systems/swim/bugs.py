@@ -7,7 +7,7 @@ from itertools import count
 from typing import Any, Final, TypeVar, cast
 
 from simharness.systems.swim.config import Bug
-from simharness.systems.swim.diagnostics import Event
+from simharness.systems.swim.diagnostics import DiagnosticEvent
 from simharness.systems.swim.dissemination import UNBOUNDED
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.indirect_probes import IndirectProbe, IndirectProbes
@@ -312,7 +312,7 @@ class ChangeRestartsRound(ProbeCycle):
 class ReprobeSpreadsDeath(SwimNode):
     """Each probe of a dead peer spreads its death to all nodes again. This never ends."""
 
-    def _perform(self, actions: list[Action], out: list[Outgoing | Event]) -> None:
+    def _perform(self, actions: list[Action], out: list[Outgoing | DiagnosticEvent]) -> None:
         for action in actions:
             member = self.members.get(action.to) if isinstance(action, SendPing) else None
             if isinstance(action, SendPing) and member is not None and member.state is not MemberState.ALIVE:

@@ -62,7 +62,7 @@ class IncarnationBumped(Fields):
     claimed_by: NodeId
 
 
-class Fault(Fields):
+class InputRefused(Fields):
     """A received message or claim was refused, and none of it was applied."""
 
     component: str
@@ -70,4 +70,6 @@ class Fault(Fields):
     peer: NodeId | None
 
 
-Event = Transition | ProbeSent | ProbeAcked | ProbeTimedOut | GossipReceived | IncarnationBumped | Fault
+DiagnosticEvent = (
+    Transition | ProbeSent | ProbeAcked | ProbeTimedOut | GossipReceived | IncarnationBumped | InputRefused
+)

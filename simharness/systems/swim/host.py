@@ -24,9 +24,9 @@ from simharness import (
 from simharness.systems.swim.bugs import node_class
 from simharness.systems.swim.config import config_from
 from simharness.systems.swim.diagnostics import (
-    Fault,
     GossipReceived,
     IncarnationBumped,
+    InputRefused,
     ProbeAcked,
     ProbeSent,
     ProbeTimedOut,
@@ -97,7 +97,7 @@ def _record(event: object, directory: Directory) -> dict[str, Any] | None:
             "claim_incarnation": event.claim_incarnation,
             "claimed_by": directory.name(event.claimed_by),
         }
-    if isinstance(event, Fault):
+    if isinstance(event, InputRefused):
         return {
             "kind": "Error",
             "component": event.component,
@@ -274,7 +274,7 @@ class SwimHost:
     def _receive(self, message: Any, now_ns: int) -> Sequence[Action]:
         if type(message) is Malformed:
             text = f"{message.tag} of {len(message.payload)} bytes dropped: {message.detail}"
-            return self._actions([Fault("codec", text, None)], [])
+            return self._actions([InputRefused("codec", text, None)], [])
         receipts: list[Action] = [self._receipt(message)] if self._records_receipts else []
         outputs = self.node.handle(message, now_ns)
         self.idle_ticks.until_ns = self.node.idle_until_ns()

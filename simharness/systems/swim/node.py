@@ -7,9 +7,9 @@ import orjson
 
 from simharness.systems.swim.config import JOIN_RETRY_INTERVALS, SwimConfig
 from simharness.systems.swim.diagnostics import (
-    Fault,
     GossipReceived,
     IncarnationBumped,
+    InputRefused,
     ProbeSent,
     Reason,
     Transition,
@@ -408,7 +408,7 @@ class SwimNode:
             gossip = unpack(piggyback)
         except WireError as error:
             out.append(GossipReceived(source, len(piggyback), 0))
-            out.append(Fault("swim", str(error), source))
+            out.append(InputRefused("swim", str(error), source))
             return
         if gossip.membership_bytes:
             out.append(GossipReceived(source, gossip.membership_bytes, len(gossip.updates)))
@@ -425,7 +425,7 @@ class SwimNode:
         """Return whether a claim is valid. An invalid one is reported as a fault and ignored (ruling S3)."""
         flaw = malformed_claim(claim)
         if flaw is not None:
-            out.append(Fault("swim", f"claim about {self._directory.name(claim.node)} refused: {flaw}", source))
+            out.append(InputRefused("swim", f"claim about {self._directory.name(claim.node)} refused: {flaw}", source))
         return flaw is None
 
     def _take_claim(

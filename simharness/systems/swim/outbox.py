@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.systems.swim.config import Fields, SwimConfig
-from simharness.systems.swim.diagnostics import Event
+from simharness.systems.swim.diagnostics import DiagnosticEvent
 from simharness.systems.swim.dissemination import UNBOUNDED, GossipQueue, Update
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.introspector import Introspector
@@ -36,7 +36,7 @@ class Outgoing(Fields):
     message: Message
 
 
-Output = Outgoing | Event
+Output = Outgoing | DiagnosticEvent
 
 
 _Carried = list[Update] | RegistryGossip | MetadataGossip

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.checks.checker import mutation_of
+from simharness.checks.checker import recorded_mutation
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.systems.training.checkers.common import JobRecord, handlers_of
 from simharness.systems.training.checkers.job_facts import TrainingFacts
@@ -69,7 +69,7 @@ class _View(NamedTuple):
 
 class _Pause(NamedTuple):
     until_ns: int
-    place: tuple[int, int, int]
+    position: tuple[int, int, int]
 
 
 class Coverage:
@@ -118,7 +118,7 @@ class Coverage:
     # --- faults: only what is needed to tell an effect ----------------------------------------------------------------
 
     def _on_mutation(self, entry: JobRecord) -> None:
-        at_ns, mutation = entry.mark.at_ns, mutation_of(entry.event)
+        at_ns, mutation = entry.mark.at_ns, recorded_mutation(entry.event)
         kind, peer = mutation["kind"], mutation.get("peer", "")
         if kind == "peer_kill":
             self._dead[peer] = self._killed[peer] = at_ns
@@ -127,7 +127,7 @@ class Coverage:
             if mutation.get("preserve_state"):
                 self._gaps[peer] = died_ns, at_ns
         elif kind == "peer_pause":
-            self._pauses.setdefault(peer, []).append(_Pause(at_ns + mutation["duration_ns"], self._place()))
+            self._pauses.setdefault(peer, []).append(_Pause(at_ns + mutation["duration_ns"], self._position()))
         elif kind in ("peer_slow", "clock_drift", "clock_offset"):
             self._disturbed[peer] = True  # how long a computation takes is no longer known
             if kind == "peer_slow":
@@ -139,7 +139,7 @@ class Coverage:
                     self._jumped_ns = at_ns
                 self._offset_ns = mutation["offset_ns"]
 
-    def _place(self) -> tuple[int, int, int]:
+    def _position(self) -> tuple[int, int, int]:
         return (self._generation, 0 if self._view is None else self._view.view, self._end)
 
     def _awake(self, at_ns: int, host: str) -> None:
@@ -147,7 +147,7 @@ class Coverage:
         for pause in self._pauses.pop(host, ()):
             if at_ns < pause.until_ns:
                 self._pauses.setdefault(host, []).append(pause)
-            elif host == self._hub or pause.place != self._place():
+            elif host == self._hub or pause.position != self._position():
                 self.counts["wake from peer_pause"] += 1
 
     # --- deliveries ---------------------------------------------------------------------------------------------------

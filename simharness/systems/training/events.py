@@ -21,7 +21,7 @@ class TrainingAbort(Exception):  # noqa: N818  # it ends a process, like an abor
         self.guard, self.detail = guard, detail
 
 
-class Send(msgspec.Struct, frozen=True, gc=False):
+class SendMessage(msgspec.Struct, frozen=True, gc=False):
     """Send `message` to the process `to`."""
 
     to: str
@@ -159,7 +159,7 @@ class TrainReject(_Reasoned, frozen=True, gc=False):
     """
 
 
-Event = (
+TrainingEvent = (
     TrainView
     | TrainGradient
     | TrainCommit
@@ -172,4 +172,4 @@ Event = (
     | TrainEvict
     | TrainReject
 )
-Effect = Send | Timer | Event
+Effect = SendMessage | Timer | TrainingEvent

@@ -80,7 +80,7 @@ def add_rows(rows: Vector) -> Vector:
     return total
 
 
-class Kernel:
+class GradientKernel:
     """Gradient sums and updates of one job. Holds the samples as floats.
 
     The simulated workers of a job share one kernel, and ask it for the same values. So it keeps its latest results.

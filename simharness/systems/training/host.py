@@ -109,7 +109,7 @@ class TrainHost:
         """Translate effects, in order. A worker that has left halts."""
         actions: list[Action] = []
         for effect in effects:
-            if type(effect) is events.Send:
+            if type(effect) is events.SendMessage:
                 actions.append(Send(effect.to, effect.message))
             elif type(effect) is events.Timer:
                 actions.append(ScheduleTimer(effect.at_ns, effect.token))

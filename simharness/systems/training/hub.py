@@ -13,7 +13,7 @@ from simharness.systems.training.events import Effect, TrainCommit, TrainEvict, 
 from simharness.systems.training.job import Job, over
 from simharness.systems.training.messages import HUB, LEFT, Contribution, Header, Heartbeat, Holding, Message
 from simharness.systems.training.plan import Member
-from simharness.systems.training.storage import Disk, Journal
+from simharness.systems.training.storage import CheckpointDisk, Journal
 from simharness.systems.training.worker import Process, older, with_flags
 
 LISTEN_TICKS: Final = 2
@@ -55,7 +55,7 @@ class Heard(msgspec.Struct):
 class Hub(Process):
     """The base of both hubs."""
 
-    def __init__(self, job: Job, disk: Disk) -> None:
+    def __init__(self, job: Job, disk: CheckpointDisk) -> None:
         super().__init__(job, disk)
         self.journal = job.class_of(Journal)(disk, guards=job.config.guards, start=job.start_digest)
         self.phase = HubPhase.LISTEN

@@ -5,7 +5,7 @@ from typing import TypeVar
 
 from simharness.systems.training.config import TARGET_BITS, TrainConfig
 from simharness.systems.training.data import Draws, draw_data, draw_start
-from simharness.systems.training.float_arithmetic import Kernel, vector, zeros
+from simharness.systems.training.float_arithmetic import GradientKernel, vector, zeros
 from simharness.systems.training.messages import HUB, Contribution
 from simharness.systems.training.plan import Member, Planner
 from simharness.systems.training.state import TrainState
@@ -23,7 +23,7 @@ class Job:
 
     def __init__(self, config: TrainConfig, stream: Callable[[str], Draws]) -> None:
         self.config = config
-        self.kernel = Kernel(config, draw_data(stream("data"), config))
+        self.kernel = GradientKernel(config, draw_data(stream("data"), config))
         self.planner = self.class_of(Planner)(config, stream)
         self.start = TrainState(
             step=0,
@@ -77,7 +77,7 @@ class Weighting:
 
     def mean(
         self,
-        kernel: Kernel,
+        kernel: GradientKernel,
         sums: bytes,
         contributions: Sequence[Contribution],
         members: Sequence[Member],

@@ -107,7 +107,7 @@ class Ready(msgspec.Struct, frozen=True, gc=False):
     contributions: tuple[Contribution, ...]
 
 
-class Commit(msgspec.Struct, frozen=True, gc=False):
+class StepCommit(msgspec.Struct, frozen=True, gc=False):
     """Hub to member: the step is decided."""
 
     head: Header
@@ -127,7 +127,7 @@ class StateRequest(msgspec.Struct, frozen=True, gc=False):
     head: Header
 
 
-class State(msgspec.Struct, frozen=True, gc=False):
+class StateTransfer(msgspec.Struct, frozen=True, gc=False):
     """Donor to worker: the whole state of `head.step`."""
 
     head: Header
@@ -159,4 +159,16 @@ class Push(msgspec.Struct, frozen=True, gc=False):
     payload: bytes
 
 
-Message = Heartbeat | View | Chunk | ChunkRequest | Ready | Commit | Suspect | StateRequest | State | Params | Push
+Message = (
+    Heartbeat
+    | View
+    | Chunk
+    | ChunkRequest
+    | Ready
+    | StepCommit
+    | Suspect
+    | StateRequest
+    | StateTransfer
+    | Params
+    | Push
+)

@@ -15,7 +15,7 @@ from simharness.systems.training.messages import HUB, Contribution, Header, Hear
 from simharness.systems.training.plan import StepPlan
 from simharness.systems.training.replica import Replica, union
 from simharness.systems.training.state import NO_DIGEST, TrainState, digest, from_bytes
-from simharness.systems.training.storage import CHECKPOINT, Disk, get
+from simharness.systems.training.storage import CHECKPOINT, CheckpointDisk, get
 from simharness.systems.training.wire import contributions_bytes
 from simharness.systems.training.worker import NOTHING, Worker
 
@@ -37,7 +37,7 @@ class Part(NamedTuple):
 class ServerHub(Hub):
     """Opens a step by sending parameters, closes it when enough have pushed."""
 
-    def __init__(self, job: Job, disk: Disk) -> None:
+    def __init__(self, job: Job, disk: CheckpointDisk) -> None:
         super().__init__(job, disk)
         self.replica = Replica(job, disk)
         self._weighting = job.class_of(Weighting)(job.config)
@@ -211,7 +211,7 @@ class ServedPhase(IntEnum):
 class ServedWorker(Worker):
     """One worker. It holds parameters and a base, never momentum or a cursor."""
 
-    def __init__(self, job: Job, name: str, disk: Disk) -> None:
+    def __init__(self, job: Job, name: str, disk: CheckpointDisk) -> None:
         super().__init__(job, name, disk)
         self.phase = ServedPhase.IDLE
         self._weights = b""

@@ -6,13 +6,13 @@ from simharness.systems.training.events import Effect, TrainApply, TrainCheckpoi
 from simharness.systems.training.job import Job
 from simharness.systems.training.messages import Header, Holding
 from simharness.systems.training.state import TrainState, mask, to_bytes
-from simharness.systems.training.storage import CHECKPOINT, Disk, put
+from simharness.systems.training.storage import CHECKPOINT, CheckpointDisk, put
 
 
 class Replica:
     """The state that a process holds, with its digests. It begins as state 0."""
 
-    def __init__(self, job: Job, disk: Disk) -> None:
+    def __init__(self, job: Job, disk: CheckpointDisk) -> None:
         self._job, self._disk = job, disk
         self.hold(job.start)
 

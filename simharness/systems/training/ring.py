@@ -18,15 +18,15 @@ from simharness.systems.training.messages import (
     HUB,
     Chunk,
     ChunkRequest,
-    Commit,
     Contribution,
     Header,
     Heartbeat,
     Holding,
     Message,
     Ready,
-    State,
     StateRequest,
+    StateTransfer,
+    StepCommit,
     Suspect,
     View,
     round_flags,
@@ -34,7 +34,7 @@ from simharness.systems.training.messages import (
 from simharness.systems.training.plan import Member, StepPlan
 from simharness.systems.training.replica import Replica, union
 from simharness.systems.training.state import TrainState, digest, from_bytes
-from simharness.systems.training.storage import CHECKPOINT, Disk, get
+from simharness.systems.training.storage import CHECKPOINT, CheckpointDisk, get
 from simharness.systems.training.wire import contributions_bytes, contributions_of
 from simharness.systems.training.worker import NOTHING, Worker
 
@@ -65,7 +65,7 @@ class Prepared(NamedTuple):
 class RingWorker(Worker):
     """One worker. Before a commit it changes nothing but buffers, so an aborted step is never half applied."""
 
-    def __init__(self, job: Job, name: str, disk: Disk) -> None:
+    def __init__(self, job: Job, name: str, disk: CheckpointDisk) -> None:
         super().__init__(job, name, disk)
         self.phase, self.round = Phase.IDLE, 0
         self.replica = Replica(job, disk)
@@ -91,11 +91,11 @@ class RingWorker(Worker):
             case View():
                 if message.head[:2] > (self.generation, self.view):
                     self._enter_view(message, now_ns)
-            case Commit():
+            case StepCommit():
                 self._on_commit(message, now_ns)
-            case State() if here:
+            case StateTransfer() if here:
                 self._on_state(message, now_ns)
-            case Chunk() | State():
+            case Chunk() | StateTransfer():
                 self._refuse(message.head)
             case ChunkRequest() if here:
                 self._resend_chunk(message)
@@ -176,7 +176,7 @@ class RingWorker(Worker):
             self._send(self._donor, StateRequest(self._head()))
             self._complain(self._donor)
 
-    def _on_state(self, state: State, now_ns: int) -> None:
+    def _on_state(self, state: StateTransfer, now_ns: int) -> None:
         fits = state.samples == self._config.samples and len(state.weights) == BYTES * self._config.entries
         if self.phase is not Phase.NEED_STATE or not fits:
             return
@@ -196,7 +196,7 @@ class RingWorker(Worker):
         if not self._holds():
             return
         state = self.replica.state
-        reply = State(self._head(), state.epoch, state.samples, state.consumed, state.weights, state.momentum)
+        reply = StateTransfer(self._head(), state.epoch, state.samples, state.consumed, state.weights, state.momentum)
         self._send(request.head.sender, reply)
 
     # --- the reduction ----------------------------------------------------------------------------------------------
@@ -288,7 +288,7 @@ class RingWorker(Worker):
         self._send(self._neighbour(-1), ChunkRequest(self._head(), self.phase, self.round))
         self._complain(self.members[self._position - 1].worker)
 
-    def _on_commit(self, commit: Commit, now_ns: int) -> None:
+    def _on_commit(self, commit: StepCommit, now_ns: int) -> None:
         """If this step is committed, apply it and begin the next."""
         ready = self._prepared
         if ready is not None and commit.head[:3] == ready.head[:3]:

@@ -6,16 +6,16 @@ from typing import Any
 from simharness.systems.training.events import TrainingAbort, TrainRollback
 from simharness.systems.training.hub import Heard, Hub, HubPhase
 from simharness.systems.training.job import Job, over
-from simharness.systems.training.messages import FRESH, Commit, Header, Holding, Message, Ready, Suspect, View
+from simharness.systems.training.messages import FRESH, Header, Holding, Message, Ready, StepCommit, Suspect, View
 from simharness.systems.training.plan import Member
 from simharness.systems.training.ring import Phase
-from simharness.systems.training.storage import Disk
+from simharness.systems.training.storage import CheckpointDisk
 
 
 class RingHub(Hub):
     """Commits a step when every member of the view has the same reduction of it ready."""
 
-    def __init__(self, job: Job, disk: Disk) -> None:
+    def __init__(self, job: Job, disk: CheckpointDisk) -> None:
         super().__init__(job, disk)
         self._ready: dict[int, Ready] = {}
         self._donor = 0
@@ -48,9 +48,9 @@ class RingHub(Hub):
             if self.phase is HubPhase.OPEN and head.sender in self._heard:
                 self._tell(head.sender, now_ns)
 
-    def _commit_message(self, header: Header, reduction: bytes) -> Commit:
+    def _commit_message(self, header: Header, reduction: bytes) -> StepCommit:
         """Return the commit of the step that `header` names."""
-        return Commit(
+        return StepCommit(
             self._head()._replace(generation=header.generation, view=header.view, step=header.step), reduction
         )
 

@@ -26,7 +26,7 @@ _VIEW: Final = struct.Struct("<cII")
 _ROLLBACK: Final = struct.Struct(f"<cII{DIGEST_BYTES}s")
 
 
-class Disk(Protocol):
+class CheckpointDisk(Protocol):
     """A flat directory. Data is durable after `sync` of the file and `sync_dir`; a missing name is FileNotFoundError."""
 
     def list(self) -> tuple[str, ...]:
@@ -51,7 +51,7 @@ class Disk(Protocol):
         """Take a name away."""
 
 
-def put(disk: Disk, name: str, data: bytes) -> None:
+def put(disk: CheckpointDisk, name: str, data: bytes) -> None:
     """Replace a file whole and durably."""
     fresh = f"{name}.tmp"
     with suppress(FileNotFoundError):
@@ -62,7 +62,7 @@ def put(disk: Disk, name: str, data: bytes) -> None:
     disk.sync_dir()
 
 
-def get(disk: Disk, name: str) -> bytes | None:
+def get(disk: CheckpointDisk, name: str) -> bytes | None:
     """Return the content of a file, or None if there is none."""
     try:
         return disk.read(name)
@@ -70,7 +70,7 @@ def get(disk: Disk, name: str) -> bytes | None:
         return None
 
 
-def next_incarnation(disk: Disk) -> int:
+def next_incarnation(disk: CheckpointDisk) -> int:
     """Count one start more, and return how many there were."""
     number = int.from_bytes(get(disk, _INCARNATION) or b"", "little") + 1
     put(disk, _INCARNATION, number.to_bytes(4, "little"))
@@ -96,7 +96,7 @@ class Journal:
         start: The digest of state 0, which every process can compute (design, rule 10.3).
     """
 
-    def __init__(self, disk: Disk, *, guards: bool, start: bytes) -> None:
+    def __init__(self, disk: CheckpointDisk, *, guards: bool, start: bytes) -> None:
         self._disk, self._guards = disk, guards
         self.generation = self.view = self.step = 0
         self.last: LastCommit | None = None

@@ -24,7 +24,7 @@ from simharness.systems.training.checkers.update import TrainUpdateMatchesRefere
 from simharness.systems.training.commands.inputs import require_numpy
 from simharness.systems.training.config import POLICIES, STRATEGIES, Policy, Strategy
 from simharness.systems.training.coverage import covered, missing
-from simharness.systems.training.report.first_failure import aborted, stopped, way_on
+from simharness.systems.training.report.first_failure import abort_of, advice_for, describe_abort
 from simharness.systems.training.report.report_schema import MAX_RATIO_PPM
 from simharness.systems.training.schedules import MAX_WORKERS, JobSeed, Mix, scenario_of
 
@@ -76,8 +76,8 @@ class Jobs(ExampleTarget):
             row["outcome"] = (
                 "Pass"  # no step could show a wrong weighting; `coverage_gaps` limits the share of such runs
             )
-        if (abort := stopped(run)) is not None:
-            row |= {"digest": run.digest, "notes": [aborted(abort)], "error": msgspec.to_builtins(abort)}
+        if (abort := abort_of(run)) is not None:
+            row |= {"digest": run.digest, "notes": [describe_abort(abort)], "error": msgspec.to_builtins(abort)}
         return row
 
     def coverage_gaps(self, totals: Totals) -> list[str]:
@@ -91,7 +91,7 @@ class Jobs(ExampleTarget):
     def explain(self, row: Row) -> Iterator[str]:
         """Yield the command that traces the run, and what to do if a guard has aborted it."""
         yield f"trace        {self.sweep_command(row['seed'], row['case'], '--trace')}"
-        if advice := way_on(row.get("failed", ())):
+        if advice := advice_for(row.get("failed", ())):
             yield f"to go on     {advice}"
 
 
@@ -151,7 +151,7 @@ def timeline(run: Run) -> Iterator[str]:
             yield _line(record.virtual_time_ns, "-", str(mutation["kind"]), mutation, ("kind", "at_ns"))
         elif str(record.event["kind"]).startswith("Train"):
             yield _line(record.virtual_time_ns, record.host_id or "-", record.event["kind"], record.event, _BULKY)
-    abort = stopped(run)
+    abort = abort_of(run)
     if abort is not None:
         yield _line(abort.at_ns, abort.host or "-", "Abort", {"rule": abort.rule, "detail": abort.detail}, ())
 

@@ -9,7 +9,6 @@ from simharness.systems.training.float_arithmetic import BYTES
 from simharness.systems.training.messages import (
     Chunk,
     ChunkRequest,
-    Commit,
     Contribution,
     Header,
     Heartbeat,
@@ -18,8 +17,9 @@ from simharness.systems.training.messages import (
     Params,
     Push,
     Ready,
-    State,
     StateRequest,
+    StateTransfer,
+    StepCommit,
     Suspect,
     View,
 )
@@ -39,10 +39,10 @@ TAGS: Final[dict[type[Message], str]] = {
     Chunk: "CHUNK",
     ChunkRequest: "CHUNK_REQ",
     Ready: "READY",
-    Commit: "COMMIT",
+    StepCommit: "COMMIT",
     Suspect: "SUSPECT",
     StateRequest: "STATE_REQ",
-    State: "STATE",
+    StateTransfer: "STATE",
     Params: "PARAMS",
     Push: "PUSH",
 }
@@ -88,7 +88,7 @@ def _ready(m: Ready) -> bytes:
     return fixed + contributions_bytes(m.contributions)
 
 
-def _state(m: State) -> bytes:
+def _state(m: StateTransfer) -> bytes:
     fixed = _STATE.pack(*m.head, m.epoch, m.samples, len(m.weights) // BYTES)
     return b"".join((fixed, m.consumed.to_bytes((m.samples + 7) // 8, "little"), m.weights, m.momentum))
 
@@ -99,10 +99,10 @@ _ENCODE: Final[dict[type[Message], Callable[[Any], bytes]]] = {
     Chunk: _chunk,
     ChunkRequest: lambda m: _CHUNK_REQ.pack(*m.head, m.phase, m.round),
     Ready: _ready,
-    Commit: lambda m: _COMMIT.pack(*m.head, m.reduction),
+    StepCommit: lambda m: _COMMIT.pack(*m.head, m.reduction),
     Suspect: lambda m: _SUSPECT.pack(*m.head, m.peer),
     StateRequest: lambda m: HEADER.pack(*m.head),
-    State: _state,
+    StateTransfer: _state,
     Params: lambda m: _PARAMS.pack(*m.head, m.epoch, m.base, len(m.ids)) + _ids(m.ids) + m.weights,
     Push: lambda m: _PUSH.pack(*m.head, m.seq, m.base, m.count, len(m.ids)) + _ids(m.ids) + m.payload,
 }
@@ -179,12 +179,14 @@ def _to_ready(data: bytes) -> Ready:
     return Ready(head, reduction, base, contributions)
 
 
-def _to_state(data: bytes) -> State:
+def _to_state(data: bytes) -> StateTransfer:
     head, (epoch, samples, entries) = _split(_STATE, data)
     at = _STATE.size + (samples + 7) // 8
     _expect(data, at + 2 * BYTES * entries)
     middle = at + BYTES * entries
-    return State(head, epoch, samples, int.from_bytes(data[_STATE.size : at], "little"), data[at:middle], data[middle:])
+    return StateTransfer(
+        head, epoch, samples, int.from_bytes(data[_STATE.size : at], "little"), data[at:middle], data[middle:]
+    )
 
 
 def _to_params(data: bytes) -> Params:
@@ -214,7 +216,7 @@ _DECODE: Final[dict[str, Callable[[bytes], Message]]] = {
     "CHUNK": _to_chunk,
     "CHUNK_REQ": _of_fixed_size(ChunkRequest, _CHUNK_REQ),
     "READY": _to_ready,
-    "COMMIT": _of_fixed_size(Commit, _COMMIT),
+    "COMMIT": _of_fixed_size(StepCommit, _COMMIT),
     "SUSPECT": _of_fixed_size(Suspect, _SUSPECT),
     "STATE_REQ": _of_fixed_size(StateRequest, HEADER),
     "STATE": _to_state,

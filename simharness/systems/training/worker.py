@@ -5,12 +5,12 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.systems.training.events import Effect, Send, Timer, TrainGradient, TrainReject
+from simharness.systems.training.events import Effect, SendMessage, Timer, TrainGradient, TrainReject
 from simharness.systems.training.float_arithmetic import add, zeros
 from simharness.systems.training.job import Job, Weighting, over
 from simharness.systems.training.messages import HUB, LEAVING, LEFT, Contribution, Header, Heartbeat, Holding, Message
 from simharness.systems.training.state import NO_DIGEST
-from simharness.systems.training.storage import Disk, next_incarnation
+from simharness.systems.training.storage import CheckpointDisk, next_incarnation
 
 FULL_PACE: Final = 100
 _CACHED_GRADIENTS: Final = 16
@@ -20,7 +20,7 @@ NOTHING: Final = Holding(0, 0, NO_DIGEST)
 class Process:
     """The base of workers and hubs. Inputs are ticks and messages; the caller performs the returned effects in order."""
 
-    def __init__(self, job: Job, disk: Disk) -> None:
+    def __init__(self, job: Job, disk: CheckpointDisk) -> None:
         self._job, self._config, self._disk = job, job.config, disk
         self.incarnation = next_incarnation(disk)
         self._out: list[Effect] = []
@@ -43,7 +43,7 @@ class Process:
         return out
 
     def _send(self, to: int, message: Message) -> None:
-        self._out.append(Send(self._job.name(to), message))
+        self._out.append(SendMessage(self._job.name(to), message))
 
     def _reject(self, step: int, head: Header, why: str) -> None:
         self._out.append(TrainReject(step, self._job.name(head.sender), why))
@@ -58,7 +58,7 @@ class Worker(Process):
         disk: Its disk; the incarnation is counted there at once.
     """
 
-    def __init__(self, job: Job, name: str, disk: Disk) -> None:
+    def __init__(self, job: Job, name: str, disk: CheckpointDisk) -> None:
         super().__init__(job, disk)
         self.name, self.index = name, job.config.workers.index(name)
         self._weighting = job.class_of(Weighting)(job.config)

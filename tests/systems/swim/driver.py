@@ -7,7 +7,7 @@ from typing import Any
 
 from simharness.systems.swim.bugs import node_class
 from simharness.systems.swim.config import PROFILES, SwimConfig
-from simharness.systems.swim.diagnostics import Event, Transition
+from simharness.systems.swim.diagnostics import DiagnosticEvent, Transition
 from simharness.systems.swim.ids import Directory, NodeId, node_id
 from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.messages import Ack, Ping
@@ -110,7 +110,7 @@ class Cluster:
         self.hosts, self.delay, self.report_losses = tuple(hosts), delay, report_losses
         self.directory = Directory(hosts)
         self.now = 0
-        self.log: list[tuple[int, str, Event]] = []
+        self.log: list[tuple[int, str, DiagnosticEvent]] = []
         self.messages: list[tuple[int, str, str, Any, int]] = []
         self.joining = joining or {}
         self.incarnations = incarnations or {}

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from simharness.systems.swim.config import MAX_INCARNATION
-from simharness.systems.swim.diagnostics import Fault, GossipReceived, IncarnationBumped, Transition
+from simharness.systems.swim.diagnostics import GossipReceived, IncarnationBumped, InputRefused, Transition
 from simharness.systems.swim.ids import Directory, node_id
 from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.messages import (
@@ -105,7 +105,7 @@ def test_garbage_gossip_is_told_and_changes_nothing() -> None:
     """The message itself is still answered."""
     node = alone()
     out = node.handle(Ping(sender=node_id("b"), sequence=1, piggyback=b"garbage"), 0)
-    assert len(events(out, Fault)) == 1
+    assert len(events(out, InputRefused)) == 1
     assert len(sent(out, Ack)) == 1
     assert view(node, "b") == (ALIVE, 0)
 
@@ -146,11 +146,11 @@ def test_a01_the_largest_rumour() -> None:
     ):
         before = node.members.self_incarnation
         out = node.handle(rumour(("b", SUSPECT, incarnation), sender="a"), 0)
-        assert len(events(out, Fault)) == faults
+        assert len(events(out, InputRefused)) == faults
         assert node.members.self_incarnation == (before if own is None else own)
         for output in sent(out):
             encode(output.message)
-    assert len(events(node.handle(rumour(("b", SUSPECT, 2**63), sender="a"), 0), Fault)) == 1
+    assert len(events(node.handle(rumour(("b", SUSPECT, 2**63), sender="a"), 0), InputRefused)) == 1
     assert node.members.self_incarnation == MAX_INCARNATION
     other = alone("c", "ab")
     other.handle(rumour(("b", ALIVE, MAX_INCARNATION), ("a", SUSPECT, MAX_INCARNATION)), 0)

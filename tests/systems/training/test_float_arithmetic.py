@@ -13,7 +13,7 @@ import simharness.systems.training
 from simharness.systems.training import float_arithmetic
 from simharness.systems.training.data import draw_data, draw_start
 from simharness.systems.training.float_arithmetic import (
-    Kernel,
+    GradientKernel,
     add,
     add_rows,
     divide,
@@ -66,7 +66,7 @@ def test_training_equals_plain_loops(fields: dict[str, object], seed: int, steps
     """Gradient sums and updates are those of plain Python floats, to the bit, for several steps on."""
     config = job(3, features=features, **fields)
     data = draw_data(streams(seed)("data"), config)
-    code = Kernel(config, data)
+    code = GradientKernel(config, data)
     code._is_small = bool(seed % 2)  # with the rows of all samples, or only those of the batch
     weights, momentum = vector(draw_start(streams(seed)("init"), config), 16), zeros(config.entries)
     for step in range(steps):
@@ -86,7 +86,7 @@ def test_training_equals_plain_loops(fields: dict[str, object], seed: int, steps
 def test_loss_scale_changes_no_bit(fields: dict[str, object], seed: int, power: int) -> None:
     """Sums scaled by a power of two and divided by it again are the same sums."""
     config = job(3, **fields)
-    code = Kernel(config, draw_data(streams(seed)("data"), config))
+    code = GradientKernel(config, draw_data(streams(seed)("data"), config))
     weights = vector(draw_start(streams(seed)("init"), config), 16)
     means = [
         code.mean(code.gradient_sum(weights, (0, 5, 2), scale=scale), scale=scale, divisor=3, stats_divisor=3)
@@ -102,7 +102,7 @@ def test_small_operations() -> None:
     assert floats(rounded(packed([1.0 + 2**-30, 0.5]))) == [1.0, 0.5]
     assert floats(vector([-3, 65536], 16)) == [-3 / 65536, 1.0]
     config = job(2)
-    assert Kernel(config, draw_data(streams(1)("data"), config)).gradient_sum(
+    assert GradientKernel(config, draw_data(streams(1)("data"), config)).gradient_sum(
         zeros(config.entries), (), scale=1
     ) == zeros(5)
 
@@ -121,7 +121,7 @@ def test_sums_do_not_depend_on_the_length(data: st.DataObject, entries: int) -> 
 def test_payload_trains_nothing() -> None:
     """The model of the benchmarks has gradients of zero and keeps its parameters, at any size."""
     config = job(2, model="payload", features=100_000, record_state="none")
-    code = Kernel(config, draw_data(streams(1)("data"), config))
+    code = GradientKernel(config, draw_data(streams(1)("data"), config))
     sums = code.gradient_sum(zeros(100_000), (0, 1), scale=1)
     assert sums == zeros(100_000)
     assert code.update(zeros(100_000), zeros(100_000), sums) == (zeros(100_000), zeros(100_000))
@@ -130,7 +130,7 @@ def test_payload_trains_nothing() -> None:
 def test_statistics_have_their_own_divisor() -> None:
     """Only with a bug does the divisor of the statistics differ; then it reaches their entries alone."""
     config = job(2, features=1, track_stats=True)
-    code = Kernel(config, draw_data(streams(1)("data"), config))
+    code = GradientKernel(config, draw_data(streams(1)("data"), config))
     mean = code.mean(packed([8.0, 8.0, 8.0, 8.0]), scale=1, divisor=4, stats_divisor=2)
     assert floats(mean) == [2.0, 2.0, 4.0, 4.0]
 
@@ -138,7 +138,7 @@ def test_statistics_have_their_own_divisor() -> None:
 def test_reciprocal_rounds_twice() -> None:
     """Multiplying by 1/n is not dividing by n."""
     config = job(2, features=1)
-    code = Kernel(config, draw_data(streams(1)("data"), config))
+    code = GradientKernel(config, draw_data(streams(1)("data"), config))
     sums = packed([float(value) for value in (5, 7)])
     exact = code.mean(sums, scale=1, divisor=49, stats_divisor=49)
     assert exact != times_reciprocal(sums, 49)

@@ -34,7 +34,6 @@ from simharness.systems.training.kind import KIND_HUB, KIND_WORKER
 from simharness.systems.training.messages import (
     Chunk,
     ChunkRequest,
-    Commit,
     Contribution,
     Header,
     Heartbeat,
@@ -42,8 +41,9 @@ from simharness.systems.training.messages import (
     Params,
     Push,
     Ready,
-    State,
     StateRequest,
+    StateTransfer,
+    StepCommit,
     Suspect,
     View,
 )
@@ -100,12 +100,12 @@ class TestRingWorker(_Job):
     peer_ids = ("a", "b", "hub")
 
     def messages(self) -> st.SearchStrategy[Any]:
-        state = st.builds(State, HEAD, SMALL, st.just(24), SMALL, st.just(bytes(40)), st.just(bytes(40)))
+        state = st.builds(StateTransfer, HEAD, SMALL, st.just(24), SMALL, st.just(bytes(40)), st.just(bytes(40)))
         travelling = CONTRIBUTIONS.map(contributions_bytes)
         chunk = st.builds(Chunk, HEAD, st.integers(3, 4), st.integers(0, 1), WORKERS, travelling, VECTOR)
         return st.one_of(
             st.builds(View, FROM_HUB, SMALL, SMALL, DIGEST, st.just(1), MEMBERS),
-            st.builds(Commit, FROM_HUB, DIGEST),
+            st.builds(StepCommit, FROM_HUB, DIGEST),
             st.builds(ChunkRequest, HEAD.map(lambda head: head._replace(sender=1)), st.integers(3, 4), WORKERS),
             st.builds(StateRequest, HEAD.map(lambda head: head._replace(sender=1))),
             state,
@@ -346,7 +346,7 @@ def test_guards_end_the_run() -> None:
     worker.recv(Received(view), 0)
     worker.tick(10**9)
     with pytest.raises(EngineAbort, match="training-guard-reduction") as caught:
-        worker.recv(Received(Commit(Header(0, 1, 0, 1, 0xFFFF), b"x" * 16)), 10**9 + 5)
+        worker.recv(Received(StepCommit(Header(0, 1, 0, 1, 0xFFFF), b"x" * 16)), 10**9 + 5)
     assert (caught.value.host_id, caught.value.at_ns) == ("a", 10**9 + 5)
 
 
@@ -369,7 +369,7 @@ def test_swim_needs_no_numpy(tmp_path: Path) -> None:
 def test_runs_are_deterministic(name: str, tmp_path: Path) -> None:
     """Two runs of a file have one digest; the server's twin differs from it in strategy alone."""
     path = ROOT / "scenarios" / "training" / f"{name}.toml"
-    digests = [run_to_bundle(load(path, Kinds()), tmp_path / str(at), Kinds()).digest for at in range(2)]
+    digests = [run_to_bundle(load(path, Kinds()), tmp_path / str(at), Kinds()).bundle_digest for at in range(2)]
     assert digests[0] == digests[1]
     ring, served = (
         load(path.with_name(f"{name.removesuffix('_ps')}{end}.toml"), Kinds()).scenario for end in ("", "_ps")

@@ -7,7 +7,7 @@ from simharness.systems.training.config import TrainingBug
 from simharness.systems.training.events import TrainView
 from simharness.systems.training.hub import Hub
 from simharness.systems.training.job import over
-from simharness.systems.training.messages import Chunk, Commit, Message, Ready, State, StateRequest, View
+from simharness.systems.training.messages import Chunk, Message, Ready, StateRequest, StateTransfer, StepCommit, View
 from tests.systems.training.claims import all_claims, lineage
 from tests.systems.training.jobs import job
 from tests.systems.training.world import World
@@ -170,7 +170,7 @@ def test_a_commit_is_learnt_from_the_view() -> None:
     missed: list[Message] = []
 
     def cut(source: str, target: str, message: Message) -> bool:
-        if type(message) is Commit and target == "w01" and message.head.step == 5 and "w02" in world.processes:
+        if type(message) is StepCommit and target == "w01" and message.head.step == 5 and "w02" in world.processes:
             missed.append(message)
             world.kill("w02")
         return bool(missed) and type(message) is not View and target == "w01" and source == "hub"
@@ -214,7 +214,7 @@ def test_a_donor_out_of_reach() -> None:
         world.kill(fresh)
         world.run(400 * MS)
         world.cut = lambda source, target, message, fresh=fresh: (  # type: ignore[misc]
-            {source, target} == {"w00", fresh} and type(message) in (State, StateRequest)
+            {source, target} == {"w00", fresh} and type(message) in (StateTransfer, StateRequest)
         )
         world.start(fresh)
         world.run(1500 * MS)
@@ -252,7 +252,7 @@ def test_ready_is_said_again() -> None:
     lost: list[Message] = []
 
     def cut(_source: str, target: str, message: Message) -> bool:
-        if type(message) is (Ready if len(lost) < 3 else Commit) and target in ("hub", "w01") and len(lost) < 5:
+        if type(message) is (Ready if len(lost) < 3 else StepCommit) and target in ("hub", "w01") and len(lost) < 5:
             lost.append(message)
             return True
         return False
@@ -260,7 +260,7 @@ def test_ready_is_said_again() -> None:
     world.cut = cut
     world.run(500 * MS)
     all_claims(world)
-    assert {type(message) for message in lost} == {Ready, Commit}
+    assert {type(message) for message in lost} == {Ready, StepCommit}
     assert [reason for reason, _ in views(world)] == ["start"]
 
 

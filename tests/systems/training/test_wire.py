@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from simharness.systems.training.messages import (
     Chunk,
     ChunkRequest,
-    Commit,
     Contribution,
     Header,
     Heartbeat,
@@ -19,8 +18,9 @@ from simharness.systems.training.messages import (
     Params,
     Push,
     Ready,
-    State,
     StateRequest,
+    StateTransfer,
+    StepCommit,
     Suspect,
     View,
 )
@@ -47,11 +47,11 @@ MEMBERS = st.lists(st.builds(Member, U16, U32), max_size=5).map(tuple)
 
 
 @st.composite
-def states(draw: st.DrawFn) -> State:
+def states(draw: st.DrawFn) -> StateTransfer:
     """A STATE: the lengths of its parts agree."""
     samples, entries = draw(st.integers(0, 40)), draw(st.integers(0, 5))
     weights, momentum = (draw(st.binary(min_size=8 * entries, max_size=8 * entries)) for _ in range(2))
-    return State(draw(HEAD), draw(U32), samples, draw(st.integers(0, 2**samples - 1)), weights, momentum)
+    return StateTransfer(draw(HEAD), draw(U32), samples, draw(st.integers(0, 2**samples - 1)), weights, momentum)
 
 
 MESSAGES = {
@@ -60,10 +60,10 @@ MESSAGES = {
     Chunk: st.builds(Chunk, HEAD, U8, U16, U16, CONTRIBUTIONS.map(contributions_bytes), VECTOR),
     ChunkRequest: st.builds(ChunkRequest, HEAD, U8, U16),
     Ready: st.builds(Ready, HEAD, DIGEST, DIGEST, CONTRIBUTIONS),
-    Commit: st.builds(Commit, HEAD, DIGEST),
+    StepCommit: st.builds(StepCommit, HEAD, DIGEST),
     Suspect: st.builds(Suspect, HEAD, U16),
     StateRequest: st.builds(StateRequest, HEAD),
-    State: states(),
+    StateTransfer: states(),
     Params: st.builds(Params, HEAD, U32, DIGEST, IDS, VECTOR),
     Push: st.builds(Push, HEAD, U32, DIGEST, U32, IDS, VECTOR),
 }
@@ -82,11 +82,11 @@ def lawful(m: Message) -> int:
             return 24
         case Ready():
             return 60 + 14 * len(m.contributions)
-        case Commit():
+        case StepCommit():
             return 36
         case StateRequest():
             return 20
-        case State():
+        case StateTransfer():
             return 32 + (m.samples + 7) // 8 + 2 * len(m.weights)
         case Params():
             return 44 + 4 * len(m.ids) + len(m.weights)

@@ -9,7 +9,7 @@ from typing import Any
 from simharness.disk.crash import CrashDisk
 from simharness.systems.training.bugs.selection import JobWithBugs, with_bugs
 from simharness.systems.training.config import TrainConfig
-from simharness.systems.training.events import Effect, Send, Timer
+from simharness.systems.training.events import Effect, SendMessage, Timer
 from simharness.systems.training.hub import Hub
 from simharness.systems.training.messages import Message
 from simharness.systems.training.parameter_server import ServedWorker, ServerHub
@@ -108,7 +108,7 @@ class World:
 
     def _do(self, name: str, effects: list[Effect]) -> None:
         for effect in effects:
-            if isinstance(effect, Send):
+            if isinstance(effect, SendMessage):
                 self._send(name, effect.to, effect.message)
             elif isinstance(effect, Timer):
                 life = self._life[name]

@@ -12,7 +12,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from simharness import EvidenceRef, Handler, Payload, Scenario, SnapshotView, Subscription, mutation_of
+from simharness import EvidenceRef, Handler, Payload, Scenario, SnapshotView, Subscription, recorded_mutation
 
 UNKNOWN: Final = SnapshotView.UNKNOWN
 ALIVE: Final = "Alive"
@@ -114,7 +114,7 @@ class Lives:
         if host is not None and event.get("to") == "Halted":
             self._halted[host] = True
             return host, "halted"
-        mutation = mutation_of(event)
+        mutation = recorded_mutation(event)
         if mutation.get("kind") == "partition":
             self._partitions.append(mutation)
         if mutation.get("kind") == "heal":

@@ -14,7 +14,7 @@ from simharness import (
     SnapshotView,
     Subscription,
     Template,
-    mutation_of,
+    recorded_mutation,
 )
 
 
@@ -103,7 +103,7 @@ class _WorkerAliveThroughoutChecker(Checker):
 
     def on_mutation(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
         """Follow kills. Killing a dead peer changes nothing (ruling E8)."""
-        mutation = mutation_of(event)
+        mutation = recorded_mutation(event)
         if mutation.get("peer") != self._peer:
             return
         if mutation.get("kind") == "peer_kill" and not self._dead:

@@ -108,9 +108,9 @@ def run_both_ways(
     for seed, (directory, _) in planned.places.items():
         while seed not in kept and left_out < _MAX_LEFT_OUT * len(planned.places):
             done = run_live(load(planned.file, kinds, seed=seed), directory)
-            word = "taken" if done.believable else "left out"
+            word = "taken" if done.on_time else "left out"
             say(f"{planned.name}  seed {seed}  latest tick {done.late_ns // NS_PER_MS} ms late  {word}")
-            if done.believable:
+            if done.on_time:
                 kept[seed] = directory
                 late.append(done.late_ns)
             else:

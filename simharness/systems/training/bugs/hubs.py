@@ -13,7 +13,7 @@ from simharness.systems.training.parameter_server import Part, ServerHub
 from simharness.systems.training.replica import union
 from simharness.systems.training.ring_hub import RingHub
 from simharness.systems.training.state import TrainState, mask, to_bytes
-from simharness.systems.training.storage import Disk, Journal
+from simharness.systems.training.storage import CheckpointDisk, Journal
 
 # --- a restored checkpoint --------------------------------------------------------------------------------------------
 
@@ -45,7 +45,7 @@ class CursorAhead(ServerHub):
 class OldCheckpoint(ServerHub):
     """After a restart the server finds its last checkpoint but one."""
 
-    def __init__(self, job: Job, disk: Disk) -> None:
+    def __init__(self, job: Job, disk: CheckpointDisk) -> None:
         self._held_back = to_bytes(job.start)
         super().__init__(job, disk)
 
@@ -97,7 +97,7 @@ class DupPush(ServerHub):
 class LateCarry(ServerHub):
     """A gradient that came too late is added to the next step."""
 
-    def __init__(self, job: Job, disk: Disk) -> None:
+    def __init__(self, job: Job, disk: CheckpointDisk) -> None:
         self._late: dict[int, Part] = {}
         super().__init__(job, disk)
 

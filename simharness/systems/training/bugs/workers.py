@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from simharness.systems.training.float_arithmetic import add, divide, times_reciprocal, zeros
 from simharness.systems.training.job import Job, over
-from simharness.systems.training.messages import Chunk, Commit, Message, Params, State, View
+from simharness.systems.training.messages import Chunk, Message, Params, StateTransfer, StepCommit, View
 from simharness.systems.training.parameter_server import ServedWorker
 from simharness.systems.training.plan import Member, StepPlan
 from simharness.systems.training.ring import Phase, Prepared, RingWorker
 from simharness.systems.training.state import NO_DIGEST
-from simharness.systems.training.storage import Disk
+from simharness.systems.training.storage import CheckpointDisk
 from simharness.systems.training.wire import contributions_of
 from simharness.systems.training.worker import Worker
 
@@ -20,7 +20,7 @@ from simharness.systems.training.worker import Worker
 class LocalScale(Worker):
     """Half of the workers use another loss scale."""
 
-    def __init__(self, job: Job, name: str, disk: Disk) -> None:
+    def __init__(self, job: Job, name: str, disk: CheckpointDisk) -> None:
         super().__init__(job, name, disk)
         self._scale *= 1 + self.index % 2
 
@@ -80,7 +80,7 @@ class MomentumNotSent(RingWorker):
     """A new worker gets the weights without the momentum."""
 
     def _send(self, to: int, message: Message) -> None:
-        if isinstance(message, State):
+        if isinstance(message, StateTransfer):
             message = replace(message, momentum=zeros(self._config.entries))
         super()._send(to, message)
 
@@ -95,7 +95,7 @@ class EarlyApply(RingWorker):
         assert self._prepared is not None
         self._apply(self._prepared)
 
-    def _on_commit(self, commit: Commit, now_ns: int) -> None:
+    def _on_commit(self, commit: StepCommit, now_ns: int) -> None:
         self._in_commit = True
         super()._on_commit(commit, now_ns)
         self._in_commit = False
@@ -114,7 +114,7 @@ class DoubleApply(RingWorker):
         super()._apply(ready)
         self._applied = ready
 
-    def _on_commit(self, commit: Commit, now_ns: int) -> None:
+    def _on_commit(self, commit: StepCommit, now_ns: int) -> None:
         if self._applied is not None and commit.head[:3] == self._applied.head[:3]:
             self._apply(self._applied)
         super()._on_commit(commit, now_ns)
@@ -135,7 +135,7 @@ class MinorityTrains(RingWorker):
     _heard_ns = 0
 
     def _message(self, message: Message, now_ns: int) -> None:
-        if isinstance(message, View | Commit):
+        if isinstance(message, View | StepCommit):
             self._heard_ns = now_ns
         super()._message(message, now_ns)
 

@@ -7,7 +7,7 @@ from bisect import bisect_right
 
 import msgspec
 
-from simharness import Checker, EvidenceRef, Payload, Scenario, Subscription, int_field, mutation_of, whole_stream
+from simharness import Checker, EvidenceRef, Payload, Scenario, Subscription, int_field, recorded_mutation, whole_stream
 from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
 from simharness.systems.training.checkers.hub_connectivity import Reach
 from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
@@ -130,7 +130,7 @@ class TrainStepOrderChecker(TrainingChecker):
         self._states[entry.at] = known if whole in known else (*known, whole)
 
     def _on_mutation(self, entry: JobRecord) -> None:
-        forgetful = self._reach.follow(entry.mark.at_ns, mutation_of(entry.event))
+        forgetful = self._reach.follow(entry.mark.at_ns, recorded_mutation(entry.event))
         if forgetful is not None:
             self._live.pop(forgetful, None)
 

@@ -27,7 +27,7 @@ from simharness.systems.training.commands.inputs import (
 )
 from simharness.systems.training.report import page, report
 from simharness.systems.training.report.bench import bench
-from simharness.systems.training.report.first_failure import way_on
+from simharness.systems.training.report.first_failure import advice_for
 from simharness.systems.training.report.report_schema import Finding, Report, ReportedRun, SweepRow
 from simharness.systems.training.report.runner import (
     BUG_NAMES,
@@ -119,7 +119,7 @@ def _scenarios(args: argparse.Namespace) -> int:
             print("\n".join(_run_lines(runs[-1])), flush=True)
     if args.json:
         formatting.print_json({"runs": [_plain_run(each) for each in runs]})
-    elif further := way_on([each.aborted.rule for each in runs if each.aborted is not None]):
+    elif further := advice_for([each.aborted.rule for each in runs if each.aborted is not None]):
         print(f"to go on     {further}")
     return _worst([each.outcome for each in runs])
 

@@ -17,70 +17,76 @@ Line = EventRecord | MutationRecord
 """The records of event lines."""
 
 
-class Sight(NamedTuple):
-    """An entry of the list."""
+class AllowedEvent(NamedTuple):
+    """An effect of faults that does not violate an invariant."""
 
-    says: str
+    description: str
     scenario: str
     """The schedule that shows it."""
     counters: tuple[str, ...]
-    """Any of them, under either strategy; the whole name or what stands before its colon."""
+    """One of these must count, under either strategy. Each is the name of a counter, or the part before its colon."""
 
 
 NOT_VIOLATIONS: Final = (
-    Sight(
+    AllowedEvent(
         "The effective batch shrinks after a death, and the loss with it becomes noisier.",
         "one_death",
         ("view without a worker",),
     ),
-    Sight("A step is given up and begun anew with other members.", "death_mid_reduce", ("abort",)),
-    Sight(
+    AllowedEvent("A step is given up and begun anew with other members.", "death_mid_reduce", ("abort",)),
+    AllowedEvent(
         "A worker that died after it had delivered its part is in the commit: it computed the samples while it was alive.",
         "death_after_ready",
         ("death after READY or PUSH",),
     ),
-    Sight(
+    AllowedEvent(
         "A late, doubled or stale message is refused, and its sender told where it ought to be.",
         "lossy",
         ("TrainReject",),
     ),
-    Sight(
+    AllowedEvent(
         "A minority, or a group too small for min_workers, stops, and goes on without a rollback if it still has the newest state.",
         "hub_isolated",
         ("TrainPause",),
     ),
-    Sight(
+    AllowedEvent(
         "A worker that is healthy but cut off from a neighbour is put out and fetches the state.",
         "pair_cut",
         ("TrainEvict",),
     ),
-    Sight("A slow replica applies a commit long after the others.", "paused_worker", ("commit applied late",)),
-    Sight(
+    AllowedEvent("A slow replica applies a commit long after the others.", "paused_worker", ("commit applied late",)),
+    AllowedEvent(
         "A worker holds the parameters of a dead branch until it hears of the new generation.",
         "hub_crash",
         ("holder of a dead branch",),
     ),
-    Sight("Samples whose owner was absent when the epoch closed are orphans of that epoch.", "one_death", ("orphan",)),
-    Sight(
+    AllowedEvent(
+        "Samples whose owner was absent when the epoch closed are orphans of that epoch.", "one_death", ("orphan",)
+    ),
+    AllowedEvent(
         "Samples are trained on again after a rollback: the first use is no longer on the lineage.",
         "hub_crash",
         ("trained again",),
     ),
-    Sight("The rollback itself, when nobody who could be asked held anything newer.", "total_loss", ("TrainRollback",)),
-    Sight(
+    AllowedEvent(
+        "The rollback itself, when nobody who could be asked held anything newer.", "total_loss", ("TrainRollback",)
+    ),
+    AllowedEvent(
         "Ring and server end with weights that differ in the last bits: they add in another order.",
         "clean_own",
         ("other last weights",),
     ),
-    Sight("The strategies take different times for a step under one schedule.", "straggler", ("step at another time",)),
-    Sight("A contribution is empty: its worker's shard is used up.", "clean_own", ("empty contribution",)),
-    Sight("A backup worker's part is dropped, in many steps in a row.", "straggler_backup", ("backup dropped",)),
+    AllowedEvent(
+        "The strategies take different times for a step under one schedule.", "straggler", ("step at another time",)
+    ),
+    AllowedEvent("A contribution is empty: its worker's shard is used up.", "clean_own", ("empty contribution",)),
+    AllowedEvent("A backup worker's part is dropped, in many steps in a row.", "straggler_backup", ("backup dropped",)),
 )
 
 
-def sightings(sight: Sight, pairs: Mapping[str, Pair]) -> int | None:
+def count_occurrences(allowed: AllowedEvent, pairs: Mapping[str, Pair]) -> int | None:
     """Return how often an entry of the list was seen in its scenario; None if that was not run."""
-    pair = pairs.get(sight.scenario)
+    pair = pairs.get(allowed.scenario)
     if pair is None:
         return None
     counts = [run.counters for run in pair.runs] + [_between(pair)]
@@ -88,7 +94,7 @@ def sightings(sight: Sight, pairs: Mapping[str, Pair]) -> int | None:
         count
         for counters in counts
         for name, count in counters.items()
-        if name in sight.counters or name.partition(":")[0] in sight.counters
+        if name in allowed.counters or name.partition(":")[0] in allowed.counters
     )
 
 

@@ -91,7 +91,7 @@ def _panels() -> Any:
     from plotly.subplots import make_subplots  # noqa: PLC0415  # optional, and slow to import
 
     figure = make_subplots(rows=2, cols=1, shared_xaxes=True, vertical_spacing=0.06, row_heights=[0.55, 0.45])
-    plotting.styled(figure, 400)
+    plotting.apply_style(figure, 400)
     figure.update_layout(showlegend=False, hovermode="closest", margin={"l": 62, "r": 10, "t": 12, "b": 44})
     return figure
 

@@ -19,7 +19,7 @@ from simharness.model.errors import InputError, OperationalError
 from simharness.systems.training.bugs.selection import with_bugs
 from simharness.systems.training.config import TrainConfig, config_from
 from simharness.systems.training.data import Data
-from simharness.systems.training.float_arithmetic import Kernel, add, zeros
+from simharness.systems.training.float_arithmetic import GradientKernel, add, zeros
 from simharness.systems.training.job import Weighting
 from simharness.systems.training.kind import resolve
 from simharness.systems.training.messages import Contribution
@@ -232,7 +232,7 @@ def _mean_of(weights: str, batches: Sequence[Sequence[int]], fine: int) -> tuple
 def _ours(weights: str, batches: Sequence[Sequence[int]], weighting: Weighting) -> bytes:
     """Return what our kernel makes of the step, weighted as the case's bugs have it."""
     config, problem = _config(()), _problem()
-    kernel = Kernel(config, Data(problem.rows, problem.targets))
+    kernel = GradientKernel(config, Data(problem.rows, problem.targets))
     total = zeros(config.entries)
     for batch in batches:
         sums = kernel.gradient_sum(bytes.fromhex(weights), batch, scale=1)

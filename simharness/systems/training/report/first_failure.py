@@ -13,7 +13,7 @@ from simharness.systems.training.report.report_schema import Break, ReportedRun,
 GUARD: Final = "training-guard-"
 """The start of an abort's rule if a guard of production raised it (ruling G8)."""
 
-WAY_ON: Final = (
+GUARD_ADVICE: Final = (
     "a guard of production's own stopped it: `simharness shrink` shrinks the file (of a sweep: by --emit) as it is; with "
     "`guards = false` for every peer in it the invariants judge the run"
 )
@@ -60,7 +60,7 @@ def _due(events: Sequence[Record], at_ns: int) -> int:
     return int(commits[-1]) + 1 if commits else 0
 
 
-def stopped(run: sim.Run) -> RunAbort | None:
+def abort_of(run: sim.Run) -> RunAbort | None:
     """Return what stopped a run, by the virtual time at which it did."""
     abort = run.abort
     if abort is None:
@@ -68,7 +68,7 @@ def stopped(run: sim.Run) -> RunAbort | None:
     return RunAbort(rule=abort.rule, host=abort.host_id, at_ns=run.termination.at_ns, detail=abort.detail)
 
 
-def aborted(abort: RunAbort) -> str:
+def describe_abort(abort: RunAbort) -> str:
     """Say when, where and why a run was stopped."""
     where = "" if abort.host is None else f", at {abort.host}"
     return f"aborted at {abort.at_ns / NS_PER_S:.6f} s virtual{where}: {abort.rule}, {abort.detail}"
@@ -77,12 +77,12 @@ def aborted(abort: RunAbort) -> str:
 def when_it_fails(run: ReportedRun) -> str:
     """Say which invariant fails at which step, or that a run was stopped."""
     if run.broken is None:
-        return "invariant 1 stays silent" if run.aborted is None else aborted(run.aborted)
+        return "invariant 1 stays silent" if run.aborted is None else describe_abort(run.aborted)
     kind = run.broken.invariant
     what = f"invariant {INVARIANTS.index(kind) + 1}" if kind in INVARIANTS else kind
     return f"{what} fails at step {run.broken.step}"
 
 
-def way_on(rules: Sequence[str]) -> str:
+def advice_for(rules: Sequence[str]) -> str:
     """Say what to do next if any of these rules is a guard's; empty if none is."""
-    return WAY_ON if any(rule.startswith(GUARD) for rule in rules) else ""
+    return GUARD_ADVICE if any(rule.startswith(GUARD) for rule in rules) else ""

@@ -8,9 +8,9 @@ from typing import Any, Final
 from simharness.model.units import NS_PER_S
 from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.report import charts
-from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, sightings
+from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, count_occurrences
 from simharness.systems.training.report.bench import SILENT
-from simharness.systems.training.report.first_failure import INVARIANTS, aborted, when_it_fails
+from simharness.systems.training.report.first_failure import INVARIANTS, describe_abort, when_it_fails
 from simharness.systems.training.report.report import clean_fails, coverage_line, curve_words, outcome_of
 from simharness.systems.training.report.report_schema import (
     STRATEGY_NAMES,
@@ -110,7 +110,7 @@ def _values(report: Report) -> dict[str, Any]:
         "judged": [step for run in report.runs for step in run.steps],
         "strategies": STRATEGY_NAMES,
         "rules": dict(zip(INVARIANTS, _RULES, strict=True)),
-        "sights": [(sight, sightings(sight, pairs)) for sight in NOT_VIOLATIONS],
+        "allowed_events": [(allowed, count_occurrences(allowed, pairs)) for allowed in NOT_VIOLATIONS],
         "known": RELATED_ISSUES,
         "silent": SILENT,
     }
@@ -204,7 +204,7 @@ def _by_explanation(others: Sequence[Disagreement]) -> list[list[Disagreement]]:
 
 
 _FUNCTIONS: Final = (
-    *(aborted, clean_fails, curve_words, outcome_of, coverage_line, when_it_fails),
+    *(describe_abort, clean_fails, curve_words, outcome_of, coverage_line, when_it_fails),
     *(_ident, _run_id, _seconds, _step_rows, _verdict_rows, _fault_rows, _sweep_rows, _bug_rows, _effect_rows),
     *(_invariant_rows, _by_workers, _by_explanation),
 )

@@ -11,7 +11,7 @@ from simharness.model.units import NS_PER_S
 from simharness.sweep.planted_bugs import BugRow
 from simharness.sweep.target import Totals
 from simharness.systems.training.report.bench import check_explained
-from simharness.systems.training.report.first_failure import INVARIANTS, aborted, when_it_fails
+from simharness.systems.training.report.first_failure import INVARIANTS, describe_abort, when_it_fails
 from simharness.systems.training.report.report_schema import (
     TAGS,
     Bench,
@@ -101,7 +101,7 @@ def broke(broken: Break) -> str:
 def ends(run: ReportedRun) -> list[str]:
     """Say when a run broke, and what stopped it; nothing of one that did neither."""
     sentences = [] if run.broken is None else [broke(run.broken)]
-    return sentences if run.aborted is None else [*sentences, aborted(run.aborted)]
+    return sentences if run.aborted is None else [*sentences, describe_abort(run.aborted)]
 
 
 MARKS: Final = "1 to 6: the invariants, + Pass, X Fail, ? Inconclusive, - not asked"

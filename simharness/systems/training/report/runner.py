@@ -19,7 +19,7 @@ from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checkers.samples import orphans_in
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingBug
 from simharness.systems.training.report.allowed_events import counters
-from simharness.systems.training.report.first_failure import first_break, stopped
+from simharness.systems.training.report.first_failure import abort_of, first_break
 from simharness.systems.training.report.report_schema import Curve, Invisible, Judged, Pair, ReportedRun
 from simharness.systems.training.report.step_table import marks_of, steps_of, windows_of
 
@@ -73,7 +73,7 @@ def run_file(
     facts = reference_job(file, scenario)
     header = _header(file)
     simulated = simulate(scenario, kinds, catch_abort=True)
-    digest, abort = simulated.digest, stopped(simulated)
+    digest, abort = simulated.digest, abort_of(simulated)
     verdicts = simulated.verdicts
     events = simulated.ordered.events
     steps = steps_of(scenario, facts, events)
@@ -91,7 +91,7 @@ def run_file(
         seed=scenario.seed,
         bugs=bugs_switched_on(scenario),
         digest=digest,
-        verdicts=tuple(map(_judged, verdicts)),
+        verdicts=tuple(map(_summarise_verdict, verdicts)),
         steps=steps,
         marks=marks,
         windows=windows_of(scenario, steps),
@@ -122,7 +122,7 @@ def _header(file: File) -> Header | None:
         return None
 
 
-def _judged(verdict: Verdict) -> Judged:
+def _summarise_verdict(verdict: Verdict) -> Judged:
     evidence = verdict.evidence[-1] if verdict.evidence else None
     return Judged(
         kind=verdict.kind,

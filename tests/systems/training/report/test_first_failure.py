@@ -20,7 +20,13 @@ from simharness.systems.training import sweep
 from simharness.systems.training.events import TrainView
 from simharness.systems.training.parameter_server import ServerHub
 from simharness.systems.training.planted_bugs import BUGS, PlantedTrainingBug
-from simharness.systems.training.report.first_failure import WAY_ON, aborted, first_break, stopped, way_on
+from simharness.systems.training.report.first_failure import (
+    GUARD_ADVICE,
+    abort_of,
+    advice_for,
+    describe_abort,
+    first_break,
+)
 from simharness.systems.training.report.report_schema import RunAbort
 from simharness.systems.training.report.runner import run_file
 from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
@@ -133,7 +139,7 @@ def guarded(*, guards: bool = True) -> Scenario:
 def test_a_stopped_run_keeps_its_records() -> None:
     """What was played until the abort is what a run without guards does until then; an invariant's say is open at most."""
     played = simulate(guarded(), KINDS, catch_abort=True)
-    abort = stopped(played)
+    abort = abort_of(played)
     assert abort is not None
     with pytest.raises(EngineAbort) as raised:
         simulate(guarded(), KINDS)
@@ -146,7 +152,7 @@ def test_a_stopped_run_keeps_its_records() -> None:
     assert held == list(event_lines(free.records))[: len(held)]
     assert all(verdict.outcome != "Pass" for verdict in played.verdicts)
     whole = simulate(guarded(guards=False), KINDS, catch_abort=True)
-    assert (stopped(whole), whole.digest) == (None, free.digest)
+    assert (abort_of(whole), whole.digest) == (None, free.digest)
 
 
 def test_a_row_of_a_stopped_run() -> None:
@@ -173,7 +179,7 @@ def test_the_time_is_virtual_whatever_the_clock_of_the_host_shows() -> None:
     """A host whose clock is a second ahead reports its own time; the run stopped when it did."""
     scenario = guarded()
     ahead = tuple([ClockOffset(at_ns=0, peer=peer.id, offset_ns=1_000_000_000) for peer in scenario.peers])
-    found = stopped(
+    found = abort_of(
         simulate(msgspec.structs.replace(scenario, mutations=(*ahead, *scenario.mutations)), KINDS, catch_abort=True)
     )
     assert found is not None
@@ -182,10 +188,12 @@ def test_the_time_is_virtual_whatever_the_clock_of_the_host_shows() -> None:
 
 def test_in_words() -> None:
     """Without a host as well; how to go on only from a guard of production."""
-    said = aborted(RunAbort(rule="dispatch-budget", host=None, at_ns=1_500_000_000, detail="5 dispatches used up"))
+    said = describe_abort(
+        RunAbort(rule="dispatch-budget", host=None, at_ns=1_500_000_000, detail="5 dispatches used up")
+    )
     assert said == "aborted at 1.500000 s virtual: dispatch-budget, 5 dispatches used up"
-    assert way_on(["dispatch-budget", "train_weights"]) == ""
-    assert way_on(["host-raised", "training-guard-ready"]) == WAY_ON
+    assert advice_for(["dispatch-budget", "train_weights"]) == ""
+    assert advice_for(["host-raised", "training-guard-ready"]) == GUARD_ADVICE
 
 
 def test_the_timeline_ends_with_the_abort() -> None:
@@ -210,7 +218,7 @@ def test_the_command_goes_where_the_sweep_sends_you(
     assert " Abort  " in out.partition("\nabort        training, 1 seed")[0].splitlines()[-1]
     assert f"first        seed 2, ring, own: {SAID}" in out
     assert f"trace        simharness sweep training {' '.join(NAMED)} --trace" in out
-    assert f"to go on     {WAY_ON}" in out
+    assert f"to go on     {GUARD_ADVICE}" in out
 
     clean = str(ROOT / "scenarios" / "training" / "clean_own.toml")
     assert main(["training", "scenarios", str(case), clean]) == 4
@@ -220,7 +228,7 @@ def test_the_command_goes_where_the_sweep_sends_you(
     assert head.split()[:4] == ["Abort", "case", "ring", "??????"]
     assert stopped_at.strip() == SAID
     assert passed.split()[:4] == ["Pass", "clean_own", "ring", "++++++"]
-    assert further == f"to go on     {WAY_ON}"
+    assert further == f"to go on     {GUARD_ADVICE}"
     assert main(["training", "scenarios", str(case), "--json"]) == 4
     (found,) = parse(capsys.readouterr().out.encode())["runs"]
     assert (found["outcome"], found["aborted"]["at_ns"], found["steps"]) == ("Abort", 180920020, 7)

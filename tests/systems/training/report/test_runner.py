@@ -4,7 +4,7 @@ import pytest
 
 from simharness.model.errors import InputError
 from simharness.systems.training.reference.problem import problem_of
-from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, sightings
+from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, count_occurrences
 from simharness.systems.training.report.first_failure import INVARIANTS
 from simharness.systems.training.report.losses import Losses
 from simharness.systems.training.report.report_schema import Pair
@@ -48,7 +48,7 @@ def test_when_it_broke() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [*dict.fromkeys(sight.scenario for sight in NOT_VIOLATIONS)])
+@pytest.mark.parametrize("name", [*dict.fromkeys(allowed.scenario for allowed in NOT_VIOLATIONS)])
 def test_what_is_no_violation(name: str) -> None:
     """Whatever the list says a schedule shows is seen in its runs, and all six invariants pass (design, section 15)."""
     ring = name if SCENARIOS.joinpath(f"{name}.toml").exists() else "straggler"
@@ -56,18 +56,18 @@ def test_what_is_no_violation(name: str) -> None:
     for each in found.runs:
         passed = {judged.kind: judged.outcome for judged in each.verdicts}
         assert [passed[kind] for kind in INVARIANTS] == ["Pass"] * 6
-    for sight in NOT_VIOLATIONS:
-        if sight.scenario == name:
-            assert sightings(sight, {name: found}), sight.says
+    for allowed in NOT_VIOLATIONS:
+        if allowed.scenario == name:
+            assert count_occurrences(allowed, {name: found}), allowed.description
 
 
 def test_a_sight_that_is_not_there_is_not_counted() -> None:
     """Where nothing happened a counter stays at zero, and a schedule that was not run has none."""
     quiet = pair("clean_own")
-    told = {sight.says: sightings(sight, {sight.scenario: quiet}) for sight in NOT_VIOLATIONS}
+    told = {allowed.description: count_occurrences(allowed, {allowed.scenario: quiet}) for allowed in NOT_VIOLATIONS}
     nothing = [says for says, count in told.items() if not count]
     assert len(nothing) == len(NOT_VIOLATIONS) - 3  # last bits, times, empty contributions
-    assert sightings(NOT_VIOLATIONS[0], {}) is None
+    assert count_occurrences(NOT_VIOLATIONS[0], {}) is None
 
 
 def test_pairs() -> None:

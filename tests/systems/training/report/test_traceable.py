@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from simharness.systems.training.report import report as reports
-from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, sightings
+from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, count_occurrences
 from simharness.systems.training.report.page import RELATED_ISSUES, page
 from simharness.systems.training.report.report_schema import Report
 from simharness.systems.training.sweep import MIN_SEEDS
@@ -75,7 +75,7 @@ def totals(report: Report) -> Iterator[int]:
         outcomes = [judged.outcome for run in report.runs for judged in run.verdicts if judged.kind == kind]
         yield from map(outcomes.count, ("Pass", "Fail", "Inconclusive"))
     pairs = {pair.name: pair for pair in report.pairs}
-    yield from (sightings(sight, pairs) or 0 for sight in NOT_VIOLATIONS)
+    yield from (count_occurrences(allowed, pairs) or 0 for allowed in NOT_VIOLATIONS)
     some = [row for row in report.sweep if row.workers > 1]
     yield from (len({row.seed for row in report.sweep}), MIN_SEEDS)  # the second is the rule's, not the report's
     yield from (len(some), sum(row.discriminating > 0 for row in some), sum(row.failing for row in report.sweep))
