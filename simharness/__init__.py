@@ -146,7 +146,7 @@ else:  # hidden from type checkers, which accept every name of a module that has
     def _modules() -> dict[str, str]:
         """Return the module of each public name, read from the imports above."""
         import ast  # noqa: PLC0415  # most commands use no public name
-        from pathlib import Path  # noqa: PLC0415  # it is no public name
+        from pathlib import Path  # noqa: PLC0415  # it is not a public name
 
         block = next(node for node in ast.parse(Path(__file__).read_bytes()).body if isinstance(node, ast.If))
         return {alias.name: node.module for node in block.body for alias in node.names}

@@ -27,7 +27,7 @@ stopped member.
 
 
 class ChildProcess(subprocess.Popen[bytes]):
-    """A `Popen` in a process group of its own, which is killed as a whole when this process ends.
+    """A `Popen` in a new process group, which is killed as a whole when this process ends.
 
     Ctrl-C at the terminal does not reach the group, so the parent decides how its children end. A descendant that moves to another
     group is not killed.

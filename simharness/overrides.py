@@ -28,14 +28,14 @@ class Overrides(NamedTuple):
     options: tuple[str, ...] = ()
     """Each as `SYSTEM.NAME=VALUE`."""
     settings: tuple[tuple[_Setting, ...], ...] = ()
-    """What each bug and each option sets. Several systems may have a bug of the same name."""
+    """The fields that each bug and each option sets. Several systems may have a bug of the same name."""
 
     @classmethod
     def parse(cls, bugs: Iterable[str] = (), options: Iterable[str] = ()) -> "Overrides":
         """Look up the names. Those of bugs may be in any case.
 
         Raises:
-            InputError: If a name or a value is unknown, or a field that is no list gets two values.
+            InputError: If a name or a value is unknown, or a field that is not a list gets two values.
         """
         by_bug = {settings[0].value: settings for settings in map(_settings_of_bug, bugs)}
         by_option = {text: (_setting_of_option(text),) for text in options}
@@ -52,7 +52,7 @@ class Overrides(NamedTuple):
         return [f"{option_flag}={text}" for text in self.options] + [f"--bug={name}" for name in self.bugs]
 
     def reconfigure(self, kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return a peer's `kind_config` with the values in it. What is malformed is left to the kind's validation."""
+        """Return a peer's `kind_config` with the values in it. The kind's validation reports malformed tables."""
         for group in self.settings:
             for _, option, value in group:
                 table, field = _locate(option, kind, config)
@@ -81,7 +81,7 @@ class Overrides(NamedTuple):
 
         Args:
             scenarios: The scenarios, with the overrides in them.
-            applied: What `applied_to` returned for other peers.
+            applied: The results of `applied_to` for other peers.
 
         Raises:
             UsageError: If there is one.

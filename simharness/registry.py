@@ -41,7 +41,7 @@ def systems() -> dict[str, System]:
     """Return all systems by name: ours, then the installed ones.
 
     Raises:
-        InputError: If one cannot be imported, or is no `System`.
+        InputError: If one cannot be imported, or is not a `System`.
     """
     return {name: _load_system(name, reference) for name, reference in {**_our_systems(), **_installed()}.items()}
 
@@ -202,5 +202,5 @@ def _load_kind(name: str, target: str) -> Kind:
     # A built-in kind imports its codec on first use, which `simharness check` must not cause.
     reason = None if target.startswith(_OUR_MODULES) else describe_invalid_kind(kind)
     if reason is not None:
-        raise InputError(file=target, field=f"host kind {name}", rule=f"is no host kind: {reason}")
+        raise InputError(file=target, field=f"host kind {name}", rule=f"is not a host kind: {reason}")
     return kind

@@ -15,7 +15,7 @@ class Subcommand(NamedTuple):
         module: The module that has `add_options(parser)` and `run(args) -> int`.
             `parser` is an `argparse.ArgumentParser`.
         summary: One line for `--help`.
-        exit_codes: What the exit codes mean, for `--help`.
+        exit_codes: The meaning of the exit codes, for `--help`.
     """
 
     module: str
@@ -39,7 +39,7 @@ class Option(NamedTuple):
 
 
 class System(NamedTuple):
-    """What a package adds. Name it in the entry-point group `simharness.systems`; the entry point's name is the system's name.
+    """The parts that a package adds. Name it in the entry-point group `simharness.systems`, under the system's name.
 
     Attributes:
         kinds: Host kinds by their name in scenario files.

@@ -68,7 +68,7 @@ def recorded(*files: str) -> set[str]:
     }
 
 
-def test_what_a_kind_says_it_records_is_what_its_code_makes() -> None:
+def test_declared_event_kinds_match_the_code() -> None:
     """Ruling C10: a list that lacked one would call a right name a wrong one."""
     assert set(ECHO.event_kinds) == recorded("systems/echo/kind.py")
     assert set(PARITY_STUB.event_kinds) | {"ping"} == recorded("systems/parity_stub/kind.py")  # which is a message

@@ -48,7 +48,7 @@ def encode_line(record: EventRecord | MutationRecord, envelope: dict[str, Any] |
     envelope["event"] = event
     try:
         line: bytes = _DUMPS(envelope)
-    except TypeError as error:  # an integer beyond 64 bits, a key that is no string, a lone surrogate
+    except TypeError as error:  # an integer beyond 64 bits, a key that is not a string, a lone surrogate
         raise _unwritable_event(record, str(error)) from None
     # The copy has the size of its text. The result of `dumps` lies in a larger block, which makes stored lines slow.
     return line + b"\n"

@@ -43,7 +43,7 @@ def read_named(path: Path) -> bytes:
     """Return the bytes of a file that the user has named. It may be a symbolic link.
 
     Raises:
-        OSError: If it cannot be read, or is no regular file.
+        OSError: If it cannot be read, or is not a regular file.
     """
     _require_regular(path, path.stat())
     return path.read_bytes()
@@ -53,7 +53,7 @@ def open_regular(path: Path) -> BufferedReader:
     """Open a file inside a bundle. A symbolic link is refused: it could point to any file of this machine.
 
     Raises:
-        OSError: If it cannot be opened, or is no regular file.
+        OSError: If it cannot be opened, or is not a regular file.
     """
     _require_regular(path, path.lstat())
     return path.open("rb")

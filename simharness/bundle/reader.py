@@ -223,7 +223,7 @@ def open_checked(path: str) -> Bundle:
     """Return the bundle at `path`, or in the folder `bundle` of a failure at `path`, after checking its hashes.
 
     Raises:
-        RefusedError: If it is no bundle, or a file differs from its hash in the manifest.
+        RefusedError: If it is not a bundle, or a file differs from its hash in the manifest.
     """
     inner = Path(path, "bundle")
     bundle = Bundle(inner if inner.is_dir() else Path(path))

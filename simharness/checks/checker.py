@@ -126,7 +126,7 @@ class Checker:
         """Which record of the evidence is the failing one: -1 for the last, 0 for the first."""
 
     def attach(self, shared: SharedState, index: int) -> None:
-        """Join an evaluation as its assertion number `index`. What the constructor has requested moves to the shared state."""
+        """Join an evaluation as its assertion number `index`. The constructor's requests move to the shared state."""
         shared.wakes += [(at_ns, index) for at_ns, _ in self._shared.wakes]
         if self.outcome is not None:
             shared.finals.append(index)

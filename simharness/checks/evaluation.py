@@ -162,7 +162,7 @@ class Evaluation:
             return None
         for ref in checker.evidence:
             if not self.router.has_passed_on(ref):
-                rule = f"cites {shown(ref)}, which is no record of this run; use the time and the key that a handler receives"
+                rule = f"cites {shown(ref)}, which is not a record of this run; use the time and the key that a handler receives"
                 raise CheckerError(checker, rule)
         evidence = tuple(Evidence(ref.at_ns, self._reference(ref)) for ref in checker.evidence)
         return Verdict(

@@ -10,6 +10,6 @@ INCONCLUSIVE: Final = 3
 ABORTED: Final = 4
 INTERRUPTED: Final = 130
 
-# What the codes mean, for `--help`.
+# The meaning of the codes, for `--help`.
 JUDGED: Final = "0 all Pass, 1 a Fail, 2 bad input, 3 nothing worse than Inconclusive"
 WRITTEN: Final = "0 written, 2 bad input"

@@ -48,7 +48,7 @@ COMMANDS: Final = {
     "sweep": Subcommand(
         "simharness.cli.sweep_command",
         "run many seeds in parallel",
-        "0 clean, 1 a violation, or lost determinism, 2 bad input, 3 something Inconclusive, or never met, 4 a run aborted",
+        "0 clean, 1 a violation, or lost determinism, 2 bad input, 3 Inconclusive or a missed goal, 4 a run aborted",
     ),
     "bugs": Subcommand(
         "simharness.cli.bugs_command",

@@ -60,7 +60,7 @@ class PatchResult(NamedTuple):
     view: str = ""
     """The page of the failed property, if there is one."""
     shrunk: str = ""
-    """What the shrunk file of the failed property does with the patch and without it; empty if there is no file."""
+    """The outcomes of the failed property's shrunk file with the patch and without it; empty if there is no file."""
 
     @property
     def is_wrong(self) -> bool:

@@ -329,7 +329,7 @@ def _print_output(bundle: Bundle) -> None:
 
 
 _MIN_WAITS: Final = 10
-"""Messages in a row that had to wait, and latencies that the last of them waited."""
+"""The note needs more than this many waiting messages in a row, and a wait of more than this many times the latency."""
 
 
 class LinkWaits:
@@ -374,7 +374,7 @@ class LinkWaits:
         """A copy is a delivery like any other."""
 
     def held(self, host_id: str, at_ns: int) -> None:
-        """Pauses of hosts are no delay of a link."""
+        """Pauses of hosts are not a delay of a link."""
 
     def skewed(self, host_id: str, at_ns: int, shown_ns: int) -> None:
         """Clocks of hosts do not matter to a link."""

@@ -113,7 +113,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _seeds(args: argparse.Namespace) -> range:
-    """Return the seeds of `--seeds` or `--seed`. Of a shard, return only its own."""
+    """Return the seeds of `--seeds` or `--seed`. With `--shard`, return only the seeds of that shard."""
     if (args.seeds is None) == (args.seed is None):
         raise UsageError("--seeds", "give either --seeds A..B or --seed S")
     text = str(args.seed) if args.seeds is None else args.seeds
@@ -124,7 +124,7 @@ def _seeds(args: argparse.Namespace) -> range:
     except ValueError:
         first, last = 0, 0
     if not 0 <= first < last <= 1 << 64:
-        rule = f"{text!r} is no range of seeds; write A..B with 0 <= A < B <= 2**64, B excluded, or one seed"
+        rule = f"{text!r} is not a range of seeds; write A..B with 0 <= A < B <= 2**64, B excluded, or one seed"
         raise UsageError("--seeds", rule)
     index, count = _shard(args.shard)
     seeds = range(first + (index - first) % count, last, count)
@@ -138,7 +138,7 @@ def _shard(text: str | None) -> tuple[int, int]:
         return 0, 1
     index, _, count = text.partition("/")
     if not (index.isdecimal() and count.isdecimal() and int(index) < int(count) <= U63_MAX):
-        raise UsageError("--shard", f"{text!r} is no shard; write I/K with 0 <= I < K")
+        raise UsageError("--shard", f"{text!r} is not a shard; write I/K with 0 <= I < K")
     return int(index), int(count)
 
 

@@ -114,7 +114,7 @@ class _RunResult(NamedTuple):
 
 
 class WatchReport(NamedTuple):
-    """What is printed after one run."""
+    """The output of one run."""
 
     changed: tuple[str, ...]
     """The files that were changed; none for the first run."""

@@ -55,7 +55,7 @@ class DiskFaults:
         now_ns, crash = self._read_now(), self._crash
         if crash is not None and now_ns < crash.at_ns + crash.duration_ns:
             self._changes += 1
-            if self._changes >= crash.nth:  # also if the host catches the error and goes on
+            if self._changes >= crash.nth:  # also if the host catches the error and continues
                 self.restart_ns, self.kept_ppm = crash.at_ns + crash.duration_ns, crash.kept_ppm
                 if self._changes == crash.nth:
                     self._report(change, "power_lost")

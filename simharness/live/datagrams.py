@@ -82,11 +82,11 @@ def unframe(data: bytes) -> tuple[str, bytes]:
     """Return tag and payload of a frame.
 
     Raises:
-        ValueError: If it is no frame.
+        ValueError: If it is not a frame.
     """
     start = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES], "big")
     if len(data) < max(start, _LENGTH_BYTES):
-        raise ValueError(f"{len(data)} bytes are no frame")
+        raise ValueError(f"{len(data)} bytes are not a frame")
     try:
         return data[_LENGTH_BYTES:start].decode(), data[start:]
     except UnicodeDecodeError:

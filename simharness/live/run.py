@@ -167,7 +167,7 @@ def _check_address(address: str) -> None:
     except ValueError:
         loopback = False
     if not loopback:
-        rule = f"{address!r} is no address of the loopback range (127.0.0.0/8 or ::1)"
+        rule = f"{address!r} is not an address of the loopback range (127.0.0.0/8 or ::1)"
         raise UsageError("--address", rule)
 
 

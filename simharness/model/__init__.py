@@ -1,1 +1,1 @@
-"""What all parts share: scenarios, hosts, faults and records as data; identifiers, units, errors and random streams."""
+"""The shared types: scenarios, hosts, faults and records as data; identifiers, units, errors and random streams."""

@@ -47,13 +47,13 @@ def copy(table: dict[str, Any]) -> Any:
             break
     try:
         encoded = orjson.dumps(table)
-    except TypeError as error:  # an integer beyond 64 bits, a key that is no string, a lone surrogate
+    except TypeError as error:  # an integer beyond 64 bits, a key that is not a string, a lone surrogate
         raise ValueError(unwritable(table) or str(error)) from None
     return table.copy() if is_flat else orjson.loads(encoded)
 
 
 def readable(value: Any) -> str:
-    """Return a string without quotes, and any other value as JSON. What JSON cannot hold is shown as Python does."""
+    """Return a string without quotes, and any other value as JSON. Values that JSON cannot hold appear in Python's notation."""
     return str(value) if isinstance(value, str) or unwritable(value) else compact(value).decode()
 
 

@@ -21,7 +21,7 @@ class Event(NamedTuple):
     host: str | None
     kind: str
     event: Mapping[str, Any]
-    """What the host recorded, such as `{"kind": "Elected", "term": 3}`."""
+    """The data that the host recorded, such as `{"kind": "Elected", "term": 3}`."""
 
 
 class Trace(NamedTuple):

@@ -96,7 +96,7 @@ def _load_file(name: str) -> ModuleType:
         return loaded
     spec = spec_from_file_location(path.stem, file)
     if spec is None or spec.loader is None:
-        raise ImportError(f"{path} is no Python file")
+        raise ImportError(f"{path} is not a Python file")
     module = module_from_spec(spec)
     sys.modules[path.stem] = module
     folder = str(path.resolve().parent)

@@ -23,7 +23,7 @@ class Received(msgspec.Struct, frozen=True, gc=False):
     message: Any
     """The decoded message, of the kind's own type."""
     sender: str = ""
-    """The id of the peer that sent it, also if a relay passed it on. It is no part of the payload, and costs no bandwidth."""
+    """The id of the peer that sent it, also if a relay passed it on. It is not part of the payload, and costs no bandwidth."""
 
 
 class TimerFired(msgspec.Struct, frozen=True, gc=False):
@@ -211,7 +211,7 @@ class PeerFacts(msgspec.Struct, frozen=True, kw_only=True):
     peer_ids: tuple[str, ...]
 
     def undeclared_peers(self, config: Mapping[str, Any], field: str) -> list[tuple[str, str]]:
-        """Return the field and the rule for each id in the optional list `config[field]` that is no peer of the scenario."""
+        """Return the field and the rule for each id in the optional list `config[field]` that is not a peer of the scenario."""
         ids = enumerate(config.get(field, ()))
         return [
             (f"{field}[{index}]", f"{peer!r} is not a declared peer")
@@ -340,7 +340,7 @@ class Kind(ABC):
     evidence_tags: tuple[str, ...] = ()
     """The type tags of the messages whose deliveries to its peers are recorded, as events `Delivered`."""
     dispatch_cost: int = 1
-    """How many times more a call of its hosts costs than usual. Shrinking then tries fewer runs."""
+    """The cost of one call of its hosts, as a multiple of the usual cost. Shrinking tries fewer runs of costly hosts."""
     live_process: str | None = "simharness.live.peer:PeerProcess"
     """The class that runs a peer in a live run, as `module:Class`. None if its peers cannot run live."""
 
@@ -362,7 +362,7 @@ class Kind(ABC):
     def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Iterable[tuple[str, ConfigError]]:
         """Check rules across the peers of a group, and yield each error with the id of the peer at which to report it.
 
-        A kind without a `table` is a group of its own. The method is called once, on the kind of the first peer, and only
+        A kind without a `table` forms a separate group. The method is called once, on the kind of the first peer, and only
         if each peer is valid by itself.
 
         Args:
@@ -386,7 +386,7 @@ def describe_invalid_kind(value: object) -> str | None:
     if isinstance(value, type):
         return "it is a class; give an instance of it"
     if not isinstance(value, Kind):
-        return "it is no instance of `simharness.Kind`; derive its class from that, or use `simharness.JsonKind`"
+        return "it is not an instance of `simharness.Kind`; derive its class from that, or use `simharness.JsonKind`"
     missing = [name for name in ("kind_tag", "codec") if not hasattr(value, name)] or [
         f"codec.{name}" for name in ("encode", "decode", "frame_overhead") if not hasattr(value.codec, name)
     ]
@@ -453,7 +453,7 @@ class JsonKind(Kind):
 
         Raises:
             TypeError: If JSON cannot express it.
-            ValueError: If it contains itself, or text that is no Unicode.
+            ValueError: If it contains itself, or text that is not Unicode.
         """
         tag = message.get("kind") if isinstance(message, dict) else None
         return Wire(
@@ -465,7 +465,7 @@ class JsonKind(Kind):
         """Decode a message.
 
         Raises:
-            ValueError: If it is no JSON.
+            ValueError: If it is not JSON.
         """
         return json.loads(wire.payload)
 
@@ -478,7 +478,7 @@ class JsonKind(Kind):
         """Build a host, and add the methods that it does not have."""
         host = self._build(context)
         if getattr(host, "id", context.host_id) != context.host_id:
-            raise ValueError("the attribute `id` of a host is the name of its peer; call yours otherwise")
+            raise ValueError("the attribute `id` of a host is the name of its peer; rename your attribute")
         host.id, host.kind_tag = context.host_id, self.kind_tag
         if not hasattr(host, "tick"):
             host.tick = _no_tick

@@ -37,7 +37,7 @@ class Timer:
         self.is_cancelled = False
 
     def cancel(self) -> None:
-        """Stop the timer. It is no error if the timer has fired or was cancelled before."""
+        """Stop the timer. It is not an error if the timer has fired or was cancelled before."""
         self.is_cancelled = True
 
 
@@ -180,7 +180,7 @@ class Node:
         """Call `callback(*arguments)` after each `period_ns` nanoseconds, until the timer is cancelled.
 
         Raises:
-            ValueError: If the period is no positive integer.
+            ValueError: If the period is not a positive integer.
         """
         return self.__runtime.schedule(Timer(callback, arguments, period_ns), period_ns)
 
@@ -197,7 +197,7 @@ class Node:
         """Act once in each tick period."""
 
     def handle_message(self, sender: str, message: Any) -> None:
-        """Call the handler of a message. Replace this method if your messages are no dictionaries.
+        """Call the handler of a message. Replace this method if your messages are not dictionaries.
 
         Raises:
             TypeError: If the message has no handler.

@@ -82,7 +82,7 @@ def without_controls(text: str) -> str:
     """Return text with its control and bidirectional characters and surrogates escaped. In JSON the escapes mean the same.
 
     Names and events of a run may hold such characters, and a terminal would obey them.
-    File names that are no UTF-8 have surrogates.
+    File names that are not UTF-8 have surrogates.
     """
     if text.replace("\n", "").isprintable():  # saves a millisecond at the start, for compiling the pattern
         return text

@@ -76,7 +76,7 @@ class CallMonitor:
     Args:
         listener: The descriptor of the filter. None if the kernel offers none; then `wait` returns at once.
         template_pid: The process of the template.
-        paths: What the template may change.
+        paths: The paths that the template may change.
     """
 
     def __init__(self, listener: int | None, template_pid: int, paths: tuple[str, ...]) -> None:

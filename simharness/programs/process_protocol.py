@@ -37,7 +37,7 @@ class TemplateSetup(msgspec.Struct, array_like=True, gc=False):
     peer_variables: tuple[str, ...]
     """The names of the variables in which its programs differ."""
     paths: tuple[str, ...]
-    """What the template may change while it imports modules."""
+    """The paths that the template may change while it imports modules."""
     paths_of_programs: tuple[str, ...]
     """Covers all that its programs may change. A forked process can only give up rights."""
     process_group: int
@@ -57,7 +57,7 @@ class ImportResult(msgspec.Struct, array_like=True, gc=False):
 
     error: str = ""
     not_shared: str = ""
-    """What the import has used that only a peer has. The template has then ended."""
+    """The per-peer resource that the import used. The template has then ended."""
     running: list[str] = []
     """The modules whose import was in progress at that moment."""
     finished: list[str] = []

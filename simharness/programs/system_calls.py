@@ -16,7 +16,7 @@ _ANY_BIT: Final = 0xFFFF_FFFF
 
 
 class Effect(enum.Enum):
-    """What a call affects."""
+    """The kind of resource that a call affects."""
 
     FILE = enum.auto()
     NETWORK = enum.auto()

@@ -120,7 +120,7 @@ class TemplateProcess:
         self._server = server
         self.directory = server.directory
         self.paths = (str(server.bytecode), *key.writable)
-        """What each program may change, besides its own directories."""
+        """The paths that each program may change, besides its own directories."""
         self.not_shared: dict[str, str] = {}
         """The modules that were left out, each with what it has used."""
         imports = [ImportRequest(name, is_optional=True) for name in key.optional] + [

@@ -31,7 +31,7 @@ _PEER_DIRECTORY: Final = re.compile(r"/[^ '\"]*/simharness-\w+/peer-\w+(/files)?
 
 
 class Change(enum.Enum):
-    """What a call does to a path."""
+    """The effect of a call on a path."""
 
     CONTENT = enum.auto()
     """Creates or changes the file that the path leads to. A symbolic link is followed."""

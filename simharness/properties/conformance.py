@@ -135,7 +135,7 @@ class HostKindConformance:
 
     def test_trait_conformance(self) -> None:
         """§6.4 Trait conformance: the members of §6.1 exist, and the tag is not empty."""
-        assert (why := describe_invalid_kind(self.kind)) is None, f"`kind` is no host kind: {why}"
+        assert (why := describe_invalid_kind(self.kind)) is None, f"`kind` is not a host kind: {why}"
         host = self.build()
         assert self.kind.kind_tag
         assert host.kind_tag == self.kind.kind_tag

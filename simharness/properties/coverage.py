@@ -77,7 +77,7 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
     later = [record.mutation for record in records if isinstance(record, MutationRecord) and record.index < 0]
     steps = [step for fault in (*scenario.mutations, *later) if isinstance(fault, Restart) for step in fault.steps()]
     waited = {kind_of(triggered.mutation) for triggered in scenario.triggered}
-    timed = [mutation for mutation in scenario.mutations if kind_of(mutation) in FAULTS]  # a command is no fault
+    timed = [mutation for mutation in scenario.mutations if kind_of(mutation) in FAULTS]  # a command is not a fault
     mutations = (*timed, *(triggered for triggered in later if kind_of(triggered) in waited and triggered not in steps))
     effects.complete(events, mutations)
     for mutation in mutations:

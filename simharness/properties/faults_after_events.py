@@ -72,7 +72,7 @@ class Events(Protocol):
         """How often the peers that faults may hit have recorded each kind."""
 
     def since(self, event: str) -> int:
-        """Return the time since they recorded the latest event of a kind."""
+        """Return the nanoseconds since the latest event of a kind, at the peers that faults may hit."""
 
 
 @st.composite

@@ -90,7 +90,7 @@ def judge_example(example: Example, kinds: KindRegistry, *, twice: bool, test_id
 
 
 def _abort_of_checkers(run: Run) -> EngineAbort | None:
-    """Judge a run. A snapshot that is no JSON object aborts it only now, when an assertion reads it."""
+    """Judge a run. A snapshot that is not a JSON object aborts it only now, when an assertion reads it."""
     try:
         _ = run.verdicts
     except EngineAbort as abort:

@@ -284,7 +284,7 @@ class SimulationMachine(RuleBasedStateMachine):
         """
         state = self.run.fault_state
         if peer not in state.peers:
-            rule = f"{shown(peer)} is no peer; choose from {', '.join(state.peers)}"
+            rule = f"{shown(peer)} is not a peer; choose from {', '.join(state.peers)}"
         elif not state.accepts("command", peer):
             rule = f'the kind of {peer} takes no commands; a kind whose hosts handle `sim.Command` has "command" in `accepts`'
         elif type(call) is not str:
@@ -309,7 +309,9 @@ class SimulationMachine(RuleBasedStateMachine):
         """
         given = self.run.mutations[command] if command in range(len(self.run.mutations)) else None
         if not isinstance(given, GiveCommand):
-            raise InputError(file=self.name, field="wait", rule=f"{shown(command)} is no id that `submit` has returned")
+            raise InputError(
+                file=self.name, field="wait", rule=f"{shown(command)} is not an id that `submit` has returned"
+            )
         deadline_ns = self.now_ns + timeout_ms * NS_PER_MS
         while command not in self.run.answers and self.now_ns < deadline_ns:
             next_ns = min([self.run.next_ns, *[at_ns for at_ns, _ in self._ends]])
@@ -651,7 +653,7 @@ class SimulationMachine(RuleBasedStateMachine):
             self.teardown()
 
     def _conclude(self, error: BaseException | None) -> None:
-        """Judge the example, unless an error has ended it that is no failure of the system, as that of `assume`."""
+        """Judge the example, unless an error has ended it that is not a failure of the system, as that of `assume`."""
         __tracebackhide__ = True
         failed_in, run = self._running, self.run
         self._close_step()

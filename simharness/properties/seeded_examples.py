@@ -94,7 +94,7 @@ def _examples(machine: type[SimulationMachine]) -> st.SearchStrategy[DrawnExampl
     def examples(draw: st.DrawFn) -> DrawnExample:
         try:
             run_example(draw(st.data()))
-        except BaseException:  # the error that has ended a failing example goes on, after the example was kept
+        except BaseException:  # the error that has ended a failing example propagates, after the example was kept
             if not kept:
                 raise
         return kept.pop()
@@ -111,7 +111,7 @@ def examples_of(target: str) -> SeededExamples:
     test = load_reference(target.replace(SEPARATOR, ":", 1).partition(SEPARATOR)[0])
     machine = getattr(test, "machine", test)
     if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
-        raise InputError(file=target, field="TARGET", rule="is no property; name a subclass of SimulationMachine")
+        raise InputError(file=target, field="TARGET", rule="is not a property; name a subclass of SimulationMachine")
     for claim in machine.assertions:
         if isinstance(claim, FunctionType):
             try:

@@ -100,7 +100,7 @@ class PropertyStats:
         self.outcomes: Counter[str] = Counter()
         self.counters: Counter[str] = Counter()
         self.goals: dict[str, bool] = {}
-        """What the examples had to reach, and whether one has; see `vacuity`."""
+        """The goals of the examples, and whether one has reached each; see `vacuity`."""
         self.rows: list[bytes] = []
         self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}
         """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""

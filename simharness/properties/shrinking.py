@@ -333,7 +333,7 @@ def shrink_failure(
 
     Args:
         failure: The failing example.
-        origin: What the property could have drawn instead.
+        origin: The source of other scenarios that the property could have drawn.
         session: Its observer is notified.
         limits: The property's limits of one run.
         shrinks: False only adds the code of the steps.

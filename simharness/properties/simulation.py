@@ -144,7 +144,7 @@ class Simulation:
         return {kind: number for kind, number in numbers.items() if number}
 
     def since(self, event: str) -> int:
-        """Return the time since they recorded the latest event of a kind."""
+        """Return the nanoseconds since the latest event of a kind, at the peers that faults may hit."""
         return self.now_ns - self._engine.event_counts.latest(event, self.fault_state.recorders)[0]
 
     def inject_after(self, *triggered: Triggered) -> None:

@@ -203,7 +203,7 @@ class RulesHold(Assertion, frozen=True, kw_only=True, tag="rules_hold"):
         machine = load_reference(reference, field="machine")
         # A file from an unknown source must not call other code.
         if not (isinstance(machine, type) and getattr(machine, "_is_property", False)):
-            raise InputError(file=reference, field="machine", rule="is no subclass of SimulationMachine")
+            raise InputError(file=reference, field="machine", rule="is not a subclass of SimulationMachine")
         return machine
 
 

@@ -134,7 +134,9 @@ def seeds() -> st.SearchStrategy[int]:
 
 Config = Mapping[str, Any] | st.SearchStrategy[Mapping[str, Any]]
 """A raw `kind_config` for every peer, or a strategy of one."""
-PeerKinds = Kind | str | Mapping[Any, Number]  # `Any`, because a `dict[JsonKind, int]` is no `Mapping[Kind | str, int]`
+PeerKinds = (
+    Kind | str | Mapping[Any, Number]
+)  # `Any`, because a `dict[JsonKind, int]` is not a `Mapping[Kind | str, int]`
 """A host kind or its name; or several, each with its number of peers."""
 
 LETTERS = "abcdefghijklmnopqrstuvwxyz"
@@ -156,7 +158,7 @@ def use_kind(kind: Kind | str) -> Kind:
     """Return a kind given as an object or by name; an object is registered, so that scenarios may name it.
 
     Raises:
-        InputError: If the name is unknown, or an object is no host kind.
+        InputError: If the name is unknown, or an object is not a host kind.
     """
     if isinstance(kind, str):
         registered = KINDS.get(kind)
@@ -165,7 +167,7 @@ def use_kind(kind: Kind | str) -> Kind:
             raise InputError(file="(strategy)", field="kind", rule=rule)
         return registered
     if (why := describe_invalid_kind(kind)) is not None:
-        raise InputError(file="(strategy)", field="kind", rule=f"{shown(kind)} is no host kind: {why}")
+        raise InputError(file="(strategy)", field="kind", rule=f"{shown(kind)} is not a host kind: {why}")
     known = KINDS.get(kind.kind_tag)
     if known is None or type(known) is not type(kind):
         KINDS.register(kind)

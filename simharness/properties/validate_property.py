@@ -48,10 +48,10 @@ def _unknown_attributes(machine: type, base: type) -> Iterator[str]:
                 continue
             where = f" of its mixin {owner.__qualname__}" if mixed_in else ""
             if _likeness_percent(name, _nearest(name, attributes)) >= _NEAR_PERCENT:
-                yield f"`{name}`{where} is no attribute of a property: was `{_nearest(name, attributes)}` meant?"
+                yield f"`{name}`{where} is not an attribute of a property: was `{_nearest(name, attributes)}` meant?"
             elif not (mixed_in or name in get_annotations(owner) or isinstance(value, st.SearchStrategy)):
                 yield (
-                    f"`{name}` is no attribute of a property; the nearest of those is `{_nearest(name, attributes)}`. "
+                    f"`{name}` is not an attribute of a property; the nearest of those is `{_nearest(name, attributes)}`. "
                     "One of your own begins with an underscore, or is annotated"
                 )
 

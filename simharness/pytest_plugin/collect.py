@@ -64,7 +64,7 @@ class ScenarioItem(pytest.Item):
         match self.header.expected:
             case "pass-now":
                 others = [verdict for verdict in verdicts if verdict.outcome != "Pass"]
-                return f"{len(others)} of {len(verdicts)} verdicts are no Pass" if others else None
+                return f"{len(others)} of {len(verdicts)} verdicts are not Pass" if others else None
             case "fail-until-fix":
                 failed = any(verdict.outcome == "Fail" for verdict in verdicts)
                 fixed = "no verdict is Fail. If the bug is fixed, change the line to `# expected: pass-now`"

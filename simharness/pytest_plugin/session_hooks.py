@@ -43,7 +43,7 @@ _NO_EXAMPLE: Final = "no example was judged. `phases` of its settings must have 
 
 
 class VacuousError(pytest.fail.Exception):  # type: ignore[misc, name-defined]  # pytest shows it without a traceback
-    """A property has tested nothing. This is no failure of the system, so it is not remembered."""
+    """A property has tested nothing. This is not a failure of the system, so it is not remembered."""
 
 
 def options_of(config: pytest.Config) -> Options:

@@ -46,7 +46,7 @@ def _resolve(kind: Kind, struct: type[msgspec.Struct], raw: Mapping[str, Any], f
     validated = kind.validate(config, facts)
     if not errors:
         return validated
-    # The kind saw the default in place of a wrong value. What it says about that default would mislead.
+    # The kind saw the default in place of a wrong value. Its errors about that default would mislead.
     wrong = [error.field.partition("[")[0] for error in errors if not error.rule.startswith("unknown field")]
     independent = [error for error in validated.errors if not any(_is_about(error, field) for field in wrong)]
     return Validated(validated.config, (*errors, *independent))

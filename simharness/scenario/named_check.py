@@ -25,7 +25,7 @@ def import_check(reference: str) -> Any:
     elif hasattr(code, MARK) and not isinstance(code, type):
         return code
     else:
-        rule = f"{quote_text(reference)} is no check; decorate the function with simharness.check"
+        rule = f"{quote_text(reference)} is not a check; decorate the function with simharness.check"
     raise InputError(file=reference, field="(check)", rule=rule)
 
 

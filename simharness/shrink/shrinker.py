@@ -56,7 +56,7 @@ class _NoRunsLeftError(Exception):
 
 
 def measure(candidate: Candidate) -> tuple[Any, ...]:
-    """Return the size of a candidate. Each pass lowers it, or else the drawn values. Neither can fall for ever."""
+    """Return the size of a candidate. Each pass lowers it, or else the drawn values. Both are bounded, so shrinking ends."""
     scenario = candidate.scenario
     injected = faults_of(scenario)
     return (
@@ -183,9 +183,10 @@ class Shrinker:
     # --- passes ----------------------------------------------------------------------------------------------------
 
     def _keep_presumed_faults(self) -> None:
-        """Keep all faults of a file without limits if a check at its end also fails without them.
+        """Protect all faults from removal if a check that is decided at the end also fails without any fault.
 
-        The check may miss an effect of a fault, such as a failover. Correct code would fail it once the fault is gone.
+        Such a check may require an effect of a fault, such as a failover. Correct code would fail it once the fault is gone.
+        This applies only if the file does not set `shrink.faults`.
         """
         (scenario, origin), failure = self.best, self.failure
         may_miss = isinstance(failure.assertion, EventCount | NamedCheck) and failure.decided_ns is None

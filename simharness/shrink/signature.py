@@ -27,12 +27,12 @@ Identity = tuple[str, dict[str, Any]]
 
 
 class FailureSignature(NamedTuple):
-    """What makes two failures the same one."""
+    """The fields by which two failures count as the same."""
 
     kind: str
     """The kind of an assertion, or the rule of an abort."""
     subject: str | None
-    """What the assertion is about, or the kind of the host at which the run was aborted."""
+    """The subject of the assertion, or the kind of the host at which the run was aborted."""
     aborts: bool = False
     error: str | None = None
     """The type and the line of the exception, if a host or a program raised one."""
@@ -147,7 +147,7 @@ class _Judge:
             self.errors[f"record:{record.sequence}"] = str(record.event.get("signature"))
 
     def all_final(self, now_ns: int) -> bool:
-        """Tell whether an assertion has failed. A run in which all have passed goes on, because it may still abort."""
+        """Tell whether an assertion has failed. A run in which all have passed continues, because it may still abort."""
         self.evaluator.all_final(now_ns)
         for index in self.evaluator.newly_final():
             verdict = self.evaluator.verdict(index)

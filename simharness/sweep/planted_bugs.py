@@ -24,7 +24,7 @@ from simharness.sweep.target import FAILING, Row, SweepTarget
 
 ABORT: Final = "abort"
 NONDETERMINISM: Final = "nondeterminism"
-"""With `ABORT`, the entries of `found_by` that are no checks: the run is aborted, or two runs of a seed differ."""
+"""With `ABORT`, the entries of `found_by` that are not checks: the run is aborted, or two runs of a seed differ."""
 
 _RUNS: Final = 8
 """How often a file is run again if its runs should differ. With two members, a random order is the same in half of the runs."""
@@ -43,7 +43,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     scenario: str = ""
     """The scenario file that shows the failure."""
     without_bug: str | None = None
-    """The outcome of that file without the bug: Pass, Inconclusive, Fail, Abort or Diverged. None if it is no scenario file."""
+    """The outcome of that file without the bug: Pass, Inconclusive, Fail, Abort or Diverged. None if it is not a scenario file."""
     problems: tuple[str, ...] = ()
     """How the failure differs from the expected one."""
 
@@ -58,7 +58,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     """Its name in scenarios."""
     breaks: str
-    """What the system does wrong, in one sentence."""
+    """The wrong behaviour, in one sentence."""
     searched_with: str
     """The property or target that must find it, as `simharness sweep` names it."""
     found_by: tuple[str, ...]
@@ -66,7 +66,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
     budget: int
     """The number of seeds within which it must be found."""
     variant: str = ""
-    """What distinguishes several searches for the same bug, such as a strategy."""
+    """A label that distinguishes several searches for the same bug, such as a strategy."""
     exempt: str = ""
     """Why nothing can find the bug. Then it must not be found."""
     max_faults: int | None = None

@@ -59,7 +59,7 @@ class RowFile:
         self.rows_read = 0
         with structured_io(path):
             if path.exists() and not path.is_file():
-                raise InputError(file=str(path), field="--out", rule="is no regular file")
+                raise InputError(file=str(path), field="--out", rule="is not a regular file")
         check_writable(path)
         with structured_io(path):
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -98,7 +98,7 @@ class RowFile:
         *lines, rest = data.split(b"\n")
         self._size = len(data) - len(rest)
         if not lines and not _encode_header(self._header).startswith(rest):  # else it is a header that was cut off
-            raise self.foreign(1, "it is no header of this sweep")
+            raise self.foreign(1, "it is not a header of this sweep")
         for number, line in enumerate(lines, 1):
             try:
                 if number == 1:
@@ -179,14 +179,14 @@ def _decode_header(line: bytes) -> Header:
     try:
         return msgspec.convert(canonical_json.parse(line), Header)
     except (ValueError, msgspec.ValidationError):
-        raise ValueError("it is no header of a sweep") from None
+        raise ValueError("it is not a header of a sweep") from None
 
 
 def _decode_row(line: bytes) -> Row:
     try:
         row: Row = canonical_json.parse(line)
     except ValueError:
-        raise ValueError("it is no JSON") from None
+        raise ValueError("it is not JSON") from None
     try:
         msgspec.convert(row, RowForm)
     except msgspec.ValidationError as error:

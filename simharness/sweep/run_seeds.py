@@ -52,7 +52,7 @@ class Task(NamedTuple):
         """Read the target anew, and check it.
 
         Raises:
-            RefusedError: If it is no valid target, or if a bug or an option has no effect on it.
+            RefusedError: If it is not a valid target, or if a bug or an option has no effect on it.
         """
         _target.cache_clear()  # a file may have changed since an earlier sweep in this process
         self.target().check()
@@ -88,7 +88,7 @@ def _target(task: Task) -> SweepTarget:
     if name.endswith(".py") or not (Path(name).exists() or name.endswith(".toml")):
         names = ", ".join([*registry.names("targets"), *registry.names("properties")])
         rule = (
-            f"{name!r} is no scenario file, no property and no target of a system. "
+            f"{name!r} is not a scenario file, no property and no target of a system. "
             f"Name your property as in tests/test_x.py::MyProperty; the systems have {names}"
         )
         raise UsageError("TARGET", rule)

@@ -180,7 +180,7 @@ class PropertyTarget(ExampleTarget):
     """A property, by its registered name or its test id.
 
     Raises:
-        InputError: If the name is no property, or its code cannot be imported.
+        InputError: If the name is not a property, or its code cannot be imported.
     """
 
     def __init__(self, name: str, overrides: Overrides) -> None:
@@ -209,7 +209,7 @@ class PropertyTarget(ExampleTarget):
 
 
 def _files_of_test(test_id: str) -> list[Path]:
-    """Return each `conftest.py` from the working directory down, then the test module. Nothing if it is no test id."""
+    """Return each `conftest.py` from the working directory down, then the test module. Nothing if it is not a test id."""
     module, here = Path(test_id.partition(SEPARATOR)[0]), Path.cwd()
     if SEPARATOR not in test_id or not module.is_file():
         return []

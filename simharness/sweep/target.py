@@ -1,4 +1,4 @@
-"""What a sweep runs: a target turns a seed into a row, and shrinks a row. `Totals` adds the rows up."""
+"""The target of a sweep turns a seed into a row, and shrinks a row. `Totals` adds the rows up."""
 
 import shlex
 from collections import Counter, defaultdict
@@ -49,7 +49,7 @@ class RowForm(msgspec.Struct, kw_only=True):
     """For each kind of fault in the run, how many had an effect."""
     goals: dict[str, bool] = {}
     counters: dict[str, _Count] = {}
-    """What happened in the run, for `--coverage`."""
+    """Counters of the run, for `--coverage`."""
     sums: dict[str, _Count] = {}
     """Figures to add up over all runs."""
     maxima: dict[str, _Count] = {}

@@ -33,7 +33,7 @@ _MIN_NAME_CHARS: Final = 3
 
 
 class HistoryRow(NamedTuple):
-    """One row of the list. Of the same time, faults are first, then messages, then events."""
+    """One row of the list. At equal times, faults come first, then messages, then events."""
 
     at_ns: int
     order: int

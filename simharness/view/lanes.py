@@ -123,7 +123,7 @@ class PicturePart(NamedTuple):
     width: str
     record_count: int
     opacity: float
-    """Of the rectangle that replaces the records. It grows with the number of records per second."""
+    """The opacity of the rectangle that replaces the records. It grows with the number of records per second."""
     packed: str
     """The records as SVG, compressed, in Base64. Empty for the part that the page shows first."""
 

@@ -269,7 +269,9 @@ def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunView:
     for number, message in enumerate(sent):
         for field, peer in (("from", message.source), ("to", message.target)):
             if peer not in peers:
-                raise bundle.malformed(MESSAGES, f"line {number}", f"{field}: {shown(peer)} is no peer of the scenario")
+                raise bundle.malformed(
+                    MESSAGES, f"line {number}", f"{field}: {shown(peer)} is not a peer of the scenario"
+                )
     calls, numbers = _live_calls(events, sent)
     messages = [_live_message(line, numbers, end_ns) for line in sent]
     call_of = {event.number: numbers[event.host, event.at_ns] for event in events if event.host is not None}

@@ -143,7 +143,7 @@ class Timeline:
         self._recorded = [event.at_ns for event in self.events]
         self.faults = faults_of(run.trace, run.end_ns)
         self.influences = rank_influences(run, self.messages, self.events)
-        """What can have influenced the first failure, the most important first."""
+        """The records that can have influenced the first failure, the most important first."""
         self._ranks = {_key(influence.record): rank for rank, influence in enumerate(self.influences)}
 
     def led_to_failure(self, record: Event | Message) -> bool:

@@ -56,7 +56,7 @@ def test_spills_and_merges(tmp_path: Path) -> None:
     assert digest == hashlib.sha256((tmp_path / "lines").read_bytes()).hexdigest()
 
 
-def test_what_comes_in_order_is_written_once(tmp_path: Path) -> None:
+def test_ordered_lines_need_no_second_pass(tmp_path: Path) -> None:
     """Without a late line, and with lines late by less than half the memory, there is no second pass."""
     file = Watched(tmp_path / "lines", tmp_path, 16)
     for at_ns in range(100):

@@ -47,7 +47,7 @@ def tree(directory: Path) -> list[str]:
         ("file/x/y", "file is not a directory"),
     ],
 )
-def test_what_the_system_refuses_is_found_at_once(
+def test_an_unwritable_output_is_refused_before_the_run(
     check: Any, place: str, rule: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whatever a command writes, a directory or a file: one error about the place that was named, and nothing is left."""

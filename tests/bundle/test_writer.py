@@ -253,7 +253,7 @@ def test_a_foreign_directory_in_the_place_of_the_partial_one(tmp_path: Path) -> 
     )
 
 
-def test_what_the_system_refuses_is_structured(tmp_path: Path) -> None:
+def test_an_os_error_is_a_structured_error(tmp_path: Path) -> None:
     """An output path below a file is an InputError, not a traceback."""
     (tmp_path / "file").write_text("x")
     with pytest.raises(InputError) as refusal:

@@ -131,9 +131,9 @@ class NoOverlap(sim.Assertion, frozen=True, tag="claiming:NoOverlap"):
         ("pass", "pass", "has no outcome at the end of the run"),
         ("self.conclude('fail')", "pass", "write Pass, Fail or Inconclusive"),
         ("self.conclude('Pass'); self.conclude('Pass')", "pass", "concluded twice"),
-        ("self.violated(sim.EvidenceRef(at_ns, '', 10**6))", "pass", "no record of this run"),
-        ("self.violated(sim.EvidenceRef(at_ns, host, key))", "pass", "no record of this run"),
-        ("self.violated(key)", "pass", "no record of this run"),
+        ("self.violated(sim.EvidenceRef(at_ns, '', 10**6))", "pass", "not a record of this run"),
+        ("self.violated(sim.EvidenceRef(at_ns, host, key))", "pass", "not a record of this run"),
+        ("self.violated(key)", "pass", "not a record of this run"),
     ],
 )
 def test_a_faulty_checker_is_one_error(folder: Path, on_event: str, on_end: str, rule: str) -> None:

@@ -121,7 +121,10 @@ BOUND = SelfIncarnationBounded(peer="a", max_value=2)
     [
         (Run(), "Inconclusive"),
         (ticks(1, host="b"), "Inconclusive"),
-        (Run().event(1, "a", "DialStart", "engine"), "Inconclusive"),  # the engine's record about a is no sign of life
+        (
+            Run().event(1, "a", "DialStart", "engine"),
+            "Inconclusive",
+        ),  # the engine's record about a is not a sign of life
         (ticks(1), "Pass"),  # no bump means 0 (ruling V7)
         (Run().snap(1, "a"), "Pass"),
         (bump(Run(), 1, "a", 1, 2), "Pass"),

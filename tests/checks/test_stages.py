@@ -19,7 +19,7 @@ def running(at_ns: int = 1) -> Run:
         (Run(), "Inconclusive"),
         (Run().lifecycle(1, "s", "Cold", "Registering"), "Inconclusive"),
         (running(), "Pass"),
-        (running(15), "Pass"),  # a start in the window is no halt
+        (running(15), "Pass"),  # a start in the window is not a halt
         (running(20), "Pass"),
         (running(21), "Inconclusive"),
         (running().lifecycle(10, "s", "Running", "Halted"), "Fail"),

@@ -126,7 +126,7 @@ def test_eval_needs_no_old_verdicts(simharness: Terminal, broken: bytes | None) 
 
 @pytest.mark.parametrize("argv", [("eval", "{}"), ("replay", "{}"), ("diff", "{}", "good"), ("diff", "good", "{}")])
 @pytest.mark.parametrize("what", ["missing", "file", "empty", "foreign", "torn"])
-def test_what_is_no_bundle_is_refused(simharness: Terminal, argv: tuple[str, ...], what: str) -> None:
+def test_a_path_without_a_bundle_is_refused(simharness: Terminal, argv: tuple[str, ...], what: str) -> None:
     """A missing path, a file, an empty or foreign directory, a manifest that is no JSON: exit code 2, nothing touched."""
     simharness.bundle("good", HOLDS)
     place = simharness.directory.joinpath("place")

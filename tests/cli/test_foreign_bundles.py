@@ -212,5 +212,5 @@ def test_a_bundle_brings_no_code(simharness: Terminal, kind: str) -> None:
     reseal(bundle)
     said = simharness("eval", "x")
     assert (said.code, "rule: " in said.err) == (2, True)
-    assert ("is no check" if kind.startswith("os") else "names code in this bundle") in said.err
+    assert ("is not a check" if kind.startswith("os") else "names code in this bundle") in said.err
     assert not simharness.directory.joinpath("ran").exists()

@@ -56,7 +56,7 @@ _REFUSED = {
     "exit": ({"head": "raise SystemExit(0)"}, "SystemExit: 0"),
     "nothing": ({"head": "import no_such_module"}, "ModuleNotFoundError: No module named 'no_such_module'"),
     "no-codec": ({"codec": "codec = None"}, "it has no codec.encode, codec.decode, codec.frame_overhead"),
-    "no-kind": ({"head": "Kind = object"}, "is no host kind: it is no instance of `simharness.Kind`; derive"),
+    "no-kind": ({"head": "Kind = object"}, "is not a host kind: it is not an instance of `simharness.Kind`; derive"),
     "validate-raises": ({"validate": "return config['x']"}, "foreign's validate raised KeyError: 'x' "),
     "validate-none": ({"validate": "return None"}, "foreign's validate returned None, not Validated"),
     "validate-odd": ({"validate": "return Validated({'x': None})"}, "foreign's validate put in None"),

@@ -51,7 +51,7 @@ def test_a_project_needs_the_name_of_a_package(name: str, simharness: Terminal) 
     assert list(simharness.directory.iterdir()) == []
 
 
-def test_what_exists_is_kept(simharness: Terminal) -> None:
+def test_existing_files_are_kept(simharness: Terminal) -> None:
     taken = simharness.directory / "taken"
     taken.write_text("mine", "utf-8")
     said = simharness("new", "taken")

@@ -107,7 +107,7 @@ def test_a_sweep_that_is_interrupted_leaves_no_empty_file(
     assert simharness(*argv).code == 130
     assert Path("rows.ndjson").exists()
     said = simharness("sweep", file, "--seeds", "0..2", "--out", "/dev/null")
-    assert (said.code, said.err.splitlines()[2]) == (2, "rule: is no regular file")
+    assert (said.code, said.err.splitlines()[2]) == (2, "rule: is not a regular file")
 
 
 @pytest.mark.parametrize(

@@ -212,7 +212,7 @@ def test_bad_input_is_refused(simharness: Terminal, words: tuple[str, ...], fiel
     assert simharness.tree() == before
 
 
-def test_what_prevented_something(simharness: Terminal) -> None:
+def test_the_page_names_faults_that_prevented_an_event(simharness: Terminal) -> None:
     """If an event never happened, the page names the faults and the messages that were lost."""
     simharness.directory.joinpath("x.toml").write_text(
         TWO_CUTS.replace('"DropOnSend", max = 0', '"EchoReceived", min = 90')

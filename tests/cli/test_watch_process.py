@@ -52,7 +52,7 @@ def test_a_watcher_does_not_watch_what_it_writes(simharness: Terminal) -> None:
 
 
 @pytest.mark.slow
-def test_what_a_watcher_started_ends_with_it(simharness: Terminal) -> None:
+def test_children_end_with_the_watcher(simharness: Terminal) -> None:
     """Even if the watcher is killed."""
     file = simharness.write("endless.toml", duration_ns=2**62)
     path = str(simharness.directory / file)

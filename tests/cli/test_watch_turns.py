@@ -56,7 +56,7 @@ def test_a_change_is_named_with_its_folder(simharness: Terminal) -> None:
 
 
 @pytest.mark.usefixtures("one_turn")
-def test_code_that_cannot_be_loaded_is_told_once(simharness: Terminal) -> None:
+def test_an_import_error_is_reported_once(simharness: Terminal) -> None:
     """Three peers of a kind whose code somebody is writing are one mistake, in a file that its package tells from others."""
     simharness.directory.joinpath("boom.py").unlink()
     package = simharness.directory.joinpath("boom")

@@ -66,7 +66,7 @@ def test_without_tags_a_run_leaves_the_same_records_but_for_these() -> None:
     assert [line for line in run().lines() if line[3]["kind"] != "Delivered"] == silent.lines()
 
 
-def test_what_does_not_reach_a_host_is_no_evidence() -> None:
+def test_an_undelivered_message_is_not_evidence() -> None:
     """A lost delivery has none; one that a pause holds has it when it is heard, with the time of its sending."""
     at_ns = run().of_kind("Delivered")[0][0]
     cut = Partition(at_ns=at_ns - MS, peers_a=("a",), peers_b=("b",))

@@ -74,7 +74,7 @@ def test_a_second_kill_cuts_no_power() -> None:
     assert disks["a"].epoch == 1
 
 
-def test_what_a_disk_refuses_aborts_the_run_like_any_bug_of_a_host() -> None:
+def test_an_uncaught_disk_error_aborts_the_run() -> None:
     """C2, K3: a host that does not catch an error of its disk is named; it is no failure to write the bundle."""
 
     def careless(host: Any, now_ns: int) -> Sequence[Action]:

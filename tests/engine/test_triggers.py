@@ -123,7 +123,7 @@ def test_the_run_says_what_was_not_applied() -> None:
         (PeerKill(at_ns=0, peer=SAME_KIND), [PeerKill(at_ns=7, peer="a")]),
     ],
 )
-def test_what_a_target_stands_for(mutation: Mutation, meant: list[Mutation]) -> None:
+def test_placeholders_resolve_to_peers(mutation: Mutation, meant: list[Mutation]) -> None:
     """`@recorder` is the peer that recorded the event, `@others` is every other one, `@same_kind` every other one of its kind."""
     assert list(resolve_targets(mutation, 7, "b", {"a": "raft", "b": "raft", "c": "raft_client"})) == meant
 

@@ -83,7 +83,7 @@ def test_the_embedded_node_publishes(run: Run) -> None:
     assert run.events("SwimProbeAcked", "stays")
 
 
-def test_what_happens_is_what_is_simulated(run: Run) -> None:
+def test_live_stage_events_equal_simulated_ones(run: Run) -> None:
     """Each stage's own events are those of the simulated run, in the same order."""
     for host in ("code", "sig", "told"):
         live, simulated = (

@@ -74,7 +74,7 @@ def test_a_host_cannot_call_something_else_its_id() -> None:
     class TestCounts(TestEcho):
         kind = JsonKind("x", Counts)
 
-    with pytest.raises(ValueError, match="call yours otherwise"):
+    with pytest.raises(ValueError, match="rename your attribute"):
         TestCounts().build()
 
 

@@ -318,7 +318,7 @@ def test_distinct_addresses_have_distinct_streams(addresses: list[tuple[int, Add
         (("host", "link", "a"), ("link", "host", "a")),
     ],
 )
-def test_near_addresses_are_told_apart(one: Address, other: Address) -> None:
+def test_similar_addresses_give_different_streams(one: Address, other: Address) -> None:
     """Case B13: moving a boundary, an order or a tag gives another stream."""
     assert stream_at(Root(1), one).state != stream_at(Root(1), other).state
 

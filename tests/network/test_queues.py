@@ -41,7 +41,7 @@ def test_occupancy_equals_a_scan(steps: list[tuple[int, int, int, int]], span: i
 
 
 @pytest.mark.parametrize("spread", [1, 400])
-def test_what_is_over_is_forgotten(spread: int) -> None:
+def test_past_entries_are_dropped(spread: int) -> None:
     """Both structures stay in proportion to what is ahead, however mixed the arrivals, and forget nothing that counts.
 
     Every message is told to wait for a slot that ends long after it came, so the last settled step goes on counting.

@@ -91,7 +91,7 @@ def test_subsets_shrink_to_one_and_reach_each():
 @pytest.mark.slow
 @settings(max_examples=150)
 @given(data=st.data())
-def test_what_is_allowed_can_be_drawn_and_means_something(data):
+def test_each_allowed_fault_can_be_drawn_and_changes_something(data):
     """From any situation that faults lead to, an allowed kind gives a mutation of that kind that changes something."""
     base = data.draw(st.one_of(relayed(peers=4), meshes(peers=3), stages(), meshes(peers=1)))
     now = FaultState(base, kinds_of(base, KINDS))

@@ -164,7 +164,9 @@ def test_demand_is_served(calm) -> None:
         expected: expected for expected in cases
     }
     assert outcome("demand_is_served", scenario, ended) == "Fail"  # nothing starts until the end
-    assert outcome("demand_is_served", scenario, in_time) == "Fail"  # a Ping that never ends is no probe of the round
+    assert (
+        outcome("demand_is_served", scenario, in_time) == "Fail"
+    )  # a Ping that never ends is not a probe of the round
     assert outcome("demand_is_served", scenario, with_event(ended, 1_050, "a", **dead)) == "Pass"
     chained = with_event(with_event(ended, 1_080, "a", **probe("Sent", 2)), 1_120, "a", **probe("Acked", 2))
     assert outcome("demand_is_served", scenario, with_event(chained, 1_300, "a", **probe("Sent", 3, "c"))) == "Fail"
@@ -301,7 +303,7 @@ def test_strategies_take_the_kind_first() -> None:
     for strategy in (meshes, rings, stars, chains, relayed):
         scenario = find(strategy("parity_stub", peers=2), lambda _: True)
         assert [peer.kind for peer in scenario.peers] == ["parity_stub"] * 2
-    with pytest.raises(InputError, match="3 is no host kind"):
+    with pytest.raises(InputError, match="3 is not a host kind"):
         find(meshes(3), lambda _: True)  # type: ignore[arg-type]
     with pytest.raises(TypeError, match="positional"):
         find(meshes("echo", 3), lambda _: True)  # type: ignore[call-arg]

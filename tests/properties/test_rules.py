@@ -203,7 +203,7 @@ def test_a_file_whose_steps_no_longer_fit_is_inconclusive(monkeypatch):
         monkeypatch.setattr(Counter, "recv", lambda *_: ())
         (verdict,) = sim.simulate(loads(text.replace(old, new), KINDS)).verdicts
         assert (verdict.outcome, reason in verdict.note) == ("Inconclusive", True)
-    with pytest.raises(InputError, match="is no subclass of SimulationMachine"):
+    with pytest.raises(InputError, match="is not a subclass of SimulationMachine"):
         _ = sim.simulate(loads(text.replace(":Watched", ":Counter"), KINDS)).verdicts
 
 
@@ -279,11 +279,11 @@ def test_any_json_value_is_a_command(value):
 @pytest.mark.parametrize(
     ("step", "message"),
     [
-        (lambda self: self.call("z", "get"), "'z' is no peer"),
+        (lambda self: self.call("z", "get"), "'z' is not a peer"),
         (lambda self: self.call("a", {"op": 1}), "the name of a command is text"),
         (lambda self: self.call("a", "put", b"k"), "write bytes as"),
         (lambda self: self.call("a", "put", argument=1.5), "without floats"),
-        (lambda self: self.wait(5), "no id that `submit` has returned"),
+        (lambda self: self.wait(5), "not an id that `submit` has returned"),
         (lambda self: self.hosts["a"].items.append(1), "changes the state of a host"),
         (lambda self: self.peers("other"), "no peer has the kind other"),
     ],

@@ -64,7 +64,7 @@ def test_a_swim_base_passes_the_loader(base):
     ("shape", "linked"),
     [("full", 12), ("ring", 8), ("star", 6), ("chain", 6), ("relayed", 12)],
 )
-def test_who_is_linked(shape, linked):
+def test_the_number_of_routes_of_each_topology(shape, linked):
     """Four peers: how many ordered pairs have a route."""
     topology = Topology(find(SHAPES[shape](peers=4), lambda _: True))
     routes = [topology.route(a, b) for a in "abcd" for b in "abcd" if a != b]
@@ -119,7 +119,7 @@ def test_a_foreign_kind_may_be_handed_over():
     assert loads(emit(base), KINDS) == base
 
 
-def test_what_a_kind_refuses_is_named():
+def test_a_refused_config_names_its_rule():
     """A bad configuration, an unknown kind, an unknown profile: structured errors that name the rule."""
     with pytest.raises(InputError, match=r"unknown host kind 'ecko'; choose from .*echo, "):
         find(meshes(kind="ecko"), lambda _: True)

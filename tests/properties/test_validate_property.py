@@ -48,7 +48,7 @@ def defined(*bases: type, **attributes: Any) -> type:
 )
 def test_a_misspelt_attribute_is_refused(name: str, meant: str, value: object) -> None:
     """Whatever its value is, annotated or not: the text names the class, the attribute, and what it is like."""
-    text = rf"tests\.of_mine\.Mine: `{name}` is no attribute of a property: was `{meant}` meant\?"
+    text = rf"tests\.of_mine\.Mine: `{name}` is not an attribute of a property: was `{meant}` meant\?"
     with pytest.raises(TypeError, match=text):
         defined(**{name: value})
     with pytest.raises(TypeError, match=text):
@@ -58,7 +58,7 @@ def test_a_misspelt_attribute_is_refused(name: str, meant: str, value: object) -
 def test_an_unknown_plain_attribute_is_refused() -> None:
     """It would be read by nobody; the nearest name is told, and how to have one of one's own."""
     with pytest.raises(
-        TypeError, match=r"Mine: `patience` is no .* nearest of those is `\w+`.* underscore, or is annotated"
+        TypeError, match=r"Mine: `patience` is not an .* nearest of those is `\w+`.* underscore, or is annotated"
     ):
         defined(patience=4)
 
@@ -67,12 +67,12 @@ def test_a_mixin_with_a_slip_is_named() -> None:
     """What is misspelt in a mixin would be ignored just so."""
     with pytest.raises(
         TypeError,
-        match="Mine: `max_exmples` of its mixin Hasty is no attribute of a property: was `max_examples` meant",
+        match="Mine: `max_exmples` of its mixin Hasty is not an attribute of a property: was `max_examples` meant",
     ):
         defined(Hasty)
 
 
-def test_what_is_no_slip_is_left_alone() -> None:
+def test_valid_attributes_are_accepted() -> None:
     """Own rules with their bundles and strategies, helpers, private and annotated attributes, mixins, and what a base has."""
 
     class Base(Patient, SimulationMachine):
@@ -148,4 +148,4 @@ TestQuiet = Quiet.TestCase
 """
     done = run_pytest(project(tmp_path, test_quiet=text), "-q")
     assert done.returncode == 2
-    assert "test_quiet.Quiet: `max_exmples` is no attribute of a property: was `max_examples` meant?" in done.stdout
+    assert "test_quiet.Quiet: `max_exmples` is not an attribute of a property: was `max_examples` meant?" in done.stdout

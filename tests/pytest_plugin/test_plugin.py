@@ -131,7 +131,7 @@ def test_a_check_of_ones_own_is_in_the_file_of_its_failure(tmp_path):
     assert "test_quiet:nothing_heard" in again.stdout
 
 
-def test_what_a_run_does_not_show_is_no_replay_line():
+def test_a_divergence_has_no_replay_line():
     """Two runs that differ: the search finds it again, with every option that it had; the file is run, and run again."""
     scenario = find(meshes("echo", peers=2), lambda _: True)
     failure = Failure(
@@ -202,7 +202,7 @@ def test_scenario_files_are_judged_by_their_header(tmp_path):
     assert (
         "field: line 1\nrule: the comment block that opens a scenario lacks its line `# reproduces: ...`" in done.stdout
     )
-    assert "expected: pass-now; 1 of 1 verdicts are no Pass" in done.stdout
+    assert "expected: pass-now; 1 of 1 verdicts are not Pass" in done.stdout
     assert "If the bug is fixed, change the line to `# expected: pass-now`" in done.stdout
     assert "counter drop:lossy is zero: the study shows nothing" in done.stdout
     assert "field: assertions[0].max" in done.stdout

@@ -141,7 +141,7 @@ def test_the_gossip_flap() -> None:
     ]
 
 
-def test_what_passes_has_no_cause() -> None:
+def test_a_passing_scenario_is_refused() -> None:
     """A scenario without a failure is refused."""
     with pytest.raises(InputError):
         explain(sim.load(ROOT / "scenarios/raft/healthy.toml"), Kinds(), 1)

@@ -221,7 +221,7 @@ def test_a_decided_failure_comes_before_one_at_the_end() -> None:
     assert shrink(replace(noisy(), assertions=(too_few, noisy().assertions[1]))).failure.signature.subject == "a"
 
 
-def test_what_must_be_noticed_must_happen() -> None:
+def test_a_kill_that_must_be_detected_is_kept() -> None:
     """A peer that has to be detected as dead stays dead. Without its kill, correct code would fail."""
     kill, other = PeerKill(at_ns=5, peer="a"), PeerKill(at_ns=5, peer="c")
     claim = PeerDetectedDeadWithin(peer="a", after_ns=6, within_ns=30)

@@ -47,7 +47,7 @@ def test_a_search_leaves_the_session_alone() -> None:
     assert session_options.current().options.overrides.bugs == ()
 
 
-def test_what_is_wrong_with_a_result() -> None:
+def test_a_wrong_search_result_is_reported() -> None:
     """Another assertion, a scenario that is too large, and a file that shows something else."""
     other = replace(PAUSE, found_by=("message_size_bounded",))
     assert other.problems(other.search(3)) == (f"{PAUSE.name} was not found by pause_excused in 3 runs",)

@@ -79,7 +79,7 @@ def test_items_are_taken_as_they_are_wanted() -> None:
 
 
 @pytest.mark.slow
-def test_what_stops_a_worker_is_told() -> None:
+def test_worker_errors_and_deaths_reach_the_caller() -> None:
     """A refusal with its rule, our own mistake as it is, a death from outside, and the wish to end of a whole group."""
     with pytest.raises(RefusedError, match="rule: 5 is none"):
         list(parallel_map(refuses, iter([5]), 2))

@@ -188,9 +188,9 @@ def test_a_foreign_row_file_is_refused(
     [
         (lambda lines: [lines[0], lines[1].replace(b'"outcome":"', b'"outcome":"X')], 2, "Invalid enum value"),
         (lambda lines: [lines[0], lines[2]], 2, "it does not hold seed 0"),
-        (lambda lines: [lines[0], lines[1], lines[2][:-28]], 3, "it is no JSON"),
+        (lambda lines: [lines[0], lines[1], lines[2][:-28]], 3, "it is not JSON"),
         (lambda lines: [lines[0], lines[1].replace(b'"digest":"', b'"digest":"0')], 2, "running its seed again"),
-        (lambda lines: [b"words of somebody else"], 1, "it is no header of a sweep"),
+        (lambda lines: [b"words of somebody else"], 1, "it is not a header of a sweep"),
     ],
 )
 @pytest.mark.slow

@@ -216,11 +216,11 @@ def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
     ("target", "rule"),
     [
         ("test_odd.py::Nothing", "has no attribute"),
-        ("test_odd.py::faults", "is no property"),
+        ("test_odd.py::faults", "is not a property"),
         ("test_odd.py", "test_x.py::MyProperty"),
     ],
 )
-def test_what_is_no_property_is_refused(simharness: Terminal, target: str, rule: str) -> None:
+def test_a_target_that_is_not_a_property_is_refused(simharness: Terminal, target: str, rule: str) -> None:
     """One structured error."""
     write(simharness, "test_odd")
     said = simharness("sweep", target, "--seeds", "0..5")

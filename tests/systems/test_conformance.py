@@ -50,7 +50,7 @@ def test_echo_refuses_cut_payloads(size: int) -> None:
         ECHO.codec.decode(replace(wire, payload=wire.payload[:size]))
 
 
-def test_what_a_suite_lacks_is_said() -> None:
+def test_an_incomplete_suite_names_the_missing_attribute() -> None:
     """A subclass without `kind` or without `messages` is told what to define, by the words of its first test."""
 
     class Bare(HostKindConformance):

@@ -10,7 +10,7 @@ from simharness.view.timeline import Timeline
 from tests.documents import ROOT
 
 
-def test_what_happened_to_the_same_order_elsewhere() -> None:
+def test_a_drop_at_another_server_is_listed() -> None:
     """Server b drops the order. That did not lead to the answer of a, but it is why nothing was shipped."""
     said = [
         ("a", {"kind": "Ordered", "order": "a-7"}),

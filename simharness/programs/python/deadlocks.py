@@ -217,7 +217,7 @@ def _stuck_waiters(waits: dict[Any, _Wait], by_key: dict[Any, Waiter]) -> list[o
 
 
 def _has_ended(key: object, wait: _Wait) -> bool:
-    """Return whether a thread or task that is no waiter has ended with a lock. Else it has not started."""
+    """Return whether a thread or task that is not a waiter has ended with a lock. Else it has not started."""
     return wait.lock is not None and (isinstance(key, int) or (isinstance(key, asyncio.Task) and key.done()))
 
 

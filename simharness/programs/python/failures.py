@@ -25,7 +25,7 @@ class Failures:
         """The setting `tolerate`: names of exception classes, signatures, and `deadlock`."""
 
     def mark_held(self, error: BaseException) -> None:
-        """Note that the program holds an error unread as it is stopped. An error after the end of the run is not marked."""
+        """Note that the program is stopped with an unread error. An error after the end of the run is not marked."""
         if not self._log.is_closed:
             vars(error)[_HELD] = True
 
@@ -68,7 +68,7 @@ class Failures:
             self.add_error(error, context, **options)  # type: ignore[arg-type]  # the options are those of `add_error`
 
     def add(self, name: str, summary: str, *, at: SourceLine | None = None, details: str = "") -> None:
-        """Record a failure that is no exception. `name` is what the setting `tolerate` calls it."""
+        """Record a failure that is not an exception. `name` is what the setting `tolerate` calls it."""
         signature = self._log.text(name if at is None else f"{name} at {at}")
         kind = PROGRAM_ERROR_TOLERATED if name in self.tolerate or signature in self.tolerate else PROGRAM_FAILED
         text = f"{summary}\n{details}" if details else ""

@@ -67,7 +67,7 @@ class SourceLine(NamedTuple):
         return f"{path.name if is_short else '/'.join(path.parts[-2:])}:{self.number}"
 
     def quoted(self) -> str:
-        """Return the line with its function and its text. Of the standard library only the function, as its lines vary."""
+        """Return the line with its function and its text. In the standard library, whose lines vary, return only the function."""
         if self.origin >= CodeOrigin.STANDARD_LIBRARY:
             return f"in {self.function}"
         source = linecache.getline(self.file, self.number).strip()

@@ -7,7 +7,7 @@ from typing import Literal
 class Ownership:
     """The holders of one lock or semaphore.
 
-    Any thread may release a lock, so a program can also use one as a signal. Waiting for a signal is no deadlock.
+    Any thread may release a lock, so a program can also use one as a signal. Waiting for a signal is not a deadlock.
     """
 
     __slots__ = ("holders", "use")
@@ -16,7 +16,7 @@ class Ownership:
         self.holders: list[tuple[object, CodeType, int]] = []
         """Each holder, with the code and the line number that acquired. A holder is a task, or the number of a thread."""
         self.use: Literal["unknown", "mutex", "signal"] = "unknown"
-        """`mutex` after a `with` or a release by the holder; `signal` for ever after a release by another thread or task."""
+        """`mutex` after a `with` or a release by the holder; `signal`, permanently, after a release by another thread or task."""
 
     def acquired(self, holder: object, frame: FrameType, *, by_with: bool = False) -> None:
         """Add a holder."""

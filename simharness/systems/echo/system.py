@@ -1,4 +1,4 @@
-"""What the echo system adds to the harness."""
+"""The entry point of the echo system."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""What the parity stub adds to the harness."""
+"""The entry point of the parity stub."""
 
 from typing import Final
 

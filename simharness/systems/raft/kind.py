@@ -115,7 +115,7 @@ class RaftCodec:
         """Decode a message.
 
         Raises:
-            ValueError: If the bytes are no message of the type that the tag names.
+            ValueError: If the bytes are not a message of the type that the tag names.
         """
         message: Message = self._decoder.decode(wire.payload)
         if type(message).__name__ != wire.tag:

@@ -162,7 +162,7 @@ class Raft:
         """Append a command to the log of a leader.
 
         Returns:
-            The index at which it will be applied unless another leader replaces it first, or None if this is no leader.
+            The index at which it will be applied unless another leader replaces it first, or None if this is not a leader.
         """
         if self.role != "leader":
             return None

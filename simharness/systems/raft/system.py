@@ -1,4 +1,4 @@
-"""What Raft adds to the harness."""
+"""The entry point of Raft."""
 
 from typing import Final
 

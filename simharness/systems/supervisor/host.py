@@ -1,6 +1,6 @@
 """The engine driver: the whole world of one job as a host of kind `supervisor`.
 
-The waiting calls of the world are no entries of the engine's queue, because time does not decide which of them continues. The queue
+The waiting calls of the world are not in the engine's queue, because time does not decide which of them continues. The queue
 holds one timer, and each time it fires the world performs one step.
 """
 

@@ -94,7 +94,7 @@ class DecisionContext:
         return recorded
 
     def view(self, obj: str) -> View | None:
-        """Return what the evidence shows of an object; absence is no evidence (R7)."""
+        """Return what the evidence shows of an object; absence is not evidence (R7)."""
         assert self.evidence is not None
         view = self.evidence.views.get(obj)
         return GONE if view is None and SupervisorBug.ABSENT_MEANS_ENDED in self.bugs else view

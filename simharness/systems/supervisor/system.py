@@ -1,4 +1,4 @@
-"""What the job supervisor adds to the harness."""
+"""The entry point of the job supervisor."""
 
 from typing import Final
 

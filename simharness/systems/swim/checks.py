@@ -145,7 +145,7 @@ def demand_is_served(run: Trace) -> CheckResult:
     scenario = run.scenario
     probers = {host: _Prober(scenario.tick_period_ns(peer)) for host, peer in swim_peers(scenario).items()}
     judged, broken = 0, []
-    # A suspected peer is also asked beside the open probe. Such a Ping has no time-out, so it is no probe of the round.
+    # A suspected peer is also asked beside the open probe. Such a Ping has no time-out, so it is not a probe of the round.
     probes = {_probe_of(line) for line in run.events if line.kind in ("SwimProbeAcked", "SwimProbeTimedOut")}
     lasts_ns = 2 * max(peer.kind_config["probe_timeout_ns"] for peer in swim_peers(scenario).values())
     sent = run.of_kind("SwimProbeSent")

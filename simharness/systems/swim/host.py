@@ -49,7 +49,7 @@ FIRST_TICKET: Final = 16
 
 
 def _record(event: object, directory: Directory) -> dict[str, Any] | None:
-    """Return the record of a diagnostic event, with host names in place of node ids; None if it is no such event."""
+    """Return the record of a diagnostic event, with host names in place of node ids; None for other events."""
     if isinstance(event, Transition):
         return {
             "kind": "SwimTransition",

@@ -38,7 +38,7 @@ _Positive = Annotated[int, msgspec.Meta(ge=1)]
 
 
 class MetadataTable(msgspec.Struct):
-    """What a node tells the cluster about itself."""
+    """The data that a node publishes about itself."""
 
     relay_url: str | None = None
     node_name: str | None = None

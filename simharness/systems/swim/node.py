@@ -260,7 +260,7 @@ class SwimNode:
     def _resume(self) -> None:
         """Detect that this node was paused.
 
-        It received nothing during the pause, so silence of other nodes is no sign of a failure.
+        It received nothing during the pause, so silence of other nodes is not a sign of a failure.
         """
         self._probe.excuse_pause(self._tick)
         self._due = 0

@@ -1,4 +1,4 @@
-"""What SWIM adds to the harness."""
+"""The entry point of SWIM."""
 
 from typing import Final
 

@@ -134,7 +134,7 @@ class TrainCodec:
         """Decode by tag.
 
         Raises:
-            ValueError: If the tag is unknown or the bytes are no such message.
+            ValueError: If the tag is unknown or the bytes do not decode.
         """
         return wire.decode(encoded.tag, encoded.payload)
 

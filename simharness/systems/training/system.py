@@ -1,4 +1,4 @@
-"""What data-parallel training adds to the harness."""
+"""The entry point of data-parallel training."""
 
 from typing import Final
 

@@ -30,7 +30,7 @@ HEADER: Final = struct.Struct("<IIIIHH")
 
 
 class WireError(ValueError):
-    """The bytes are no message of their tag."""
+    """The bytes are not a message of their tag."""
 
 
 TAGS: Final[dict[type[Message], str]] = {
@@ -138,7 +138,7 @@ def contributions_of(data: bytes) -> tuple[Contribution, ...]:
 def _read_vector(data: bytes, at: int) -> bytes:
     vector = data[at:]
     if len(vector) % BYTES:
-        raise WireError("a vector is no whole number of floats")
+        raise WireError("a vector is not a whole number of floats")
     return vector
 
 
@@ -229,7 +229,7 @@ def decode(tag: str, data: bytes) -> Message:
     """Decode by tag.
 
     Raises:
-        WireError: If the tag is unknown, or the bytes are no such message.
+        WireError: If the tag is unknown, or the bytes do not decode.
     """
     read = _DECODE.get(tag)
     if read is None:

@@ -298,7 +298,7 @@ def test_a_lost_node_is_fenced_before_it_is_stopped() -> None:
     assert (state.submission(1).ended, state.objects[OBJ].verified) == ("node_lost", True)
 
 
-def test_what_a_cancel_waits_for() -> None:
+def test_the_order_of_cleanup_after_a_cancel() -> None:
     """After a cancel: stop, verify, two clean Finds SETTLE_GAP apart, then `cleanup_completed`, then `settled`."""
     made = rig()
     until_opened(made)

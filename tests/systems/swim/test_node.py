@@ -69,7 +69,7 @@ def test_a_ping_does_not_revive(state: MemberState) -> None:
     assert view(node, "c") == (state, 0)
 
 
-def test_accepted_gossip_is_told_once_and_travels_on_at_once() -> None:
+def test_accepted_gossip_is_reported_once_and_forwarded() -> None:
     """Accepted: one notification, and it rides on the very next message. Rejected: neither."""
     node = alone()
     out = node.handle(rumour(("c", SUSPECT, 2)), 0)
@@ -101,7 +101,7 @@ def test_gossip_is_credited_to_its_source() -> None:
         assert view(node, "c") == (ALIVE, 2)
 
 
-def test_garbage_gossip_is_told_and_changes_nothing() -> None:
+def test_garbage_gossip_is_reported_and_changes_nothing() -> None:
     """The message itself is still answered."""
     node = alone()
     out = node.handle(Ping(sender=node_id("b"), sequence=1, piggyback=b"garbage"), 0)

@@ -32,7 +32,7 @@ def timers(actions: Sequence[Action]) -> list[ScheduleTimer]:
     return [action for action in actions if isinstance(action, ScheduleTimer)]
 
 
-def test_who_accepts_what() -> None:
+def test_the_mutations_that_each_kind_accepts() -> None:
     """M1: both kinds take every mutation of hosts; a worker exit only the stage."""
     for kind in (SWIM, STAGE):
         assert {"peer_pause", "peer_slow", "clock_offset", "clock_drift"} <= set(kind.accepts)

@@ -147,7 +147,7 @@ def test_faults_alone_count_nothing() -> None:
         assert not counters(run, faults)
 
 
-def test_what_invariants_count() -> None:
+def test_discriminating_steps_and_orphans_are_counted() -> None:
     """A step discriminates if a wrong weighting would show; orphans need the absence of a worker."""
     assert row_of(seen("clean_own"))["counters"].get("orphan", 0) == 0
     row = row_of(seen("one_death"))

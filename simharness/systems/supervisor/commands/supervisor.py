@@ -87,7 +87,7 @@ def _read_config(file: str) -> tuple[dict[str, Any], int]:
     """Return the configuration of the supervisor of a scenario file, and the file's seed.
 
     Raises:
-        RefusedError: If it is no scenario, or has no supervisor with a shape.
+        RefusedError: If it is not a scenario, or has no supervisor with a shape.
     """
     scenario = load(file, Kinds()).scenario
     configs = [dict(peer.kind_config) for peer in scenario.peers if peer.kind == "supervisor"]

@@ -13,7 +13,7 @@ RECORD: Final = "r"
 """First letter of a batch's file; its version in six digits or more follows."""
 
 TEMPORARY: Final = "t"
-"""First letter of a file that is no record yet."""
+"""First letter of a file that is not a record yet."""
 
 GENESIS: Final = ""
 """The previous digest that the first batch names."""
@@ -60,7 +60,7 @@ def record_name(version: int) -> str:
 
 
 def version_of(name: str) -> int | None:
-    """Return the version whose file has this name, or None if it is no batch's name."""
+    """Return the version whose file has this name, or None if it is not a batch's name."""
     digits = name.removeprefix(RECORD)
     if not (digits.isascii() and digits.isdecimal()):
         return None
@@ -115,7 +115,7 @@ def verified_entry(name: str, data: bytes, previous: str) -> StoredBatch:
     """Decode and verify a file.
 
     Raises:
-        RecordCorrupt: If it is no entry, or not the one that followed `previous`.
+        RecordCorrupt: If it is not an entry, or not the one that followed `previous`.
     """
     entry = decode_entry(name, data)
     verify_entry(name, data, entry, previous)

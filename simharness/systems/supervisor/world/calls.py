@@ -24,7 +24,7 @@ _CHECKPOINT_DIGITS: Final = 8
 
 
 class UnknownCallError(Exception):
-    """A process yielded something that is no seam call: the run is aborted."""
+    """A process yielded something that is not a seam call: the run is aborted."""
 
 
 class Calls:

@@ -27,7 +27,7 @@ _KNOWN: Final = ("start_unresolved", "launch_exhausted", "held")
 Subject = tuple[str, str]
 """The kind of a question, and what it is about."""
 CLEANUP: Final = ("cleanup_completed", "job")
-"""The report of a clean-up is no question, but it is waited for in the same way."""
+"""The report of a clean-up is not a question, but it is waited for in the same way."""
 
 
 class Asked(NamedTuple):

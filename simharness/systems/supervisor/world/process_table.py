@@ -165,7 +165,7 @@ class ProcessTable:
             process.sleep_until(call.until_ns)
             return
         if type(call) not in self._calls.kinds:
-            raise UnknownCallError(f"{process.name} yields {call!r}, which is no seam call")
+            raise UnknownCallError(f"{process.name} yields {call!r}, which is not a seam call")
         process.sleep_until(self._state.now)
         if process.supervises and isinstance(call, BACKEND_CALLS):
             self._state.checker.issued(process.name, call.version, type(call).__name__, subject_of(call))

@@ -105,7 +105,7 @@ def read(lines: Iterable[str]) -> list[ScheduleEntry]:
     """Read a schedule.
 
     Raises:
-        ValueError: If a line is no entry.
+        ValueError: If a line is not an entry.
     """
     entries: list[ScheduleEntry] = []
     for line in lines:

@@ -1,4 +1,4 @@
-"""What the assertions know about a cluster: its members, which of them run and are connected, and the view of each observer.
+"""The assertions' model of a cluster: its members, which of them run and are connected, and the view of each observer.
 
 The facts about members come from the scenario alone. No code of a host kind runs, so a bundle can be judged without it (ruling B8).
 

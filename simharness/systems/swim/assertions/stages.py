@@ -74,7 +74,7 @@ class _WorkerAliveThroughoutChecker(Checker):
     """Fails at a halt or a kill in the window, both ends included, or if the stage is down at its start.
 
     A killed process cannot record that it halts, so its `peer_kill` counts as the halt (ruling E14). The time before the first
-    start of the stage is no violation. The outcome is Inconclusive if the stage has not started by the end of the window.
+    start of the stage is not a violation. The outcome is Inconclusive if the stage has not started by the end of the window.
     """
 
     def __init__(self, assertion: WorkerAliveThroughout) -> None:

@@ -76,10 +76,10 @@ class DelayParts:
         """Ignore duplicates: the network reports the copy as a delivery too."""
 
     def held(self, host_id: str, at_ns: int) -> None:
-        """Ignore pauses of hosts: they are no network delay."""
+        """Ignore pauses of hosts: they are not a network delay."""
 
     def skewed(self, host_id: str, at_ns: int, shown_ns: int) -> None:
-        """Ignore clock skew of hosts: it is no network delay."""
+        """Ignore clock skew of hosts: it is not a network delay."""
 
 
 class Metrics(msgspec.Struct, frozen=True, kw_only=True):

@@ -102,7 +102,7 @@ def median_numbers(runs: Sequence[Metrics]) -> dict[str, float]:
 def _checked_bugs(loaded: Loaded, reference: Reference) -> tuple[str, ...]:
     profile = PROFILES.get(reference.engine_variant)
     if profile is None:
-        rule = f"{reference.engine_variant!r} is no profile; choose from {', '.join(PROFILES)}"
+        rule = f"{reference.engine_variant!r} is not a profile; choose from {', '.join(PROFILES)}"
         raise InputError(file=reference.run_id, field="engine_variant", rule=rule)
     bugs = bugs_switched_on(loaded.scenario)
     if bugs != tuple(sorted(profile.bugs)):

@@ -53,7 +53,7 @@ def export(capture: Simulated, final: Path) -> Exported:
     """Write a bundle as the archive `final`. An older archive there is replaced.
 
     Raises:
-        InputError: If a file of the bundle is malformed, `final` exists and is no gzip file, or the operating system refuses a
+        InputError: If a file of the bundle is malformed, `final` exists and is not a gzip file, or the operating system refuses a
             write.
     """
     with structured_io(final):

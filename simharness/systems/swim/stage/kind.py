@@ -18,7 +18,7 @@ _Delay = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class WorkerScript(msgspec.Struct):
-    """What the worker process of a stage does. Times count from the start of the stage."""
+    """The script of a stage's worker process. Times count from the start of the stage."""
 
     ready_after_ns: _Delay | None = None
     """0 unless given."""

@@ -58,7 +58,7 @@ class TrainingFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def problem(self) -> TrainingProblem:
-        """What the reference computes on."""
+        """The input of the reference computation."""
         return problem_of(self.config, self.seed)
 
     @property

@@ -42,7 +42,7 @@ def files_of(names: Sequence[str], kinds: Kinds) -> list[File]:
     """
     paths = [_path(name) for name in names] or sorted(SCENARIOS.glob("*.toml"))
     if not paths:
-        what = "holds no scenario" if SCENARIOS.is_dir() else "is no directory here: go to where it is"
+        what = "holds no scenario" if SCENARIOS.is_dir() else "is not a directory here: go to where it is"
         raise UsageError("NAME", f"{SCENARIOS} {what}, or name scenario files")
     files: list[File] = []
     problems: list[Problem] = []

@@ -28,7 +28,7 @@ class Vector(NamedTuple):
 
 
 def decode(text: str) -> Vector | None:
-    """Decode the hex of float64 numbers; None if it is no such hex, or if a number is infinite or none at all."""
+    """Decode the hex of float64 numbers; None if the text is malformed, or a number is infinite or NaN."""
     try:
         data = bytes.fromhex(text)
     except ValueError:

@@ -63,10 +63,10 @@ def foreign_to(strategy: str, bugs: Sequence[str]) -> list[str]:
 def run_file(
     file: File, kinds: KindRegistry, settings: Mapping[str, Any] | None = None, *, later_seed: int = 0
 ) -> ReportedRun:
-    """Run a scenario file as far as it goes, under its own seed or one so much later.
+    """Run a scenario file until it ends or aborts. `later_seed` is added to the seed of the file.
 
     Raises:
-        InputError: If it is no training job.
+        InputError: If it is not a training job.
     """
     loaded = file.load(with_settings(settings) if settings else None)
     scenario = msgspec.structs.replace(loaded.scenario, seed=(loaded.scenario.seed + later_seed) % _SEEDS)
@@ -110,7 +110,7 @@ def reference_job(file: File, scenario: Scenario) -> TrainingFacts:
     """
     facts = job_of(scenario)
     if facts is None or not facts.checked:
-        raise InputError(file=file.shown, field="peers", rule="is no training job of a model with a reference")
+        raise InputError(file=file.shown, field="peers", rule="is not a training job of a model with a reference")
     return facts
 
 
@@ -161,7 +161,7 @@ def _ring_of(name: str, file: File, files: Mapping[str, File]) -> str:
         raise InputError(file=file.shown, field="(name)", rule=f"{own}.toml, its twin, is missing")
     base = PurePosixPath(header.extends).stem.removesuffix(SERVER)
     if base not in files:
-        raise InputError(file=file.shown, field="# extends", rule=f"{base}.toml is no scenario at hand")
+        raise InputError(file=file.shown, field="# extends", rule=f"{base}.toml is not a scenario at hand")
     return base
 
 

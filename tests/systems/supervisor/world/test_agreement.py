@@ -177,7 +177,7 @@ def test_nothing_may_live_after_a_manual_settlement() -> None:
     assert outcome("auto") == outcome("manual", of("attempt_abandoned", n=1, a=1)) == "Pass"
 
 
-def test_what_is_said_at_the_end() -> None:
+def test_verdicts_of_settled_and_unfinished_jobs() -> None:
     """A settled job passes, in so many steps; one that is cut short, or no job at all, shows nothing (O7)."""
     records = recorded(running)
     settled = {"kind": "SupervisorSettled", "steps": 8_000, "tampered": True}

@@ -56,7 +56,7 @@ def test_the_loader_names_the_field(config: dict[str, object], field: str) -> No
         ({"schedule": ["0 idle now"]}, "'idle' is followed by nothing"),
     ],
 )
-def test_a_wrong_word_is_told_the_right_ones(config: dict[str, object], rule: str) -> None:
+def test_a_misspelt_choice_lists_the_valid_ones(config: dict[str, object], rule: str) -> None:
     """Whoever misspells a shape or an actor need not look for the list."""
     with pytest.raises(ScenarioError) as caught:
         scenario(0, config)

@@ -62,7 +62,7 @@ def test_what_is_written_is_read_back(line: str) -> None:
         "0 jump",
     ],
 )
-def test_what_names_nothing_known_is_refused(line: str) -> None:
+def test_an_unknown_entry_is_refused(line: str) -> None:
     """The message says which forms there are."""
     with pytest.raises(ValueError, match=r"must be|followed by"):
         parse(line)

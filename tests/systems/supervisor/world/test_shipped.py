@@ -78,7 +78,7 @@ def lines(found: WorldRun, *words: str) -> list[str]:
     return [line for line in found.lines if all(word in line for word in words)]
 
 
-def test_every_story_is_told() -> None:
+def test_every_designed_scenario_is_shipped() -> None:
     """The twelve of the design and no other, each with a schedule of its own, a case that it names and both assertions."""
     assert sorted(STORIES) == sorted(path.stem for path in PLACE.glob("*.toml"))
     for name in STORIES:

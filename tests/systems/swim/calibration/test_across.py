@@ -34,7 +34,7 @@ def test_ratios_orders_and_spreads() -> None:
     assert found.labels == {"order x a b c": "b < c < a", "order y a b c": "c < a = b"}
 
 
-def test_what_a_run_does_not_have_has_no_relation() -> None:
+def test_a_missing_metric_has_no_ratio() -> None:
     """Nor has a zero that would divide; a zero that is divided has."""
     runs = {"a": numbers(x=6), "b": numbers(x=0)}
     found = relations(named("ratio x a b", "ratio x b a", "order z a b", "spread x a b"), runs)

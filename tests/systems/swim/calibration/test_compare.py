@@ -92,7 +92,7 @@ def test_causes_stand_beside_failures_only() -> None:
     assert [row.cause for row in rows_of(True, False).rows] == ["", ""]
 
 
-def test_what_was_fitted_is_counted_apart() -> None:
+def test_fitted_metrics_are_counted_separately() -> None:
     """A pass that a parameter was chosen for is marked and told in the coverage line; the verdicts are the same."""
     figures = {name: Figure(value=1.0, role="output", grade="E", sources=("DR",)) for name in ("m0", "m1", "m2", "m3")}
     run = Reference(run_id="r", date="d", engine_variant="deployed", figures=figures)

@@ -145,7 +145,7 @@ def test_a_malformed_corpus_is_refused(document: Any, field: str) -> None:
     assert (caught.value.problem.file, caught.value.problem.field) == ("metrics.json", field)
 
 
-def test_what_is_no_json_is_refused() -> None:
+def test_truncated_json_is_refused() -> None:
     """A cut-off file is one structured error."""
     with pytest.raises(InputError):
         read_reference(b'{"schema":', "metrics.json")

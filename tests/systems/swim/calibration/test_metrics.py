@@ -96,7 +96,7 @@ def test_a_message_without_a_connection_is_no_send() -> None:
     assert "message.size.Ack" not in found.distributions
 
 
-def test_what_production_says_of_its_cache_counts() -> None:
+def test_production_cache_records_are_used() -> None:
     """A run that has records of hits and misses is believed; failed dials are told by their outcome."""
     found = measured(
         (1, "a", {"kind": "ConnectionCacheMiss", "peer": "b"}),

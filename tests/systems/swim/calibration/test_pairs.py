@@ -36,7 +36,7 @@ def metrics_that(pair: str, verdict: str) -> set[str]:
 
 @pytest.mark.parametrize("pair", PAIRS)
 @pytest.mark.slow
-def test_what_was_in_tolerance_still_is(pair: str) -> None:
+def test_no_metric_leaves_its_tolerance(pair: str) -> None:
     """§11.4: a regression blocks. A metric that comes into tolerance is added above."""
     assert metrics_that(pair, "pass") == PASSES[pair]
 
@@ -111,7 +111,7 @@ def test_another_profile_is_refused(tmp_path: Path) -> None:
     with pytest.raises(InputError, match="ran the profile deployed"):
         calibrate(other, reference("vastai-N3-stub"), tolerances(), tmp_path / "b", KINDS, name="x")
     unknown = msgspec.structs.replace(reference("vastai-N3-stub"), engine_variant="nobody")
-    with pytest.raises(InputError, match="is no profile"):
+    with pytest.raises(InputError, match="is not a profile"):
         calibrate(declared, unknown, tolerances(), tmp_path / "b", KINDS, name="x")
     assert not tmp_path.joinpath("b").exists()
 

@@ -73,7 +73,7 @@ def test_the_third_message_is_refused_where_it_arrives(played: Run) -> None:
     assert dequeued == [(108_980_000, 200), (110_980_000, 0)]
 
 
-def test_the_sender_is_told(played: Run) -> None:
+def test_the_sender_receives_send_failed(played: Run) -> None:
     """One `SendFailed` with the reason; the two messages that fitted are received, and nothing else."""
     [(_, drop)] = events(played, "DropOnSend")
     assert drop["reason"] == "relay_queue_full"

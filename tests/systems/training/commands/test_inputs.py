@@ -54,13 +54,13 @@ def without(place: int, name: str) -> list[dict[str, Any]]:
 
 WHOLE = lines(ROWS)
 WRONG: dict[str, tuple[bytes, str, str]] = {
-    "empty": (b"", "line 1", "it is no header"),
+    "empty": (b"", "line 1", "it is not a header"),
     "no rows": (WHOLE[0], "(rows)", "it holds no row"),
-    "junk": (b"junk\n", "line 1", "it is no header"),
-    "no header": (b"".join(WHOLE[1:]), "line 1", "it is no header"),
+    "junk": (b"junk\n", "line 1", "it is not a header"),
+    "no header": (b"".join(WHOLE[1:]), "line 1", "it is not a header"),
     "array": (canonical_json.compact(ROWS), "line 1", "it is cut off"),
-    "junk behind": (b"".join([*WHOLE, b"junk\n"]), "line 12", "it is no JSON"),
-    "blank": (b"".join([*WHOLE, b"\n"]), "line 12", "it is no JSON"),
+    "junk behind": (b"".join([*WHOLE, b"junk\n"]), "line 12", "it is not JSON"),
+    "blank": (b"".join([*WHOLE, b"\n"]), "line 12", "it is not JSON"),
     "cut": (b"".join(WHOLE)[:-10], "line 11", "it is cut off"),
     "twice": (b"".join(lines([*ROWS, ROWS[2]])), "line 12", "seed 400, ring, own stands in a line before"),
     "no steps": (b"".join(lines(without(2, "steps"))), "line 4", "missing required field `steps`"),

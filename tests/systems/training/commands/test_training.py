@@ -50,8 +50,8 @@ def test_scenarios_as_json(simharness: Terminal) -> None:
         (("scenarios", "nowhere"), "field: NAME\nrule: neither a file nor a scenario"),
         (("scenarios", "nowhere.toml"), "(io)"),
         (("scenarios", "."), "field: NAME\nrule: is a directory; name its scenario files"),
-        (("scenarios",), "scenarios/training is no directory here: go to where it is, or name scenario files"),
-        (("scenarios", MESH), f"file: {MESH}\nfield: peers\nrule: is no training job"),
+        (("scenarios",), "scenarios/training is not a directory here: go to where it is, or name scenario files"),
+        (("scenarios", MESH), f"file: {MESH}\nfield: peers\nrule: is not a training job"),
         (
             ("scenarios", OWN, "--bug", "NOPE"),
             "field: --bug\nrule: unknown bug 'NOPE'; choose from UNWEIGHTED",

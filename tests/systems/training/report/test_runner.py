@@ -49,7 +49,7 @@ def test_when_it_broke() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [*dict.fromkeys(allowed.scenario for allowed in NOT_VIOLATIONS)])
-def test_what_is_no_violation(name: str) -> None:
+def test_allowed_events_occur_and_break_no_invariant(name: str) -> None:
     """Whatever the list says a schedule shows is seen in its runs, and all six invariants pass (design, section 15)."""
     ring = name if SCENARIOS.joinpath(f"{name}.toml").exists() else "straggler"
     found = pair(name, ring=ring)
@@ -83,7 +83,7 @@ def test_pairs() -> None:
     ]
     with pytest.raises(InputError, match=r"a_ps.toml, its twin, is missing"):
         pair_names(files(a=own))
-    with pytest.raises(InputError, match=r"c.toml is no scenario at hand"):
+    with pytest.raises(InputError, match=r"c.toml is not a scenario at hand"):
         pair_names(files(b_ps=HEADER.format("c.toml")))
     with pytest.raises(InputError, match=r"b.toml, its twin, is missing"):
         pair_names(files(b_ps="name = 'without a header'"))

@@ -51,7 +51,7 @@ class StageProcess(PeerProcess):
         super().record_host_event(event, now_ns)
 
     def schedule(self, timer: ScheduleTimer) -> None:
-        """Set a timer. The scripted exit is no timer of the host here: it ends the real worker."""
+        """Set a timer. The scripted exit is not a timer of the host here: it ends the real worker."""
         if timer.token != EXIT:
             super().schedule(timer)
             return
