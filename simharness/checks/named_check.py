@@ -6,8 +6,8 @@ from typing import Any
 import msgspec
 
 from simharness.checks.checker import Checker, EvidenceRef
-from simharness.model.assertions import Assertion
-from simharness.model.checks import CheckResult, Event, Trace
+from simharness.model.assertions import Assertion, SafetyAssertion
+from simharness.model.checks import SAFETY_MARK, CheckResult, Event, Trace
 from simharness.model.code_reference import reference_of
 from simharness.model.errors import InputError
 from simharness.model.process import side_effects_limited
@@ -23,6 +23,17 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
 
     kind: str
     parameters: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    @property
+    def is_function(self) -> bool:
+        """Whether the code is a function, and no subclass of `Assertion`."""
+        return not isinstance(import_check(self.kind), type)
+
+    @property
+    def is_safety(self) -> bool:
+        """Whether the code declares that it is a safety check or a `SafetyAssertion`."""
+        code = import_check(self.kind)
+        return issubclass(code, SafetyAssertion) if isinstance(code, type) else getattr(code, SAFETY_MARK)
 
     def code_references(self) -> tuple[str, ...]:
         """Return the check."""
@@ -45,6 +56,27 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
         assertion: Any = msgspec.convert(self.parameters, code)
         checker: Checker = assertion.checker(scenario)
         return checker
+
+    def result(self, trace: Trace) -> CheckResult:
+        """Call the function.
+
+        Raises:
+            InputError: If it raises or returns no `CheckResult`.
+        """
+        function: Any = import_check(self.kind)
+        try:
+            with side_effects_limited():
+                result: Any = function(Trace(trace.scenario, list(trace.events)), **self.parameters)
+        except (InputError, KeyboardInterrupt):
+            raise
+        except BaseException as error:  # `SystemExit` included: a check must not end the command
+            raise InputError(file=self.kind, field="(check)", rule=f"raised {describe_exception(error)}") from error
+        if not _is_valid(result, trace.events):
+            rule = f"returned {shown(result)}; a check returns CheckResult(checked, violations), with events of the run"
+            if isinstance(getattr(result, "violations", None), CheckResult):
+                rule = "returned a CheckResult inside a CheckResult; write `return sim.unique_per_key(...)`"
+            raise InputError(file=self.kind, field="(check)", rule=rule)
+        return CheckResult(*result)
 
 
 def with_parameters(function: Callable[..., CheckResult], **parameters: Any) -> NamedCheck:
@@ -69,51 +101,33 @@ class _FunctionChecker(Checker):
         self.failing_index = 0
         self._shared.events = []
 
-    @property
-    def _events(self) -> list[Event]:
-        return self._shared.events or []
-
     def on_end(self, end_ns: int, *, cut: bool) -> None:
-        """Judge the run.
+        """Judge the run. Correct code may fail a check in a run that was cut short, unless it is a safety check.
 
         Raises:
             InputError: If the function raises or returns no `CheckResult`.
         """
-        del end_ns, cut
-        checked, violations = self._result()
+        del end_ns
+        checked, violations = CheckResult(0, ())
+        if not cut or self._named.is_safety:
+            checked, violations = self._named.result(Trace(self._scenario, self._shared.events or []))
         if violations:
             evidence = [EvidenceRef(event.at_ns, "", event.number) for event in violations[:_MAX_EVIDENCE]]
             self.conclude("Fail", *evidence)
         else:
-            self.conclude("Pass" if checked else "Inconclusive")
+            self.conclude("Pass" if checked and not cut else "Inconclusive")
 
-    def _result(self) -> CheckResult:
-        reference = self._named.kind
-        function: Any = import_check(reference)
-        try:
-            with side_effects_limited():
-                result: Any = function(Trace(self._scenario, list(self._events)), **self._named.parameters)
-        except (InputError, KeyboardInterrupt):
-            raise
-        except BaseException as error:  # `SystemExit` included: a check must not end the command
-            raise InputError(file=reference, field="(check)", rule=f"raised {describe_exception(error)}") from error
-        if not self._is_valid(result):
-            rule = f"returned {shown(result)}; a check returns CheckResult(checked, violations), with events of the run"
-            if isinstance(getattr(result, "violations", None), CheckResult):
-                rule = "returned a CheckResult inside a CheckResult; write `return sim.unique_per_key(...)`"
-            raise InputError(file=reference, field="(check)", rule=rule)
-        return CheckResult(*result)
 
-    def _is_valid(self, result: Any) -> bool:
-        """Tell whether a check returned a `CheckResult` whose violations are events of this run."""
-        if not isinstance(result, CheckResult):
-            return False
-        checked: Any = result.checked
-        violations: Any = result.violations
-        by_number = {event.number: event for event in self._events} if violations else {}
-        is_count = type(checked) is int and checked >= 0
-        return (
-            is_count
-            and isinstance(violations, Sequence)
-            and all(isinstance(event, Event) and by_number.get(event.number) == event for event in violations)
-        )
+def _is_valid(result: Any, events: Sequence[Event]) -> bool:
+    """Tell whether a check returned a `CheckResult` whose violations are events of this run."""
+    if not isinstance(result, CheckResult):
+        return False
+    checked: Any = result.checked
+    violations: Any = result.violations
+    by_number = {event.number: event for event in events} if violations else {}
+    is_count = type(checked) is int and checked >= 0
+    return (
+        is_count
+        and isinstance(violations, Sequence)
+        and all(isinstance(event, Event) and by_number.get(event.number) == event for event in violations)
+    )

@@ -41,6 +41,11 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
         del values, complete
         return iter(())
 
+    @property
+    def is_safety(self) -> bool:
+        """Whether a failure in a prefix of a run is a failure of the run, so that the run may end there."""
+        return False
+
     def code_references(self) -> tuple[str, ...]:
         """Return the code that judging imports, as `module:name`. A bundle must not bring such code."""
         return ()
@@ -64,6 +69,11 @@ class SafetyAssertion(Assertion, frozen=True, kw_only=True):
 
     So an example, and its shrunk file, may end soon after a failure. All built-in assertions are of this kind.
     """
+
+    @property
+    def is_safety(self) -> bool:
+        """True."""
+        return True
 
 
 Outcome = Literal["Pass", "Fail", "Inconclusive"]

@@ -1,8 +1,9 @@
-"""Checks written by users: functions over the records of a finished run."""
+"""Checks written by users: functions over the events of a run."""
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from inspect import iscoroutinefunction
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar, overload
 
 import msgspec
 
@@ -11,6 +12,7 @@ from simharness.model.mutations import GiveCommand, Mutation
 from simharness.model.scenario import Scenario
 
 MARK: Final = "simharness_check"
+SAFETY_MARK: Final = "simharness_safety"
 
 
 class Event(NamedTuple):
@@ -74,15 +76,37 @@ def unique_per_key(
 Function = TypeVar("Function", bound=Callable[..., CheckResult])
 
 
-def check(function: Function) -> Function:
+@overload
+def check(function: Function, /) -> Function: ...
+@overload
+def check(*, safety: bool) -> Callable[[Function], Function]: ...
+def check(function: Any = None, /, *, safety: bool = False) -> Any:
     """Mark a function as a check. It takes a `Trace` and returns a `CheckResult`; its docstring is the claim.
 
     Scenario files can name marked functions only. So a file from an unknown source cannot call other code.
 
+    Args:
+        function: The check.
+        safety: Declares that later events cannot undo a violation, as for "a term has at most one leader". A property then
+            calls the check between its steps too, and ends the example at the first violation. A claim that something
+            happens eventually must not declare it.
+
     Raises:
         TypeError: If the function is async.
+
+    Example:
+        >>> @sim.check(safety=True)
+        ... def never_overdrawn(run):
+        ...     return sim.CheckResult(len(run.of_kind("Paid")), run.of_kind("Overdrawn"))
     """
+    if function is None:
+        return partial(_mark, safety=safety)
+    return _mark(function, safety=safety)
+
+
+def _mark(function: Function, *, safety: bool) -> Function:
     if iscoroutinefunction(function):
         raise TypeError(f"the check {function.__name__} is async; a check is a plain function (`def`)")
     setattr(function, MARK, True)
+    setattr(function, SAFETY_MARK, safety)
     return function

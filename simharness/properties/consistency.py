@@ -5,12 +5,12 @@ from collections.abc import Callable, Sequence
 from simharness.checks.histories import consistency
 from simharness.checks.histories.consistency import Judgement
 from simharness.checks.histories.models import MODELS, Model
-from simharness.checks.histories.operations import Operation, read_operations
+from simharness.checks.histories.operations import EVENT, Operation, read_operations
 from simharness.model.checks import CheckResult, Trace, check
 from simharness.model.code_reference import load_reference
 
 
-@check
+@check(safety=True)
 def linearizable(run: Trace, model: str = "register") -> CheckResult:
     """Each operation takes effect at one instant between its start and its end.
 
@@ -27,7 +27,8 @@ def sequentially_consistent(run: Trace, model: str = "register") -> CheckResult:
 
 def _find(run: Trace, name: str, judge: Callable[[Sequence[Operation], Model], Judgement]) -> CheckResult:
     model: Model = MODELS[name] if name in MODELS else load_reference(name)
-    operations = read_operations((line.host, line.event) for line in run.events)
+    events = run.of_kind(EVENT)
+    operations = read_operations((event.host, event.event) for event in events)
     judgement = judge(operations, model)
     if judgement.outcome == "Inconclusive":
         return CheckResult(0, ())
@@ -37,5 +38,5 @@ def _find(run: Trace, name: str, judge: Callable[[Sequence[Operation], Model], J
     # Operations without an answer fit any order. So a dead server leaves nothing to judge.
     return CheckResult(
         sum(operation.end is not None for operation in operations),
-        [run.events[index] for index in dict.fromkeys(first + indices)],
+        [events[index] for index in dict.fromkeys(first + indices)],
     )

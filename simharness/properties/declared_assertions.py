@@ -18,12 +18,14 @@ Declared = Template | Assertion | Callable[..., CheckResult]
 def bound(declared: tuple[Declared, ...], facts: Facts) -> tuple[Assertion, ...]:
     """Return the assertions that the declarations create from these facts, in declared order; then the default ones."""
     assertions: list[Assertion] = []
-    for item in declared:
-        if isinstance(item, Template):
-            assertions += item(facts)
-        else:
-            assertions.append(with_parameters(item) if isinstance(item, FunctionType) else item)  # type: ignore[arg-type]  # an assertion
+    for item in with_named_checks(declared):
+        assertions += item(facts) if isinstance(item, Template) else [item]
     return *assertions, *default_assertions(facts.scenario.peers, assertions)
+
+
+def with_named_checks(declared: tuple[Declared, ...]) -> tuple[Template | Assertion, ...]:
+    """Return the declarations with a reference in place of each function. It is slow to find one."""
+    return tuple([with_parameters(item) if isinstance(item, FunctionType) else item for item in declared])  # type: ignore[misc]  # the others are no functions
 
 
 def deadline_ns(assertion: Assertion) -> int:

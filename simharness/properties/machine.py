@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from simharness import registry
 from simharness.checks.typo_hint import bounded_kind, recordable
+from simharness.model.assertions import worst_outcome
 from simharness.model.canonical_json import unwritable
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import EngineAbort, InputError, choose
@@ -435,7 +436,7 @@ class SimulationMachine(RuleBasedStateMachine):
 
     @invariant(check_during_init=True)
     def assertions_hold(self) -> None:
-        """End the example as soon as the records so far decide that an assertion fails."""
+        """End the example as soon as the records so far decide that a safety assertion or a safety check fails."""
         if self._is_search and self._keep is None and self.run.newly_failed() is not None:
             raise _AssertionFailedError
 
@@ -666,6 +667,11 @@ class SimulationMachine(RuleBasedStateMachine):
             example = self._example_of(StepError(failed_in, error))
         if run.abort is not None:
             example = Example(run.aborted(self.name, run.abort), self._delays, limits_of(self))
+        elif isinstance(error, _AssertionFailedError) and worst_outcome(example.run.verdicts) != "Fail":
+            rule = (
+                "failed after a step and holds with later events; remove `safety=True`, or derive it from `Assertion`"
+            )
+            raise InputError(file=kind_of(example.run.scenario.assertions[0]), field="(check)", rule=rule) from None
         example = example._replace(goals=self._goals | run.goals(example.run.scenario.duration_ns))
         if self._keep is not None:
             self._keep(example, self.origin)

@@ -91,8 +91,6 @@ class MachineOrigin(Origin):
     def start(self, scenario: Scenario) -> Scenario:
         """Allow to remove every fault of the rules. Add the rest of the base, if the example has ended at its failure."""
         whole = self._on_base(scenario, self.base, self._of_rules(scenario))
-        if whole.duration_ns != scenario.duration_ns:
-            whole = structs.replace(whole, assertions=self.assertions(whole))
         return structs.replace(whole, shrink=ShrinkLimits(faults=self.faults.kinds))
 
     def _of_rules(self, scenario: Scenario) -> list[Mutation | Triggered]:

@@ -7,9 +7,9 @@ from typing import Final
 
 import msgspec
 
-from simharness.checks.evaluation import StreamingEvaluator
+from simharness.checks.counts import EventCount
 from simharness.checks.templates import Facts
-from simharness.model.assertions import SafetyAssertion, Verdict
+from simharness.model.assertions import Assertion
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.fault_ends import end_of, ends, is_end, over_ns
@@ -18,11 +18,13 @@ from simharness.model.mutations import Mutation, Triggered, resolve_targets
 from simharness.model.records import MutationRecord, Record
 from simharness.model.scenario import Scenario, SnapshotDecl
 from simharness.model.units import NS_PER_S
-from simharness.properties.declared_assertions import Declared, bound, deadline_ns
+from simharness.properties.declared_assertions import Declared, bound, deadline_ns, with_named_checks
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
+from simharness.properties.safety_monitor import SafetyMonitor
 from simharness.properties.vacuity import Goals, goals_of_templates
 from simharness.run import MemorySink, Run, engine_for, kinds_of
+from simharness.shrink.passes import cut_at, with_assertions
 
 _TIME: Final = attrgetter("at_ns")
 
@@ -56,16 +58,16 @@ class Simulation:
         self.abort: EngineAbort | None = None
         """The error that has aborted the run. A rule may have caught it."""
         triggered, base = base.triggered, msgspec.structs.replace(base, mutations=(), triggered=())
+        declared = with_named_checks(declared)
         assertions = bound(declared, Facts(scenario=base))
         self._base = msgspec.structs.replace(
             base, assertions=assertions, early_terminate_on_all_assertions_resolved=False
         )
         self._declared, self.delays = declared, delays
         self._sink = MemorySink()
-        self._evaluator = StreamingEvaluator(self._base)
-        self._engine = engine_for(
-            self._base, kinds, self._sink, evaluator=self._evaluator, observer=delays, limits=limits
-        )
+        self._monitor = SafetyMonitor(self._sink.records)
+        self._failed: Assertion | None = None
+        self._engine = engine_for(self._base, kinds, self._sink, observer=delays, limits=limits)
         self.fault_state = FaultState(base, kinds_of(base, kinds), exposed)
         if delays is not None:
             self.fault_state.message_kinds = delays.message_kinds
@@ -169,18 +171,29 @@ class Simulation:
         self._engine.inject(request)
         self._snapshots.append(request)
 
-    def newly_failed(self) -> Verdict | None:
-        """Return an assertion that has failed since the last call and may end the run, or None."""
-        self._evaluator.all_final(self.now_ns)
-        for index in self._evaluator.newly_final():
-            verdict = self._evaluator.verdict(index)
-            if (
-                verdict is not None
-                and verdict.outcome == "Fail"
-                and isinstance(self._base.assertions[index], SafetyAssertion)
-            ):
-                return verdict
-        return None
+    def newly_failed(self) -> Assertion | None:
+        """Return a safety assertion that has failed since the last call, or None. From then on the scenario claims only that.
+
+        Raises:
+            EngineAbort: If an assertion reads a snapshot that is no JSON object.
+        """
+        # With the mutations to come: a template may leave out a fault that one of them ends.
+        mutations = (*self.mutations, *self._script)
+        facts = Facts(scenario=self._base, quiet_from_ns=self.quiet_from_ns, mutations=mutations)
+        prefix = msgspec.structs.replace(
+            self._base,
+            duration_ns=self.now_ns,
+            mutations=tuple(self.mutations),
+            triggered=self.triggered,
+            assertions=bound(self._declared, facts),
+        )
+        try:
+            failed = self._monitor.first_failed(prefix)
+        except EngineAbort as abort:
+            self.abort = abort
+            raise
+        self._failed = self._failed or failed
+        return failed
 
     def heal_all(self, quiet_ns: int) -> None:
         """End every fault, wait for the timed ones, then advance by `quiet_ns`, with a snapshot every second and at the end."""
@@ -231,12 +244,20 @@ class Simulation:
     def scenario(self, name: str) -> Scenario:
         """Return a scenario that reproduces this run so far.
 
-        It lasts until now, or until its latest deadline. Open windows end with it.
+        It lasts until now, or until its latest deadline. Open windows end with it. After `newly_failed` it has only the failed
+        assertion: correct code may fail the others in a run that ends early.
         """
         facts = self._facts(max(self.now_ns, self._base.default_tick_period_ns, 1))
-        end_ns = max(facts.end_ns, *map(deadline_ns, bound(self._declared, facts)), 0)
+        failed = self._failed
+        if isinstance(failed, EventCount):
+            failed = msgspec.structs.replace(failed, min=None)
+        if failed is None:
+            claims = bound(self._declared, facts)
+        else:
+            claims = cut_at(msgspec.structs.replace(self._base, assertions=(failed,)), facts.end_ns).assertions
+        end_ns = max([facts.end_ns, *map(deadline_ns, claims)])
         declared = (snapshot for snapshot in self._base.snapshots if snapshot.at_ns <= end_ns)
-        return msgspec.structs.replace(
+        scenario = msgspec.structs.replace(
             self._base,
             name=name,
             duration_ns=end_ns,
@@ -245,6 +266,7 @@ class Simulation:
             snapshots=(*declared, *self._snapshots),
             assertions=bound(self._declared, self._facts(end_ns)),
         )
+        return scenario if failed is None else with_assertions(scenario, claims, scenario.assertions)
 
     def _facts(self, end_ns: int) -> Facts:
         return Facts(

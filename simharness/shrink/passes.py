@@ -6,12 +6,14 @@ from typing import Any, Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from simharness.checks.counts import EventCount
 from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Assertion
 from simharness.model.fault_ends import end_of, is_end, target_of
 from simharness.model.mutations import Mutation, ProcessSignal, Triggered, kind_of, mutation_of
 from simharness.model.rng import Stream
 from simharness.model.scenario import PeerDecl, Scenario, faults_of
+from simharness.shrink.signature import counts_program_failures
 
 _Item = TypeVar("_Item")
 _Entry = TypeVar("_Entry", bound=Struct)
@@ -232,6 +234,17 @@ def rename_peers(entries: Iterable[_Entry], ids: Mapping[str, str | None]) -> tu
 
 
 # --- what the failure does not depend on ---------------------------------------------------------------------------
+
+
+def with_assertions(scenario: Scenario, claims: Sequence[Assertion], before: Sequence[Assertion]) -> Scenario:
+    """Return the scenario with these assertions. It still tolerates as many failures of programs as it did with those before."""
+    tolerances = [
+        EventCount(event_kind=count.event_kind, min=0 if count.max is None else None, max=count.max)
+        for count in before
+        if isinstance(count, EventCount) and counts_program_failures(count) and count.peer is None
+    ]
+    assertions = (*claims, *[count for count in tolerances if count not in claims])
+    return replace(scenario, assertions=assertions, early_terminate_on_all_assertions_resolved=False)
 
 
 def without_snapshots(scenario: Scenario) -> Iterator[Scenario]:

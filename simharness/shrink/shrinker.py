@@ -14,7 +14,7 @@ from msgspec.structs import asdict, replace
 from simharness.checks.counts import EventCount
 from simharness.checks.named_check import NamedCheck
 from simharness.engine.engine import Engine
-from simharness.model.assertions import Assertion, SafetyAssertion
+from simharness.model.assertions import Assertion
 from simharness.model.errors import InputError, RefusedError
 from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.host import KindRegistry
@@ -30,7 +30,6 @@ from simharness.shrink.origin import Candidate, Choices, Origin
 from simharness.shrink.signature import (
     FailureSignature,
     Reproduction,
-    counts_program_failures,
     first_failure,
     identity_of,
     signature_of,
@@ -254,7 +253,7 @@ class Shrinker:
         correct code does later. So only a run whose failure is decided before its end gets shorter.
         """
         origin, decided_ns = self.best.origin, self.failure.decided_ns
-        if self.failure.assertion is not None and not isinstance(self.failure.assertion, SafetyAssertion):
+        if self.failure.assertion is not None and not self.failure.assertion.is_safety:
             decided_ns = None
         # Other assertions are Inconclusive until their precondition occurs. In correct code that may take a little longer.
         unit_ns = NS_PER_MS if isinstance(self.failure.assertion, EventCount | None) else NS_PER_S
@@ -302,10 +301,12 @@ class Shrinker:
         claims = self._claims(assertions, candidate.scenario)
         if self.failure.assertion is not None and not claims:
             return False
-        failure = self._reproduce(_with_assertions(candidate.scenario, claims, assertions))
+        failure = self._reproduce(passes.with_assertions(candidate.scenario, claims, assertions))
         if failure is None:
             return False
-        scenario = _with_assertions(candidate.scenario, [failure.assertion] if failure.assertion else [], assertions)
+        scenario = passes.with_assertions(
+            candidate.scenario, [failure.assertion] if failure.assertion else [], assertions
+        )
         self.best, self.failure = Candidate(scenario, candidate.origin), failure
         self._written = candidate.origin.with_limits(scenario)
         return True
@@ -358,17 +359,6 @@ class Shrinker:
         """How many more runs the limits allow, if they take as many dispatches as those before."""
         by_dispatches = (self._max_total_dispatches - self._dispatches) * self._runs // max(1, self._dispatches)
         return max(0, min(self._max_runs - _RUNS_TO_TRIM - self._runs, by_dispatches))
-
-
-def _with_assertions(scenario: Scenario, claims: Sequence[Assertion], before: Sequence[Assertion]) -> Scenario:
-    """Return the scenario with these assertions. It still tolerates as many failures of programs as it did with those before."""
-    tolerances = [
-        EventCount(event_kind=count.event_kind, min=0 if count.max is None else None, max=count.max)
-        for count in before
-        if isinstance(count, EventCount) and counts_program_failures(count) and count.peer is None
-    ]
-    assertions = (*claims, *[count for count in tolerances if count not in claims])
-    return replace(scenario, assertions=assertions, early_terminate_on_all_assertions_resolved=False)
 
 
 def _replace_choice(choices: Choices, index: int, value: object) -> Choices:

@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 from simharness.bundle.event_encoding import snapshot_object
 from simharness.checks.counts import EventCount
 from simharness.checks.evaluation import StreamingEvaluator
+from simharness.checks.named_check import NamedCheck
 from simharness.engine.engine import Engine
 from simharness.model.assertions import Assertion
 from simharness.model.errors import EngineAbort
@@ -51,7 +52,7 @@ class Reproduction(NamedTuple):
     assertion: Assertion | None = None
     """The assertion that failed; None for an abort."""
     decided_ns: int | None = None
-    """A time after which nothing could change the failure. None if it was judged at the end of the run."""
+    """A time after which nothing could change the failure. None if only the end of the run decides it."""
     host: str | None = None
     """The host at which the run was aborted."""
     applied: tuple[Triggered, ...] | None = None
@@ -88,7 +89,7 @@ def first_failure(
     """Run a scenario and return its first failure, or None.
 
     The first failure is an abort or the first assertion that is decided as Fail. Assertions that only the end of the run decides
-    come after those, in declared order. A run that a property ended early can fail them on correct code too.
+    come after those, in declared order. So do checks, which are called once.
 
     Args:
         scenario: With `early_terminate_on_all_assertions_resolved`, the run ends at its first failure.
@@ -113,11 +114,14 @@ def first_failure(
     index = failing[0] if judge.first_failed is None else judge.first_failed
     assertion, verdict = scenario.assertions[index], verdicts[index]
     error = judge.errors.get(verdict.evidence[-1].event_or_snapshot_ref) if counts_program_failures(assertion) else None
+    decided_ns = None if judge.first_failed is None else end.at_ns
+    if isinstance(assertion, NamedCheck) and assertion.is_function and assertion.is_safety:
+        decided_ns = max(evidence.virtual_time_ns for evidence in verdict.evidence)
     return Reproduction(
         signature_of(assertion, scenario)._replace(error=error),
         verdict.failed_at_ns,
         assertion,
-        decided_ns=None if judge.first_failed is None else end.at_ns,
+        decided_ns=decided_ns,
         applied=engine.applied_triggers(),
         identity=identity_of(assertion, scenario),
     )

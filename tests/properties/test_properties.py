@@ -277,7 +277,7 @@ def test_a_check_of_ones_own(tmp_path: Path) -> None:
     tmp_path.joinpath("my_project").mkdir()
     module = tmp_path.joinpath("my_project", "lease.py")
     module.write_text(host, encoding="utf-8")
-    args = ("-q", "--hypothesis-seed=1", "test_lease.py")
+    args = ("-q", "--hypothesis-seed=0", "test_lease.py")
     done = run_pytest(tmp_path, *args, env={"PYTHONPATH": f"{REPO}:{tmp_path}"})
     assert done.returncode == 1, done.stdout + done.stderr
     assert "one_holder() is Fail at " in done.stdout

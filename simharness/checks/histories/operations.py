@@ -88,6 +88,8 @@ class _Object(tuple[tuple[str, Any], ...]):
 
 def frozen(value: Any) -> Any:
     """Return a JSON value in a form that can be compared and hashed: arrays as tuples, objects as sorted pairs."""
+    if value is None or isinstance(value, (str, int)):  # most are, and the test for a `Mapping` is slow
+        return value
     if isinstance(value, list | tuple):
         return tuple([frozen(item) for item in value])
     if isinstance(value, Mapping):

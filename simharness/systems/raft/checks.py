@@ -3,7 +3,7 @@
 from simharness import NS_PER_MS, CheckResult, Event, Trace, check, unique_per_key
 
 
-@check
+@check(safety=True)
 def one_leader_per_term(run: Trace) -> CheckResult:
     """A term has at most one leader."""
     return unique_per_key(
@@ -11,7 +11,7 @@ def one_leader_per_term(run: Trace) -> CheckResult:
     )
 
 
-@check
+@check(safety=True)
 def same_commands_applied(run: Trace) -> CheckResult:
     """No two servers execute different commands at the same index of the log."""
     applied = run.of_kind("Applied")

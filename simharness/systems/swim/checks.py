@@ -48,7 +48,7 @@ def healthy_cluster(run: Trace) -> CheckResult:
     return CheckResult(sum(sent.values()), broken)
 
 
-@check
+@check(safety=True)
 def suspicion_runs_its_time(run: Trace) -> CheckResult:
     """An observer's timer declares a peer Dead only after a full suspicion timeout.
 
@@ -70,7 +70,7 @@ def suspicion_runs_its_time(run: Trace) -> CheckResult:
     return CheckResult(judged, broken)
 
 
-@check
+@check(safety=True)
 def answered_is_not_buried(run: Trace) -> CheckResult:
     """An observer's timer never declares a peer Dead after an acknowledged probe of it, unless another probe failed since."""
     answered: dict[tuple[str | None, str], bool] = {}
@@ -163,7 +163,7 @@ def demand_is_served(run: Trace) -> CheckResult:
     return CheckResult(judged, broken)
 
 
-@check
+@check(safety=True)
 def acks_answer_their_probe(run: Trace) -> CheckResult:
     """Each acknowledged probe matches exactly one sent probe with the same (target, sequence).
 
@@ -229,7 +229,7 @@ class _Accuser:
         return holds or any(number > since for source, number in self._heard.items() if source != peer)
 
 
-@check
+@check(safety=True)
 def answered_is_not_accused(run: Trace) -> CheckResult:
     """A Ping or Ack accuses its receiver only if its sender holds that opinion, or got gossip after the receiver's last answer.
 
@@ -296,7 +296,7 @@ class _Sleeper:
         return line.kind == "SwimProbeTimedOut" and _probe_of(line) in self._excused
 
 
-@check
+@check(safety=True)
 def pause_is_excused(run: Trace) -> CheckResult:
     """A node that resumes after a pause of more than two tick periods blames no peer for the silence during the pause.
 
@@ -323,7 +323,7 @@ def pause_is_excused(run: Trace) -> CheckResult:
     return CheckResult(judged, broken)
 
 
-@check
+@check(safety=True)
 def back_in_two_refutes(run: Trace) -> CheckResult:
     """A node that was killed and restarted is Alive again after at most two refutations, whatever incarnation it had before."""
     bumps: dict[str, int] = {}
@@ -338,7 +338,7 @@ def back_in_two_refutes(run: Trace) -> CheckResult:
     return CheckResult(len(bumps), broken)
 
 
-@check
+@check(safety=True)
 def gossip_outlives_failed_sends(run: Trace) -> CheckResult:
     """The first gossip that arrives from a node holds every peer that it suspected while its messages could not be sent.
 
@@ -362,7 +362,7 @@ def gossip_outlives_failed_sends(run: Trace) -> CheckResult:
     return CheckResult(judged, broken)
 
 
-@check
+@check(safety=True)
 def only_dead_peers_declared_dead(run: Trace) -> CheckResult:
     """A node holds a peer Dead only from a time at which the process of the peer does not run."""
     down: dict[str, bool] = dict.fromkeys(swim_peers(run.scenario), False)
@@ -377,7 +377,7 @@ def only_dead_peers_declared_dead(run: Trace) -> CheckResult:
     return CheckResult(judged, broken)
 
 
-@check
+@check(safety=True)
 def asked_before_dead(run: Trace) -> CheckResult:
     """A node that declares a peer Dead by its own timer has pinged it within the last probe timeout and one tick."""
     peers = swim_peers(run.scenario)
