@@ -293,7 +293,7 @@ def run_to_bundle(
     digests: list[str] = []
 
     def judge(bundle: Bundle) -> None:
-        verdicts.extend(write_verdicts(bundle))
+        verdicts.extend(write_verdicts(bundle, is_own=True))
         digests.append(bundle_digest(bundle.root))
         if inspect is not None:
             inspect(bundle, verdicts)

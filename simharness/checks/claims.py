@@ -2,13 +2,23 @@
 
 import inspect
 import re
-from typing import Any
+from typing import Any, Final
 
 from simharness.checks.named_check import NamedCheck
 from simharness.model.assertions import Verdict
 from simharness.model.code_reference import load_reference
 from simharness.model.units import NS_PER_MS
 from simharness.registry import assertion_class
+
+RULES_HOLD: Final = "rules_hold"
+_STEP: Final = re.compile(r"(\d{1,20}): (.*?)(?:  # [\w+/=]+)?")
+
+
+def steps_of(verdict: Verdict) -> list[tuple[int, str]]:
+    """Return the time and the code of each step of `rules_hold`, up to its failure; nothing for another verdict."""
+    lines = verdict.parameters["steps"] if verdict.kind == RULES_HOLD else ()
+    steps = [(int(match[1]), match[2]) for match in map(_STEP.fullmatch, lines) if match]
+    return [step for step in steps if verdict.failing is None or step[0] <= verdict.failed_at_ns]
 
 
 def claim_of(verdict: Verdict) -> str:

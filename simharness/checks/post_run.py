@@ -6,9 +6,10 @@ from simharness.bundle.manifest import EVENTS, SCENARIO
 from simharness.bundle.reader import Bundle
 from simharness.checks.checker import CheckerError
 from simharness.checks.evaluation import Evaluation
-from simharness.model.assertions import Verdict
+from simharness.model.assertions import ReplayingAssertion, Verdict
 from simharness.model.canonical_json import pretty
 from simharness.model.code_reference import may_run_code_in
+from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
 from simharness.scenario.resolved import read_resolved
@@ -17,13 +18,15 @@ _UNREADABLE: Final = (ArithmeticError, AttributeError, LookupError, RecursionErr
 """The errors of a check that reads a field of an unexpected type."""
 
 
-def evaluate(bundle: Bundle) -> tuple[Verdict, ...]:
+def evaluate(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:
     """Judge every assertion that the bundle's scenario declares, in declared order.
+
+    `is_own` says that this process has just run the scenario, so that judging may run it again.
 
     Raises:
         InputError: If the bundle is malformed.
     """
-    scenario, termination = _scenario(bundle), bundle.manifest["termination"]
+    scenario, termination = _scenario(bundle, is_own=is_own), bundle.manifest["termination"]
     snapshots = ((file.virtual_time_ns, file.host_id, file.number, file) for file in bundle.snapshots())
     evaluation = None
     try:
@@ -42,22 +45,29 @@ def evaluate(bundle: Bundle) -> tuple[Verdict, ...]:
     return tuple(verdict for verdict in evaluation.verdicts() if verdict is not None)
 
 
-def write_verdicts(bundle: Bundle) -> tuple[Verdict, ...]:
+def write_verdicts(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:
     """Judge a bundle, write its `verdicts.json`, and return the verdicts.
 
     Raises:
         InputError: If the bundle is malformed or cannot be written.
     """
-    verdicts = evaluate(bundle)
+    verdicts = evaluate(bundle, is_own=is_own)
     bundle.put_verdicts(pretty([verdict.as_json() for verdict in verdicts]))
     return verdicts
 
 
-def _scenario(bundle: Bundle) -> Scenario:
+def _scenario(bundle: Bundle, *, is_own: bool) -> Scenario:
     try:
         scenario = read_resolved(bundle.scenario_text)
         for index, assertion in enumerate(scenario.assertions):
-            if any(may_run_code_in(str(bundle.root), reference) for reference in assertion.code_references()):
+            # Such an assertion builds the hosts. A program may be any code, with any arguments.
+            builds_hosts = isinstance(assertion, ReplayingAssertion) and not is_own
+            kinds = dict.fromkeys(peer.kind for peer in scenario.peers if builds_hosts)
+            if PROGRAM_KIND in kinds:
+                rule = "would run the programs of this bundle; read its scenario, then use `simharness replay`"
+                raise bundle.malformed(SCENARIO, f"assertions[{index}].kind", rule)
+            references = (*assertion.code_references(), *[kind for kind in kinds if ":" in kind])
+            if any(may_run_code_in(str(bundle.root), reference) for reference in references):
                 rule = "names code in this bundle, or the working directory lies in it; a bundle brings no code"
                 raise bundle.malformed(SCENARIO, f"assertions[{index}].kind", rule)
     except ValueError as error:

@@ -5,7 +5,7 @@ from typing import Final
 
 from simharness.model.assertions import Verdict
 from simharness.model.host import Kind
-from simharness.model.records import ENGINE_EVENTS
+from simharness.model.records import ENGINE_EVENTS, OPERATION
 
 _COUNTING: Final = ("event_count", "event_rate")
 
@@ -21,7 +21,7 @@ def recordable(kinds: Iterable[Kind | None]) -> tuple[tuple[str, ...], bool]:
 
     The list is incomplete if a host kind does not declare its events, or could not be loaded (None).
     """
-    known, complete = [*ENGINE_EVENTS], True
+    known, complete = [*ENGINE_EVENTS, OPERATION], True
     for kind in kinds:
         if kind is None or kind.event_kinds is None:
             complete = False

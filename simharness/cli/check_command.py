@@ -6,6 +6,7 @@ from simharness.cli.exit_codes import PASSED
 from simharness.model import canonical_json
 from simharness.model.errors import Problem, ScenarioError
 from simharness.model.safe_repr import printable
+from simharness.model.scenario import mutation_counts
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
 
@@ -28,7 +29,7 @@ def run(args: argparse.Namespace) -> int:
         counts = {
             "peers": len(scenario.peers),
             "relays": len(scenario.relays),
-            "mutations": len(scenario.mutations),
+            **mutation_counts(scenario),
             "snapshots": len(scenario.snapshots),
             "assertions": len(scenario.assertions),
         }

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from simharness.bundle.reader import Bundle
+from simharness.checks.claims import RULES_HOLD, steps_of
 from simharness.checks.typo_hint import bounded_kind, recordable, remark
 from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
 from simharness.model import canonical_json
@@ -20,7 +21,7 @@ from simharness.model.errors import EngineAbort, InputError
 from simharness.model.host import Kind
 from simharness.model.program_events import PROGRAM_FAILED, program_report
 from simharness.model.safe_repr import printable
-from simharness.model.scenario import Scenario, faults_of
+from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.units import NS_PER_S
 from simharness.registry import Kinds
 
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
 _COLOURS: Final = {"Fail": "31;1", "Abort": "31;1", "Inconclusive": "33;1", "Pass": "32"}
 _MAX_EVIDENCE: Final = 3
+_MAX_STEPS: Final = 12
 _MAX_QUOTE_CHARS: Final = 160
 _EVENT_LINE: Final = "events.ndjson:"
 _ABSENT: Final = "absent:"
@@ -55,8 +57,9 @@ def count(number: int, singular: str, plural: str = "") -> str:
 
 
 def describe_size(scenario: Scenario) -> str:
-    """Return the numbers of peers and mutations of a scenario, and its duration."""
-    counts = count(len(scenario.peers), "peer"), count(len(faults_of(scenario)), "mutation")
+    """Return the numbers of peers, mutations and commands of a scenario, and its duration."""
+    numbers = {"peers": len(scenario.peers), **mutation_counts(scenario)}
+    counts = [count(number, plural.removesuffix("s")) for plural, number in numbers.items()]
     return ", ".join((*counts, exact_seconds(scenario.duration_ns)))
 
 
@@ -72,7 +75,7 @@ def parameters(verdict: Verdict) -> str:
     """Return an assertion's parameters as `name=value` words, times in seconds."""
     words = []
     for name, value in verdict.parameters.items():
-        if name == "kind":
+        if name == "kind" or (verdict.kind == RULES_HOLD and name != "machine"):  # the steps get lines of their own
             continue
         if name.endswith("_ns") and isinstance(value, int):
             words.append(f"{name[:-3]}={exact_seconds(value)}")
@@ -97,6 +100,9 @@ def print_verdicts(verdicts: Sequence[Verdict], quotes: Mapping[str, str]) -> No
             if remark in quotes:
                 print(f"{_INDENT}{quotes[remark]}")
             continue
+        if verdict.kind == RULES_HOLD:
+            _print_steps(steps_of(verdict))
+            continue
         for evidence in verdict.evidence[:_MAX_EVIDENCE]:
             reference = evidence.event_or_snapshot_ref
             print(f"{_INDENT}at {exact_seconds(evidence.virtual_time_ns)}  {reference}{quotes.get(reference, '')}")
@@ -106,6 +112,13 @@ def print_verdicts(verdicts: Sequence[Verdict], quotes: Mapping[str, str]) -> No
     if quotes.get(_PROGRAMS):
         print(quotes[_PROGRAMS])
     print("verdict      " + ", ".join(f"{counts[outcome]} {outcome}" for outcome in _COLOURS if counts[outcome]))
+
+
+def _print_steps(steps: Sequence[tuple[int, str]]) -> None:
+    if len(steps) > _MAX_STEPS:
+        print(f"{_INDENT}after {count(len(steps) - _MAX_STEPS, 'earlier step')}:")
+    for at_ns, code in steps[-_MAX_STEPS:]:
+        print(f"{_INDENT}at {exact_seconds(at_ns)}  {_shortened(code)}")
 
 
 def quotes(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:
@@ -169,7 +182,10 @@ def _quoted(record: dict[str, Any]) -> str:
     if event.get("kind") == PROGRAM_FAILED:  # its traceback follows the verdicts
         event = {"signature": event.get("signature")}
     words += [f"{name}={canonical_json.readable(value)}" for name, value in event.items() if name != "kind"]
-    text = " ".join(words)
+    return _shortened(" ".join(words))
+
+
+def _shortened(text: str) -> str:
     return printable(text if len(text) <= _MAX_QUOTE_CHARS else text[:_MAX_QUOTE_CHARS] + "...")
 
 

@@ -13,7 +13,7 @@ from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
 from simharness.model.errors import InputError
 from simharness.model.safe_repr import printable
-from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
+from simharness.model.scenario import Scenario, ShrinkLimits, mutation_counts
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load
@@ -65,7 +65,7 @@ def run(args: argparse.Namespace) -> int:
     else:
         print(f"{shrunk}, at {formatting.exact_seconds(shrunk.failure.at_ns)}")
         for what, count in before.items():
-            print(f"{what:<12} {count} -> {after[what]}")
+            print(f"{what:<12} {count} -> {after.get(what, 0)}")
         print(f"{'minimum' if shrunk.complete else 'stopped'}      after {formatting.count(shrunk.runs, 'run')}")
         for note in _notes(scenario, shrunk.scenario):
             print(f"note         {note}")
@@ -100,7 +100,7 @@ def _sizes(scenario: Scenario) -> dict[str, int]:
         "peers": len(scenario.peers),
         "relays": len(scenario.relays),
         "links": len(scenario.links) + len(scenario.meshes),
-        "mutations": len(faults_of(scenario)),
+        **mutation_counts(scenario),
         "snapshots": len(scenario.snapshots),
         "assertions": len(scenario.assertions),
         "duration_ns": scenario.duration_ns,

@@ -50,7 +50,7 @@ from simharness.model.host import (
 from simharness.model.mutations import GiveCommand, Mutation, PeerResurrect, Triggered, from_file, resolve_targets
 from simharness.model.network import Arrive, Drop, Notice, SendOutcome
 from simharness.model.process import side_effects_limited
-from simharness.model.records import EventRecord, Record, delivered_event, sent_event
+from simharness.model.records import COMMAND_ID, OPERATION, EventRecord, Record, delivered_event, sent_event
 from simharness.model.rng import Root
 from simharness.model.safe_repr import describe_exception, frames_of, shown, text_of
 from simharness.model.scenario import Scenario
@@ -387,7 +387,7 @@ class HostRuntime:
             elif kind is Halt:
                 self._halt(peer, recv_halted=in_recv and peer.ticked)
             elif kind is Answer:
-                self._answer(peer, action)  # type: ignore[arg-type]  # as above
+                self._answer(peer, action)
             else:
                 self._abort("unknown-action", f"{shown(action)} is not an action of §4.6", peer)
 
@@ -399,7 +399,8 @@ class HostRuntime:
         command = Command(number, given.call, from_file(given.key), from_file(given.argument))
         self._deliver_envelope(peer, command, (self._now_ns, 0, MUTATE, peer, peer.instance, command))
 
-    def _answer(self, peer: PeerState, answer: Answer) -> None:
+    def _answer(self, peer: PeerState, answer: Any) -> None:
+        """Record an `Answer`. It has no type here, so that a compiled build reports wrong fields as below."""
         if type(answer.id) is not int or self._commanded.get(answer.id) != peer.id:
             self._abort("unknown-command", f"answers the command {shown(answer.id)}, which it was not given", peer)
         if answer.outcome not in ("ok", "fail", "unknown"):
@@ -416,7 +417,7 @@ class HostRuntime:
 
     def _record_operation(self, peer: PeerState, number: int, phase: str, fields: dict[str, Any]) -> None:
         """Record one end of a command as a client records an operation. The id is text, so it differs from a host's own ids."""
-        self._engine_event(peer.id, {"kind": "Operation", "type": phase, "id": f"command {number}", **fields})
+        self._engine_event(peer.id, {"kind": OPERATION, "type": phase, "id": f"{COMMAND_ID}{number}", **fields})
 
     def _halt(self, peer: PeerState, *, recv_halted: bool) -> None:
         peer.halt(recv_halted=recv_halted)

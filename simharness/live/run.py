@@ -14,7 +14,7 @@ from simharness.bundle.writer import BundleWriter, message_lines
 from simharness.checks.post_run import write_verdicts
 from simharness.live.channel import ActivityReport
 from simharness.live.coordinator import Coordinator
-from simharness.model.assertions import Verdict
+from simharness.model.assertions import ReplayingAssertion, Verdict
 from simharness.model.errors import EngineAbort, OperationalError, Problem, ScenarioError, UsageError
 from simharness.model.execution import Termination
 from simharness.model.host import KindRegistry
@@ -180,6 +180,12 @@ def _unsupported_features(scenario: Scenario, kinds: KindRegistry) -> Iterator[t
             yield f"peers[{index}].kind", f"{peer.kind!r} runs in the simulator only"
         if kind.always_rebuilt:
             rebuilt.add(peer.id)
+    for index, assertion in enumerate(scenario.assertions):
+        if isinstance(assertion, ReplayingAssertion):
+            yield (
+                f"assertions[{index}].kind",
+                f"{kind_of(assertion)} runs its steps in the simulator; use `simharness run`",
+            )
     if scenario.triggered:
         yield "mutations", "a live run has no faults `after` an event"
     if scenario.dials_can_fail:

@@ -76,6 +76,18 @@ class SafetyAssertion(Assertion, frozen=True, kw_only=True):
         return True
 
 
+class ReplayingAssertion(Assertion, frozen=True, kw_only=True):
+    """An assertion that runs the scenario again, with code that injects some of its mutations. `rules_hold` is one."""
+
+    def injects(self, mutation: Any) -> bool:
+        """Tell whether the code injects this mutation. Removing it from the scenario then has no effect."""
+        raise NotImplementedError
+
+    def rewritten(self, scenario: Any) -> Any:
+        """Return a changed `Scenario` with the mutations that the code injects now, up to its failure."""
+        raise NotImplementedError
+
+
 Outcome = Literal["Pass", "Fail", "Inconclusive"]
 
 

@@ -9,6 +9,10 @@ from simharness.model.scenario import Scenario
 
 CALL_INTERRUPTED: Final = "CallInterrupted"
 """A fault of its disk has crashed a host in the middle of a call (ruling M11)."""
+OPERATION: Final = "Operation"
+"""The start or the end of an operation. The engine records those of commands, and hosts record their own."""
+COMMAND_ID: Final = "command "
+"""How the id of a command's operation begins."""
 ENGINE_EVENTS: Final = (
     *(
         "CacheStateChange",
@@ -20,7 +24,6 @@ ENGINE_EVENTS: Final = (
         "DropOnDelivery",
         "DropOnSend",
         "MessageSent",
-        "Operation",
     ),
     *("Mutation", "RelayDequeue", "RelayDrop", "RelayEnqueue", "SendFailed"),
 )

@@ -8,7 +8,7 @@ import msgspec
 
 from simharness.model.assertions import Assertion
 from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
-from simharness.model.mutations import Mutation, Triggered
+from simharness.model.mutations import GiveCommand, Mutation, Triggered
 
 ID_RULE: Final = "an id is 1 to 64 characters of A-Z a-z 0-9 . _ - and does not start with a dot"
 _ID: Final = re.compile(r"(?!\.)[A-Za-z0-9._-]{1,64}")
@@ -108,3 +108,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 def faults_of(scenario: Scenario) -> tuple[Mutation | Triggered, ...]:
     """Return all mutations, then all that follow an event."""
     return (*scenario.mutations, *scenario.triggered)
+
+
+def mutation_counts(scenario: Scenario) -> dict[str, int]:
+    """Return the number of `mutations` without the commands, and that of the `commands` if there are any."""
+    commands = sum(isinstance(mutation, GiveCommand) for mutation in scenario.mutations)
+    return {"mutations": len(faults_of(scenario)) - commands} | ({"commands": commands} if commands else {})

@@ -10,16 +10,16 @@ import msgspec
 from hypothesis.errors import FailedHealthCheck
 
 from simharness.bundle.event_encoding import encode_line
-from simharness.checks.claims import claim_of, milliseconds
+from simharness.checks.claims import RULES_HOLD, claim_of, milliseconds
 from simharness.model.assertions import Evidence, Verdict
 from simharness.model.disk import interrupted_call_note
 from simharness.model.execution import DEFAULT_LIMITS, Limits
 from simharness.model.host import PeerFacts
-from simharness.model.mutations import GiveCommand, as_table
+from simharness.model.mutations import as_table
 from simharness.model.program_events import PROGRAM_FAILED, program_report
 from simharness.model.records import CALL_INTERRUPTED, EventRecord, Record
 from simharness.model.safe_repr import file_and_line, printable, responsible_frame, without_controls
-from simharness.model.scenario import PeerDecl, Scenario, faults_of
+from simharness.model.scenario import PeerDecl, Scenario, mutation_counts
 from simharness.properties.session_options import Session, short
 from simharness.properties.steps import Replayed, RulesHold, example_code
 from simharness.registry import GROUP, KINDS, Kinds
@@ -37,7 +37,6 @@ _MAX_GROUPS: Final = 4
 _MAX_COMMENT: Final = 150
 _LINK: Final = ("latency_ns", "jitter_stddev_ns", "loss_prob_ppm", "reorder_prob_ppm")
 """The settings of links that a report shows."""
-_RULES_HOLD: Final = "rules_hold"
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped at its limit; `simharness shrink` on this file continues it"
 _KNOWN: Final = "known:    found earlier; it runs first until it passes. To forget it, remove {}"
 SHARED_STATE: Final = "shared_state"
@@ -126,13 +125,11 @@ def failure_error(failure: Failure, session: Session, *, ends_search: bool = Fal
 def describe(failure: Failure, session: Session) -> str:
     """Return the text of a failure: the claim, the evidence, the steps as Python, the path of its file, how to replay it."""
     scenario, file = failure.scenario, f"{folder(failure, session)}/scenario.toml"
-    commands = sum(isinstance(mutation, GiveCommand) for mutation in scenario.mutations)
-    numbers = {"peer": len(scenario.peers), "mutation": len(faults_of(scenario)) - commands}
-    numbers |= {"command": commands} if commands else {}
-    counted = [f"{number} {noun}{'' if number == 1 else 's'}" for noun, number in numbers.items()]
+    numbers = {"peers": len(scenario.peers), **mutation_counts(scenario)}
+    counted = [f"{number} {plural[:-1] if number == 1 else plural}" for plural, number in numbers.items()]
     size = ", ".join([*counted, milliseconds(scenario.duration_ns)])
     replayed = failure.replayed
-    if replayed is None and failure.kind == _RULES_HOLD:
+    if replayed is None and failure.kind == RULES_HOLD:
         replayed = next(claim.replayed(scenario) for claim in scenario.assertions if isinstance(claim, RulesHold))
     lines = [
         failure.headline,
@@ -270,7 +267,7 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
     failed = next((verdict for verdict in verdicts if verdict.outcome == "Fail"), None)
     if failed is None:
         return None
-    if failed.kind == _RULES_HOLD:  # its parameters are the steps, which `describe` shows
+    if failed.kind == RULES_HOLD:  # its parameters are the steps, which `describe` shows
         function = str(failed.note).partition(" ")[0]
         headline = f"{function} fails at {milliseconds(failed.failed_at_ns)} in {fields['property_name']}"
         return Failure(kind=failed.kind, headline=headline, **fields)

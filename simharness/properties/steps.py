@@ -15,13 +15,13 @@ from hypothesis.errors import HypothesisException
 from msgspec.structs import fields, replace
 
 from simharness.checks.checker import Checker, whole_stream
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import ReplayingAssertion
 from simharness.model.code_reference import load_reference, reference_of
 from simharness.model.errors import InputError, SimharnessError
 from simharness.model.links import LinkRef
 from simharness.model.mutations import Mutation, kind_of
 from simharness.model.process import side_effects_limited
-from simharness.model.safe_repr import describe_exception, file_and_line, shown
+from simharness.model.safe_repr import describe_exception, file_and_line, responsible_frame, shown
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import Draws, aimed_draws, decode_choices, encode_choices
@@ -66,6 +66,10 @@ def _step_of(line: str) -> Step | None:
     return (
         None if match is None or choices is None else Step(int(match["at_ns"]), match["rule"], choices, match["code"])
     )
+
+
+def _line_of(mutation: Mutation) -> str:
+    return f"{mutation.at_ns}: {kind_of(mutation)}"
 
 
 class StepError(NamedTuple):
@@ -138,7 +142,7 @@ def replay(
         return factory()._replay(scenario, steps, aimed, notes)  # type: ignore[no-any-return]  # noqa: SLF001  # as above
 
 
-class RulesHold(Assertion, frozen=True, kw_only=True, tag="rules_hold"):
+class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold"):
     """The rules and invariants of `machine` raise no exception in these steps.
 
     A failing property writes this assertion. The steps run again under the faults of the scenario, without a search.
@@ -156,7 +160,7 @@ class RulesHold(Assertion, frozen=True, kw_only=True, tag="rules_hold"):
     @classmethod
     def of(cls, machine: str, steps: Sequence[Step], injected: Sequence[Mutation], error: StepError) -> "RulesHold":
         """Return the assertion of steps that have failed."""
-        mutations = tuple([f"{mutation.at_ns}: {kind_of(mutation)}" for mutation in injected])
+        mutations = tuple(map(_line_of, injected))
         return cls(machine=machine, steps=tuple(map(str, steps)), injected=mutations or None, error=error.signature)
 
     @classmethod
@@ -176,6 +180,19 @@ class RulesHold(Assertion, frozen=True, kw_only=True, tag="rules_hold"):
         """Return the checker."""
         return _StepsChecker(self, scenario)
 
+    def injects(self, mutation: Mutation) -> bool:
+        """Tell whether a step has injected a mutation of this kind at this time."""
+        return _line_of(mutation) in (self.injected or ())
+
+    def rewritten(self, scenario: Scenario) -> Scenario:
+        """Return the file that the property would write for these steps under these faults. It stays as it is if they pass."""
+        result = self.replayed(scenario)
+        if result.error is None:
+            return scenario
+        claim = self.of(self.machine, result.steps, result.injected, result.error)
+        claims = tuple([claim if other == self else other for other in scenario.assertions])
+        return replace(result.scenario, assertions=claims)
+
     def replayed(self, scenario: Scenario) -> Replayed:
         """Run the steps under the faults of a scenario.
 
@@ -184,7 +201,7 @@ class RulesHold(Assertion, frozen=True, kw_only=True, tag="rules_hold"):
         """
         mutations = list(scenario.mutations)
         for line in self.injected or ():
-            alike = [index for index, item in enumerate(mutations) if f"{item.at_ns}: {kind_of(item)}" == line]
+            alike = [index for index, item in enumerate(mutations) if _line_of(item) == line]
             if alike:
                 del mutations[alike[-1]]  # a step comes after the faults of its instant
         steps = [step for line in self.steps if (step := _step_of(line)) is not None]
@@ -218,7 +235,9 @@ class _StepsChecker(Checker):
         del cut
         result = self._assertion.replayed(self._scenario)
         if result.error is not None:
-            self.note = f"{result.error.function} raised {describe_exception(result.error.error)}"
+            function, error = result.error
+            code = f": {frame.line}" if (frame := responsible_frame(error)) and frame.line else ""
+            self.note = f"{function} raised {describe_exception(error)}{code}"
             self.conclude("Fail", whole_stream(min(end_ns, result.steps[-1].end_ns)))
             return
         differs = not set(result.injected).issubset(self._scenario.mutations)

@@ -7,7 +7,7 @@ from typing import Final
 from simharness.bundle.files import write_directory, write_file
 from simharness.model.errors import EngineAbort, InputError, RefusedError
 from simharness.model.execution import MAX_MESSAGES
-from simharness.model.scenario import faults_of
+from simharness.model.scenario import mutation_counts
 from simharness.properties.failures import VIEW, Failure, folder, folder_name, look_lines, replay_lines
 from simharness.properties.session_options import Session
 from simharness.run import run_to_bundle
@@ -107,7 +107,7 @@ def report(failure: Failure, session: Session) -> str:
         "## Scenario",
         "",
         f"- peers: {len(scenario.peers)}",
-        f"- mutations: {len(faults_of(scenario))}",
+        *(f"- {what}: {count}" for what, count in mutation_counts(scenario).items()),
         f"- duration_ns: {scenario.duration_ns}",
         f"- seed: {scenario.seed}",
     ]

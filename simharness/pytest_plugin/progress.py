@@ -12,7 +12,7 @@ import pytest
 from rich.progress import Progress
 
 from simharness.model.safe_repr import without_controls
-from simharness.model.scenario import Scenario, faults_of
+from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.units import NS_PER_S
 from simharness.properties.failures import Failure, folder
 from simharness.properties.session_options import Observer, PropertyStats, Session
@@ -94,4 +94,6 @@ class TerminalObserver(Observer):
 
 
 def _size(scenario: Scenario) -> str:
-    return f"{len(scenario.peers)} peers, {len(faults_of(scenario))} faults"
+    counts = mutation_counts(scenario)
+    commands = f", {counts['commands']} commands" if "commands" in counts else ""
+    return f"{len(scenario.peers)} peers, {counts['mutations']} faults{commands}"

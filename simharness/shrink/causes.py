@@ -9,10 +9,11 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from simharness.engine.engine import Engine
+from simharness.model.assertions import ReplayingAssertion
 from simharness.model.execution import Termination
 from simharness.model.fault_ends import is_end
 from simharness.model.host import KindRegistry
-from simharness.model.mutations import Mutation, Triggered, mutation_of
+from simharness.model.mutations import GiveCommand, Mutation, Triggered, mutation_of
 from simharness.model.rng import RedrawnRoot
 from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS
@@ -63,7 +64,7 @@ class Explanation(NamedTuple):
     failing: int
     """How many of `SEEDS` fail with the needed faults alone."""
     over_time: Sequence[tuple[int, int]]
-    """Times, and how many of `REDRAWN_RUNS` fail if random numbers change at that time."""
+    """Times, and how many of `REDRAWN_RUNS` fail if random numbers change at that time. Empty if that cannot be measured."""
 
     @property
     def certain_ns(self) -> int | None:
@@ -159,7 +160,9 @@ def explain(
     for cause in smallest:
         rest = [other for other in smallest if other != cause]
         needed.append(Needed(cause, [other for other in others if subsets.can_fail((*rest, other), seeds)]))
-    over_time = {at_ns: count_from(at_ns) for at_ns in (failure.at_ns * part // _TIMES for part in range(_TIMES))}
+    # Such an assertion judges a run of its own, which new random numbers do not reach.
+    parts = range(0 if isinstance(failure.assertion, ReplayingAssertion) else _TIMES)
+    over_time = {at_ns: count_from(at_ns) for at_ns in (failure.at_ns * part // _TIMES for part in parts)}
     for _ in range(_HALVINGS):
         uncertain_ns = max((at_ns for at_ns, fails in over_time.items() if fails < REDRAWN_RUNS), default=None)
         if uncertain_ns is None:
@@ -187,18 +190,22 @@ def _is_same(failure: Reproduction | None, signature: FailureSignature) -> bool:
 
 def causes_of(scenario: Scenario) -> Iterator[Cause]:
     """Yield the faults of a scenario, and the names of the impairments of its links."""
-    yield from (entry for entry in faults_of(scenario) if not is_end(mutation_of(entry), scenario))
+    yield from (entry for entry in faults_of(scenario) if _is_cause(entry, scenario))
     yield from (name for name in (*_IMPAIRMENTS, *_CAPACITIES) if _without_impairment(scenario, name) != scenario)
 
 
+def _is_cause(entry: Mutation | Triggered, scenario: Scenario) -> bool:
+    return not (isinstance(entry, GiveCommand) or is_end(mutation_of(entry), scenario))
+
+
 def with_only(scenario: Scenario, causes: frozenset[Cause]) -> Scenario:
-    """Return the scenario with these faults and their ends. Other mutations that only end faults stay, and have no effect."""
+    """Return the scenario with these faults and their ends. Commands stay, and so do the ends of other faults."""
     for name in (*_IMPAIRMENTS, *_CAPACITIES):
         if name not in causes:
             scenario = _without_impairment(scenario, name)
     injected = faults_of(scenario)
     kept = {index for fault in faults_with_ends(scenario) if injected[fault[0]] in causes for index in fault}
-    kept |= {index for index, entry in enumerate(injected) if is_end(mutation_of(entry), scenario)}
+    kept |= {index for index, entry in enumerate(injected) if not _is_cause(entry, scenario)}
     return with_mutations(scenario, [injected[index] for index in sorted(kept)])
 
 

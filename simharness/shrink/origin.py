@@ -7,8 +7,10 @@ run. So shrinking changes only what the origin is known to allow.
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, ReplayingAssertion
+from simharness.model.errors import RefusedError
 from simharness.model.scenario import Scenario
+from simharness.shrink.signature import counts_program_failures
 
 Choices = tuple[Any, ...]
 """The random choices from which a strategy builds a scenario. Numbers nearer to 0 give simpler ones."""
@@ -34,6 +36,12 @@ class Origin:
 
     def completed(self, scenario: Scenario) -> Iterator["Candidate"]:
         """Yield a changed scenario with the commands that the steps give in it; nothing if they cannot run there."""
+        match [claim for claim in scenario.assertions if not counts_program_failures(claim)]:
+            case [ReplayingAssertion() as claim]:
+                try:
+                    scenario = claim.rewritten(scenario)
+                except RefusedError:  # a step names a peer that is gone, for example
+                    return
         yield Candidate(scenario, self)
 
     def with_fewer_steps(self, scenario: Scenario) -> Iterator["Candidate"]:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from simharness.checks.counts import EventCount
 from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.assertions import Assertion
+from simharness.model.assertions import Assertion, ReplayingAssertion
 from simharness.model.fault_ends import end_of, is_end, target_of
 from simharness.model.mutations import Mutation, ProcessSignal, Triggered, kind_of, mutation_of
 from simharness.model.rng import Stream
@@ -67,6 +67,10 @@ def _timing(entry: Mutation | Triggered) -> tuple[object, int]:
 
 def is_presumed(entry: Mutation | Triggered, scenario: Scenario) -> bool:
     """Tell whether an assertion takes a mutation for granted, so that correct code would fail without it."""
+    if any(
+        isinstance(claim, ReplayingAssertion) and claim.injects(mutation_of(entry)) for claim in scenario.assertions
+    ):
+        return True
     peers = [peer for claim in scenario.assertions if (peer := claim.presumed_peer()) is not None]
     return bool(peers) and (getattr(mutation_of(entry), "peer", None) or "@") in (*peers, "@recorder", "@others")
 

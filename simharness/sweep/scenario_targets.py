@@ -16,7 +16,7 @@ from simharness.model.assertions import Verdict
 from simharness.model.code_reference import load_reference
 from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS
 from simharness.model.mutations import kind_of
-from simharness.model.scenario import Scenario, faults_of
+from simharness.model.scenario import Scenario, mutation_counts
 from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import run_command
@@ -148,7 +148,7 @@ class ExampleTarget(SweepTarget):
 
     def _file(self, row: Row, scenario: Scenario) -> RunFile:
         text = self.file_header(row, fails=_is_shown_by_file(row)) + emit(scenario, brief=True)
-        return RunFile(text, len(faults_of(scenario)), scenario)
+        return RunFile(text, mutation_counts(scenario)["mutations"], scenario)
 
 
 def _is_shown_by_file(row: Row) -> bool:

@@ -61,7 +61,7 @@ class RunFile(NamedTuple):
 
     text: str
     faults: int
-    """The number of mutations, or of entries if the target has its own schedules."""
+    """The number of mutations without commands, or of entries if the target has its own schedules."""
     scenario: Scenario | None = None
     """The scenario; None if the target has its own schedules."""
     is_complete: bool = True

@@ -96,6 +96,8 @@ def seeds_of(explanation: Explanation) -> str:
 
 def certainty_of(explanation: Explanation) -> str:
     """Return the sentence about the time from which on the failure was certain."""
+    if not explanation.over_time:
+        return "It is not measured for the steps of a property."
     if explanation.certain_ns is None:
         return "It was not certain before it happened: other random numbers can still prevent it."
     if explanation.certain_ns == 0 and explanation.failing < SEEDS:

@@ -154,7 +154,9 @@ def operation_chart(run: RunView, window: TimeWindow, *, width: int) -> BarChart
     operations = read_operations((event.host, event.event) for event in events)
     if not operations:
         return None
-    evidence = [event for failure in run.failures for event in failure.evidence if event.kind == EVENT]
+    evidence = [
+        event for failure in run.failures if not failure.steps for event in failure.evidence if event.kind == EVENT
+    ]
     invalid = {event.number for event in evidence}
     start_ns, end_ns = window.start_ns, window.end_ns
     if times := [event.at_ns for event in evidence if event.number >= 0]:

@@ -13,6 +13,7 @@ from simharness.view.run_view import (
     describe_event,
     ends_of,
     faults_of,
+    is_command,
     seconds,
     tag_of,
 )
@@ -58,7 +59,10 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
             for influence in timeline.influences[:LISTED_INFLUENCES]
             if influence.record not in cited
         ),
-        *(HistoryRow(event.at_ns, 0, event.host or "network", describe_event(event), "broken") for event in cited),
+        *(
+            HistoryRow(event.at_ns, _order_of(event), event.host or "network", describe_event(event), "broken")
+            for event in cited
+        ),
         *_related_rows(timeline, cited),
         *_lost_rows(timeline, failure, failed_ns),
         *_fault_rows(run, failed_ns),
@@ -69,10 +73,16 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     return sorted(rows)
 
 
+def _order_of(event: Event) -> int:
+    """Return the order of an event among the rows of its time. A command arrives as a message does."""
+    return -1 if is_command(event) and event.event.get("type") == "invoke" else 0
+
+
 def _row(timeline: Timeline, influence: Influence) -> HistoryRow:
     went_back = f" ({', '.join(influence.went_back)})" if influence.went_back else ""
     if isinstance(influence.record, Event):
-        order, where, text = 0, influence.record.host or "network", f"{describe_event(influence.record)}{went_back}"
+        order, where = _order_of(influence.record), influence.record.host or "network"
+        text = f"{describe_event(influence.record)}{went_back}"
     else:
         order, where = -1, " to ".join(ends_of(influence.record))
         text = f"{tag_of(influence.record)} arrived{went_back}: {content_of(influence.record, timeline.members)}"

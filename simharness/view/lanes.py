@@ -22,6 +22,7 @@ from simharness.view.run_view import (
     FaultSpan,
     describe_event,
     describe_message,
+    is_command,
     seconds,
     tag_of,
 )
@@ -105,7 +106,7 @@ class Dot(NamedTuple):
     x: str
     y: int
     style: str
-    """`broken` for evidence of the failure, `alike` for another event of the same kind, else `event`."""
+    """`broken` for evidence, `command` for a command or an answer, `alike` for an event of a kind in the evidence, else `event`."""
     label: Label | None
 
 
@@ -299,7 +300,7 @@ def _dots(layout: LaneLayout, window: TimeWindow, axis: TimeAxis, labels: _Label
     """Lay out the events of hosts. The first labels go to the evidence, then to what led to it, then to rare kinds."""
     evidence = layout.failure.evidence if layout.failure else ()
     evidence_numbers, evidence_kinds = {event.number for event in evidence}, {event.kind for event in evidence}
-    events = [event for event in window.events if event.kind not in NOT_DRAWN_AS_POINTS]
+    events = [event for event in window.events if event.kind not in NOT_DRAWN_AS_POINTS or is_command(event)]
     kind_counts = Counter(event.kind for event in events)
 
     def importance(event: Event) -> tuple[bool, int, int, int]:
@@ -309,6 +310,8 @@ def _dots(layout: LaneLayout, window: TimeWindow, axis: TimeAxis, labels: _Label
         assert event.host is not None
         y = layout.lane_y[event.host]
         text = description = describe_event(event)
+        if is_command(event):
+            text = text.rpartition(", ")[0] or text  # without its id
         if len(text) > _MAX_LABEL_CHARS:
             text = event.kind if text.startswith(event.kind) else f"{text[:_MAX_LABEL_CHARS]}…"
         positions = ((event.at_ns, dx, y + dy) for dy in (-12, 21, -25, 34) for dx in (-4, 4 - _CHAR_WIDTH * len(text)))
@@ -319,6 +322,8 @@ def _dots(layout: LaneLayout, window: TimeWindow, axis: TimeAxis, labels: _Label
             y=y,
             style="broken"
             if event.number in evidence_numbers
+            else "command"
+            if is_command(event)
             else "alike"
             if event.kind in evidence_kinds
             else "event",

@@ -10,7 +10,7 @@ from simharness.view import causes
 from simharness.view.charts import BarChart, Palette, TimeAxis, operation_chart, state_chart
 from simharness.view.failure_history import LISTED_INFLUENCES, failure_history
 from simharness.view.lanes import window_picture, zoomable_picture
-from simharness.view.run_view import RunView, describe_event, faults_of, seconds
+from simharness.view.run_view import RunView, describe_event, faults_of, is_command, seconds
 from simharness.view.states import SampledStates, StateSpan, sample_states, states_of
 from simharness.view.templating import render
 from simharness.view.timeline import Timeline, TimeWindow
@@ -116,8 +116,11 @@ def summarise(run: RunView) -> str:
         "peer": len(scenario.peers),
         "message": len(run.messages),
         "fault": len(faults_of(run.trace, run.end_ns)),
+        "command": sum(is_command(event) and event.event.get("type") == "invoke" for event in run.trace.events),
         "failed check": len(run.failures),
     }
+    if not counts["command"]:
+        del counts["command"]
     totals = ", ".join(f"{count} {noun}{'' if count == 1 else 's'}" for noun, count in counts.items())
     return f"Seed {scenario.seed}, {seconds(run.end_ns)} of virtual time, {totals}."
 

@@ -8,7 +8,7 @@ import msgspec
 
 from simharness.bundle.manifest import MESSAGES
 from simharness.bundle.reader import Bundle, MessageLine
-from simharness.checks.claims import claim_of
+from simharness.checks.claims import claim_of, steps_of
 from simharness.checks.post_run import evaluate
 from simharness.model.assertions import Evidence, Verdict
 from simharness.model.call_trace import UNDECODABLE, Call, CallTrace, Message, decoded_content, read_messages
@@ -19,6 +19,7 @@ from simharness.model.fault_ends import LASTING, ends
 from simharness.model.host import JsonKind, KindRegistry, Wire
 from simharness.model.mutations import Mutation
 from simharness.model.program_events import program_output
+from simharness.model.records import COMMAND_ID, OPERATION
 from simharness.model.safe_repr import shown
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
@@ -30,8 +31,8 @@ _MAX_EVIDENCE: Final = 6
 _MAX_DETAILS: Final = 300
 
 MESSAGE_EVENTS: Final = ("MessageSent", "MessageReceived")
-NOT_DRAWN_AS_POINTS: Final = (*MESSAGE_EVENTS, "Operation")
-"""Events that a page shows as arrows or bars."""
+NOT_DRAWN_AS_POINTS: Final = (*MESSAGE_EVENTS, OPERATION)
+"""Events that a page shows as arrows or bars. A command is a point as well."""
 _RECORDED_KIND: Final = JsonKind("recorded", lambda _: None)
 """Reads the content of a message as its bundle has it."""
 
@@ -52,6 +53,9 @@ class FailedCheck(NamedTuple):
     claim: str
     at_ns: int | None
     evidence: Sequence[Event]
+    note: str = ""
+    steps: Sequence[tuple[int, str]] = ()
+    """The time and the code of each step, if a rule or an invariant has failed."""
 
     @property
     def first_evidence(self) -> Sequence[Event]:
@@ -96,6 +100,10 @@ def record_run(
         for number, record in enumerate(run.ordered.events)
         if record.sequence in calls.call_of_record
     }
+    last_calls = {(call.host, call.at_ns): number for number, call in enumerate(calls.calls)}
+    for event in run.events:  # the engine records a command before the call that handles it
+        if is_command(event) and event.host is not None and (event.host, event.at_ns) in last_calls:
+            call_of.setdefault(event.number, last_calls[event.host, event.at_ns])
     failures = [_failed_check(verdict, run.events) for verdict in run.verdicts if verdict.outcome == "Fail"]
     end_ns = run.termination.at_ns
     if run.abort is not None:
@@ -131,7 +139,7 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
             end_times = (other.at_ns for other in applied[index + 1 :] if ends(other, mutation, trace.scenario))
             fault_end_ns = next(end_times, end_ns)
         elif duration_ns is None:
-            continue  # it ends others, or is a restart, whose kills follow as separate mutations
+            continue  # it ends others, is a command, or is a restart, whose kills follow as separate mutations
         else:
             fault_end_ns = mutation.at_ns + duration_ns if duration_ns else end_ns
         label = fault_label(msgspec.to_builtins(mutation))
@@ -163,10 +171,12 @@ def _list_names(names: Sequence[str]) -> str:
 
 def _failed_check(verdict: Verdict, events: Sequence[Event]) -> FailedCheck:
     """Return the failure of a verdict."""
-    evidence = verdict.evidence_near_failure(_MAX_EVIDENCE)
-    return FailedCheck(
-        verdict.name, claim_of(verdict), verdict.failed_at_ns, [_cited_event(item, events) for item in evidence]
-    )
+    steps, at_ns = steps_of(verdict), verdict.failed_at_ns
+    evidence = [_cited_event(item, events) for item in verdict.evidence_near_failure(_MAX_EVIDENCE)]
+    if steps:  # the commands of the last step, with their answers
+        recent = [event for event in events if is_command(event) and steps[-1][0] <= event.at_ns <= at_ns]
+        evidence = recent[-_MAX_EVIDENCE:]
+    return FailedCheck(verdict.name, claim_of(verdict), at_ns, evidence, verdict.note or "", steps)
 
 
 def _cited_event(item: Evidence, events: Sequence[Event]) -> Event:
@@ -180,6 +190,10 @@ def _cited_event(item: Evidence, events: Sequence[Event]) -> Event:
 
 def _last_calls(run: RunView, failure: FailedCheck) -> Iterable[int]:
     """Return the calls that show a failure: those of its events, and for a snapshot the last one of its host before it."""
+    if failure.steps:  # a step may have read any host
+        return {
+            call.host: number for number, call in enumerate(run.calls) if call.at_ns <= (failure.at_ns or 0)
+        }.values()
     calls: dict[int, None] = {}
     for event in failure.first_evidence:
         if event.number in run.call_of:
@@ -214,8 +228,20 @@ def content_of(message: Message, peers: Sequence[str]) -> str:
     return details({name: value for name, value in content.items() if (name, value) != ("type", message.wire.tag)})
 
 
+def is_command(event: Event) -> bool:
+    """Tell whether an event is a command or its answer."""
+    return event.kind == OPERATION and str(event.event.get("id")).startswith(COMMAND_ID)
+
+
 def describe_event(event: Event) -> str:
-    """Return the output of a program, or the kind and fields of another event."""
+    """Return the output of a program, a command, an answer, or the kind and fields of another event."""
+    if is_command(event):
+        fields = event.event
+        if fields.get("type") == "invoke":
+            given = [repr(fields[name]) for name in ("key", "argument") if fields.get(name) is not None]
+            return _shorten(f"{fields.get('call')}({', '.join(given)}), {fields['id']}")
+        result = "" if fields.get("result") is None else f" {fields['result']!r}"
+        return _shorten(f"{fields.get('type')}{result}, {fields['id']}")
     output = program_output(event.event)
     return f"{event.kind} {details(event.event)}" if output is None else _shorten(output)
 

@@ -17,6 +17,7 @@ from simharness.view.run_view import (
     describe_event,
     ends_of,
     faults_of,
+    is_command,
     tag_of,
 )
 
@@ -212,6 +213,8 @@ class Timeline:
         first = max(0, first)
         if start_ns is None:
             start_ns = sent[first] if first < len(sent) else 0
+            if not first:  # a command may come before any message
+                start_ns = min(start_ns, next((event.at_ns for event in self.events if is_command(event)), start_ns))
         if end_ns is None:
             end_ns = (
                 sent[first + _WINDOW_MESSAGES - 1] if first + _WINDOW_MESSAGES <= len(sent) else max(last_ns, start_ns)

@@ -39,6 +39,16 @@ def test_dials_that_fail(tmp_path: Path) -> None:
     assert "simulator only" in rule
 
 
+def test_commands_and_steps(tmp_path: Path) -> None:
+    """Ruling M12: both need the simulator."""
+    peer = '[[peers]]\nid = "c"\nkind = "tests.properties.replicated_store:REPLICA"\n'
+    steps = '[[assertions]]\nkind = "rules_hold"\nmachine = "tests.store:Store"\nsteps = ["0: state.save()"]\n'
+    problems = refusals(tmp_path, peer, MESH, mutation("command", 10, 'peer = "c"\ncall = "fetch"'), steps)
+    rules = {field: rule for _, field, rule in problems}
+    assert rules["mutations[0].kind"].startswith("command exists in the simulator only")
+    assert rules["assertions[0].kind"].startswith("rules_hold runs its steps in the simulator")
+
+
 def test_mutations_that_only_simulate(tmp_path: Path) -> None:
     """Every one is named, in one report (ruling P4)."""
     found = refusals(

@@ -34,7 +34,7 @@ class Operation(NamedTuple):
 
     def __str__(self) -> str:
         """Return the operation as a call: `x: put(k1, 7) -> ok`."""
-        given = ", ".join(str(value) for value in (self.key, self.argument) if value is not None)
+        given = ", ".join(str(value) or "''" for value in (self.key, self.argument) if value is not None)
         return f"{self.client}: {self.call}({given}) -> {'unknown' if self.end is None else self.result}"
 
 
