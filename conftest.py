@@ -11,8 +11,10 @@ from simharness.pytest_plugin import plugin, session_state
 session_options.register_profiles()
 _SAME_EXAMPLES = {"derandomize": True, "database": None} if os.environ.get("CI") else {}
 """A change is judged by what it changes, not by new examples."""
-settings.register_profile("fast", settings.get_profile("sim-dev"), max_examples=30, **_SAME_EXAMPLES)
-settings.load_profile("fast")  # the fast lane; `--sim-profile` gives tests with `@given` their full number of examples
+settings.register_profile("sim-fast", settings.get_profile("sim-dev"), max_examples=30, **_SAME_EXAMPLES)
+settings.load_profile(
+    "sim-fast"
+)  # the fast lane; `--sim-profile` gives tests with `@given` their full number of examples
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:

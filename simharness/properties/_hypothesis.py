@@ -1,9 +1,9 @@
 """Every use of Hypothesis' private API. A new version of Hypothesis can break this module and no other."""
 
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import partial, wraps
 from hashlib import shake_256
 from inspect import getattr_static, signature
 from random import Random
@@ -40,6 +40,11 @@ _T = TypeVar("_T")
 
 BACKEND: Final = "simharness"
 """The name of `IndependentExamples` for `hypothesis.settings(backend=...)`."""
+
+SEED: Final = "_hypothesis_internal_use_seed"
+REPRODUCE_FAILURE: Final = "_hypothesis_internal_use_reproduce_failure"
+EXAMPLES: Final = "hypothesis_explicit_examples"
+"""The attributes that `@seed`, `@reproduce_failure` and `@example` set."""
 
 _PADDING: Final = (0,) * 256
 """Choices for a strategy that asks for more than before. Hypothesis replaces one that does not fit by the simplest."""
@@ -220,25 +225,69 @@ def run_rule(machine: Any, rule: Any, arguments: dict[str, Any], code: list[str]
 
 def plain_test_case(machine: type[RuleBasedStateMachine]) -> Any:
     """Return the `TestCase` that Hypothesis makes for a machine, also if a base class has replaced that attribute."""
+    # Else `@settings` on a base class would count as a first one on this class.
+    machine._hypothesis_internal_settings_applied = False  # type: ignore[attr-defined]  # noqa: SLF001  # private API
     return machine._to_test_case()  # noqa: SLF001  # private API
 
 
-class SessionSeed:
-    """Gives a machine a seed that is read when its test runs. `@seed` on a class replaces it."""
-
-    ATTRIBUTE: Final = "_hypothesis_internal_use_seed"
-
-    def __init__(self, read: Callable[[Any], object]) -> None:
-        self._read = read
-
-    def __get__(self, instance: object, owner: type) -> object:
-        return self._read(owner)
+def loaded_profile() -> tuple[str, settings]:
+    """Return the name and the settings of the loaded profile. Inside a test, `settings()` has those of the test."""
+    name = str(settings._current_profile)  # noqa: SLF001  # private API
+    return name, settings.get_profile(name)
 
 
-def has_own_seed(machine: type[RuleBasedStateMachine]) -> bool:
-    """Tell whether `@seed` or `@reproduce_failure` determines the examples of a machine."""
-    is_seeded = not isinstance(getattr_static(machine, SessionSeed.ATTRIBUTE), SessionSeed)
-    return is_seeded or getattr(machine, "_hypothesis_internal_use_reproduce_failure", None) is not None
+def has_target() -> bool:
+    """Tell whether the running example has called `hypothesis.target`."""
+    return bool(current_build_context().data.target_observations)
+
+
+class _OwnMachine(BaseException):
+    """A factory has built a machine of ours. Hypothesis passes a `BaseException` on at once."""
+
+
+def take_over_searches(base: type, search: Callable[..., None]) -> None:
+    """Make `run_state_machine_as_test` call `search(machine, factory, settings, **options)` for subclasses of `base`.
+
+    Hypothesis has no hook before a search. With `settings=` or a factory it would use a deadline and a seed that no report names.
+    Other machines run as before. `machine` is the class, or the first instance if the factory is no class.
+    """
+
+    def test_of(factory: Any, *, settings: settings | None = None, **options: Any) -> Callable[..., None]:
+        if isinstance(factory, type):
+            if issubclass(factory, base):
+                return lambda *_: search(factory, factory, settings, **options)
+            return get_state_machine_test(factory, settings=settings, **options)
+
+        @wraps(factory)
+        def build() -> Any:
+            machine = factory()
+            if isinstance(machine, base):
+                raise _OwnMachine(machine)
+            return machine
+
+        plain = get_state_machine_test(build, settings=settings, **options)  # type: ignore[arg-type]  # any factory will do
+
+        @wraps(plain)
+        def test(*arguments: object) -> None:
+            __tracebackhide__ = True
+            try:
+                return plain(*[build for _ in arguments])  # older versions of Hypothesis pass the factory
+            except _OwnMachine as own:
+                (machine,) = own.args
+            return search(machine, factory, settings, **options)
+
+        return test
+
+    hypothesis.stateful.get_state_machine_test = test_of  # type: ignore[assignment]  # the same arguments
+
+
+def run_loop(build: Any, named: Any, decorators: Mapping[str, object], **options: Any) -> None:
+    """Run Hypothesis' search on the machines of `build`. `named` gives the key in its database; `decorators` are attributes."""
+    __tracebackhide__ = True
+    build = wraps(named, updated=())(build)
+    build.__dict__.update(decorators)
+    test = get_state_machine_test(build, **options)
+    test(*[build for _ in signature(test).parameters])  # older versions of Hypothesis take the factory
 
 
 def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tuple[_T, Choices]]:

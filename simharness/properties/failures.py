@@ -109,8 +109,7 @@ class PropertyFailedError(AssertionError):
 def failed_class(kind: str, *, ends_search: bool = False) -> type[PropertyFailedError]:
     """Return the exception type of a failure kind, so that pytest's summary names the kind.
 
-    With `ends_search`, Hypothesis passes it on at once, as it does a failed health check. It would otherwise shrink a failure that
-    is small already, and we would shrink each of its attempts. Settings that a test passes to it directly ask for that.
+    With `ends_search`, Hypothesis passes it on at once, as it does a failed health check. It does not run the example again.
     """
     name = "".join(part.capitalize() for part in kind.rpartition(":")[2].split("_")) + "Failed"
     bases = (PropertyFailedError, FailedHealthCheck) if ends_search else (PropertyFailedError,)

@@ -11,11 +11,13 @@ from contextlib import suppress
 from functools import partial
 from operator import itemgetter
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, ClassVar, Final, Self
 
-from hypothesis import Phase, event, settings
+from hypothesis import event, settings
 from hypothesis import strategies as st
 from hypothesis.errors import StopTest, UnsatisfiedAssumption
+from hypothesis.reporting import verbose_report
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from msgspec.structs import replace
 
@@ -33,7 +35,7 @@ from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.properties import _hypothesis, session_options
-from simharness.properties._hypothesis import Draws, Rules, SessionSeed, is_possible, rules_of
+from simharness.properties._hypothesis import Draws, Rules, is_possible, rules_of
 from simharness.properties.coverage import needs_observer
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
@@ -43,7 +45,7 @@ from simharness.properties.faults_after_events import aimable, triggered
 from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example, run_example
 from simharness.properties.read_only import Hosts
 from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
-from simharness.properties.settings import MIN_STEPS, OwnSettings, test_case_of
+from simharness.properties.settings import MIN_STEPS, Search, search_of, test_case_of
 from simharness.properties.shrinking import MachineOrigin, shrink_failure
 from simharness.properties.simulation import Simulation
 from simharness.properties.steps import (
@@ -161,7 +163,9 @@ class SimulationMachine(RuleBasedStateMachine):
     _is_property = True
     _is_scripted = False
     """Whether the drawn scenario is the whole example, with its own length, faults and snapshots. Steps only check it."""
-    _own_settings = OwnSettings()
+    _own_settings: Mapping[str, Any] = MappingProxyType({})
+    """What `@settings` has set, apart from the attributes above."""
+    _search: Search
     _parts = Rules([], [], [])
     _own_code: tuple[Callable[..., Any], ...] = ()
     """The rules, invariants and `teardown` that a user wrote."""
@@ -222,7 +226,7 @@ class SimulationMachine(RuleBasedStateMachine):
         self._open_step: tuple[Step, int] | None = None
         """The running step, and the index of its first choice."""
         self._snapped_at_ns = self._checked_at_ns = -1
-        self._is_search = self._hypothesis_shrinks = self._is_torn_down = False
+        self._is_search = self._is_torn_down = False
         self._keep: Callable[[Example, Callable[[], MachineOrigin]], object] | None = None
         """In a sweep: takes the example in place of a verdict."""
         self._outer_error = sys.exc_info()[1]
@@ -521,14 +525,12 @@ class SimulationMachine(RuleBasedStateMachine):
             self._steps.append(step._replace(choices=_hypothesis.current_draws().choices[first:], end_ns=self.now_ns))
         self._open_step, self._running = None, ""
 
-    def check_invariants(self, settings: settings | None = None, *_others: object) -> None:
+    def check_invariants(self, *_arguments: object) -> None:
         """Check the invariants whose preconditions hold. Hypothesis calls this after each step.
 
         Raises:
             InputError: If an invariant returns a value, which nothing would check.
         """
-        if settings is not None:
-            self._hypothesis_shrinks = Phase.shrink in settings.phases
         if not hasattr(self, "run"):
             return
         if self.run.abort is not None:  # a rule has caught it
@@ -657,6 +659,9 @@ class SimulationMachine(RuleBasedStateMachine):
         """Judge the example, unless an error has ended it that is not a failure of the system, as that of `assume`."""
         __tracebackhide__ = True
         failed_in, run = self._running, self.run
+        if self._keep is None and _hypothesis.has_target():
+            rule = "the examples of a property are independent, so no score can guide them. Remove the call, or use `event`"
+            raise InputError(file=self.name, field="hypothesis.target", rule=rule)
         self._close_step()
         if run.abort is None and (error is None or isinstance(error, _AssertionFailedError)):
             with suppress(EngineAbort):
@@ -680,6 +685,7 @@ class SimulationMachine(RuleBasedStateMachine):
         self._again |= self._session.options.twice or stats.diverged or stats.examples == 0
         if example.run.abort is None:
             stats.reruns += self._again
+            stats.records += len(example.run.records)
             stats.largest = max(stats.largest, (len(example.run.records), example.run.scenario), key=itemgetter(0))
         self._report(judge_example(example, self._session.kinds, twice=self._again, test_id=self._session.test_id))
 
@@ -703,6 +709,10 @@ class SimulationMachine(RuleBasedStateMachine):
         ):  # Hypothesis repeats a failure; it counts once
             stats.examples += 1
             stats.virtual_ns += self.now_ns
+            verbose_report(
+                f"example {stats.examples}: {len(self.run.base.peers)} peers, {len(self.run.mutations)} mutations, "
+                f"{self.now_ns // NS_PER_MS} ms: {'no failure' if failure is None else failure.headline}"
+            )
             if failure is None and self._goals[CLAIM]:  # the `assert` statements of the steps count as one assertion
                 stats.outcomes["Pass"] += 1
             add_to_stats(stats, self.run.base.seed, result)
@@ -712,9 +722,9 @@ class SimulationMachine(RuleBasedStateMachine):
                 event(f"{counter} had an effect")
         if failure is not None:
             # Hypothesis would repeat a nondeterministic example, and report it as flaky in place of our evidence.
-            ends_search = self._hypothesis_shrinks or failure.kind == "nondeterminism"
+            ends_search = failure.kind == "nondeterminism"
             raise failure_error(self._shrunk(failure), self._session, ends_search=ends_search) from None
-        self._session.observer.searching(self.name, self._session.options.profile.examples(self.max_examples), stats)
+        self._session.observer.searching(self.name, self._search.max_examples, stats)
 
     def origin(self) -> MachineOrigin:
         """Return what this property could have drawn in place of the example.
@@ -740,14 +750,13 @@ class SimulationMachine(RuleBasedStateMachine):
         """Report a failure at once, then return it with the smallest scenario that is found."""
         known, text = self._stats.shrunk, emit(failure.scenario)
         if text not in known:
-            origin, own = self.origin(), self._own_settings
-            blob = _hypothesis.reproduce_failure_line() if own.print_blob else ""
+            origin, search = self.origin(), self._search
+            blob = _hypothesis.reproduce_failure_line() if search.setting("print_blob") else ""
             failure = replace(
                 failure, scenario=origin.with_limits(failure.scenario), machine=type(self).__name__, blob=blob
             )
             self._session.observer.failed(failure)
-            shrinks = self._session.options.profile.shrinks and own.shrinks
-            known[text] = shrink_failure(failure, origin, self._session, limits_of(self), shrinks=shrinks)
+            known[text] = shrink_failure(failure, origin, self._session, limits_of(self), shrinks=search.shrinks)
         self._stats.failures[failure.kind] = small = known[text]
         return small  # type: ignore[no-any-return]  # a `Failure`
 
@@ -767,11 +776,12 @@ def _is_built_in(function: Callable[..., Any]) -> bool:
     return function.__module__ in (__name__, RuleBasedStateMachine.__module__)
 
 
-def _seed_of_session(_machine: type) -> object:
-    return session_options.current().options.seed
+def _run_search(machine: Any, factory: Callable[[], Any], given: settings | None, **options: Any) -> None:
+    __tracebackhide__ = True
+    search_of(machine, factory, given).run(None if machine is factory else machine, **options)
 
 
-setattr(SimulationMachine, SessionSeed.ATTRIBUTE, SessionSeed(_seed_of_session))
+_hypothesis.take_over_searches(SimulationMachine, _run_search)
 (_BEGIN,) = rules_of(SimulationMachine).initializers
 _AFTER_EVENT: Final = SimulationMachine.after_event
 _RULES: Final = {kind: _fault(kind) for kind in FAULTS}

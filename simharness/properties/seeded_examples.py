@@ -16,7 +16,7 @@ from simharness.model.scenario import Scenario
 from simharness.properties._hypothesis import example_runner, sampler
 from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine
-from simharness.properties.settings import machine_settings
+from simharness.properties.settings import search_of
 from simharness.shrink.origin import Origin
 
 SEPARATOR: Final = "::"
@@ -88,7 +88,7 @@ def _examples(machine: type[SimulationMachine]) -> st.SearchStrategy[DrawnExampl
         state._keep = keep  # noqa: SLF001  # it exists for this module
         return state
 
-    run_example = example_runner(build, machine_settings(machine))
+    run_example = example_runner(build, search_of(machine).hypothesis_settings())
 
     @st.composite
     def examples(draw: st.DrawFn) -> DrawnExample:

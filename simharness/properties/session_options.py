@@ -1,8 +1,8 @@
 """The options and results of one test session. The pytest plugin sets it, and `current` returns it."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, Final
 
@@ -52,12 +52,14 @@ NIGHTLY: Final = Profile(name="nightly", factor=20)
 PROFILES: Final = {profile.name: profile for profile in (FIX, DEV, CI, NIGHTLY)}
 DEFAULT_MAX_EXAMPLES: Final = 100
 """The max_examples of a property that sets none."""
+PROFILE_PREFIX: Final = "sim-"
+"""Hypothesis' profiles with such a name are for tests with `@given`. Properties take only their verbosity."""
 
 
 def register_profiles() -> None:
     """Register every profile with Hypothesis, as `sim-<name>`, for tests that are not state machines."""
     for profile in PROFILES.values():
-        settings.register_profile(f"sim-{profile.name}", **profile.options(DEFAULT_MAX_EXAMPLES))
+        settings.register_profile(PROFILE_PREFIX + profile.name, **profile.options(DEFAULT_MAX_EXAMPLES))
 
 
 ROOT: Final = ".simharness"
@@ -75,6 +77,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """`--bug` and `--sim-option`."""
     seed: int | str | None = None
     """The Hypothesis seed of every machine; None lets Hypothesis choose."""
+    hypothesis_profile: str = ""
+    """`--hypothesis-profile`."""
     artefacts: str = ROOT
     """The output directory, as messages show it."""
     directory: str = "."
@@ -84,6 +88,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         """Return the command-line options that reproduce the same examples."""
         words = [] if self.seed is None else [f"--hypothesis-seed={self.seed}"]
         words.append(f"--sim-profile={self.profile.name}")
+        if self.hypothesis_profile:
+            words.append(f"--hypothesis-profile={self.hypothesis_profile}")
         if self.twice:
             words.append("--sim-check-determinism")
         return words + self.overrides.words("--sim-option")
@@ -110,6 +116,8 @@ class PropertyStats:
         """The shrunk `Failure` of each failing scenario file. Hypothesis runs a failing example again to report it."""
         self.virtual_ns = 0
         """The virtual time of all examples."""
+        self.records = 0
+        """The records of all examples."""
         self.largest: tuple[int, Any] = 0, None
         """The most records of one example, and its `Scenario`."""
         self.left_out = ""
@@ -139,6 +147,8 @@ class Session:
         self.options = options
         self.kinds = KINDS
         self.observer = Observer()
+        self.around_search: Callable[[Any], AbstractContextManager[object]] = nullcontext
+        """Encloses each `Search`. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
         self.test_id = ""
         """Node id of the running test, if pytest runs it."""
         self.applied_overrides: set[int] = set()

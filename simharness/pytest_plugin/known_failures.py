@@ -7,7 +7,6 @@ assertions of its time. So it runs only while the property has not changed. Else
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import partial
 from hashlib import sha256
 from inspect import getsource
 from pathlib import Path
@@ -26,6 +25,7 @@ from simharness.properties.failures import Failure, file_name
 from simharness.properties.judge_run import Example, run_example
 from simharness.properties.machine import SimulationMachine, limits_of
 from simharness.properties.session_options import PROFILES, ROOT, Session
+from simharness.properties.settings import Search
 from simharness.properties.steps import reference_to
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
@@ -39,26 +39,27 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
     profile: str
     traits: tuple[str, ...] | None
     scenario: str
-    """Empty if no scenario file shows the failure, as for an `assert` in a rule."""
+    """Empty if no scenario file shows the failure, as for two runs that differ."""
 
 
 class KnownFailures:
     """The failures of the running test's property, in `known/` of the output directory.
 
     Args:
-        machine: The property. Its record does not depend on the name of its test.
+        search: The search of the property.
+        key: Identifies the record, together with the name of the property.
         session: The running test.
         root: The root directory of pytest. Unlike the working directory, it is the same in each session of a project.
     """
 
-    def __init__(self, machine: type[SimulationMachine], session: Session, root: Path) -> None:
-        self._machine, self._session = machine, session
-        options, module = session.options, session.test_id.partition("::")[0]
+    def __init__(self, search: Search, key: str, session: Session, root: Path) -> None:
+        self._machine = machine = search.machine
+        self._session, options = session, session.options
         directory = root.joinpath(ROOT) if options.artefacts == ROOT else Path(session.root)
-        self._path = directory.joinpath("known", f"{file_name(f'{module}::{machine.name}', machine.name)}.json")
+        self._path = directory.joinpath("known", f"{file_name(f'{key}::{machine.name}', machine.name)}.json")
         self.shown_path = os.path.relpath(self._path, options.directory)
         self._traits = _traits_of(machine)
-        reference_to(partial(machine))  # a file may name it, although no import can find it
+        reference_to(search.rebuilder)  # a file may name it, although no import can find it
         self._records: list[_Record] = []
         with suppress(OSError, msgspec.MsgspecError):
             self._records = msgspec.json.decode(self._path.read_bytes(), type=list[_Record])
@@ -113,7 +114,7 @@ class KnownFailures:
         self._write(list(dict.fromkeys((*self._records, record))))
 
     def forget_tried(self) -> None:
-        """Remove the failures that have run, after the whole test has passed."""
+        """Remove the failures that have run, after the whole search has passed."""
         if self._tried:
             self._write([record for record in self._records if record not in self._tried])
 

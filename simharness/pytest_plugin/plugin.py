@@ -83,7 +83,21 @@ def _is_scenario(path: Path, parent: pytest.Collector) -> bool:
 @pytest.hookimpl(tryfirst=True)
 def pytest_pycollect_makeitem(collector: pytest.Collector, name: str, obj: object) -> pytest.Collector | None:
     """Collect a property that has no `TestCase` line; report an invalid one in place of its test."""
-    return load_recorder(collector.config).collect_property(collector, name, obj) if _MACHINES in sys.modules else None
+    # `import simharness` loads no machine yet, and a test function may define one.
+    is_used = _MACHINES in sys.modules or obj is sys.modules["simharness"]
+    return load_recorder(collector.config).collect_property(collector, name, obj) if is_used else None
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    """Fail a test whose property has run without the rest of the plugin. Its Pass may be vacuous."""
+    if _MACHINES in sys.modules and not item.config.pluginmanager.has_plugin(_RECORDER):
+        session = sys.modules[_MACHINES].session_options.current()
+        if session.close_test():
+            pytest.fail(
+                "import simharness at the top of the test module, so that pytest can judge its properties",
+                pytrace=False,
+            )
 
 
 class Fixtures:

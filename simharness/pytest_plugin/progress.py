@@ -1,6 +1,7 @@
 """Shows the progress of properties while pytest runs.
 
-A terminal has a status line. Each new failure is printed at once.
+A terminal has a status line. A log gets a line after a fixed amount of work, so it is the same on every machine.
+Each new failure is printed at once.
 """
 
 import sys
@@ -22,6 +23,11 @@ if TYPE_CHECKING:
     from simharness.pytest_plugin.known_failures import KnownFailures
 
 _MAX_EVENTS: Final = 4
+_RECORDS_PER_LINE: Final = 1_000_000
+"""The work between two lines of a log: about a quarter of a minute."""
+_RECORDS_PER_EXAMPLE: Final = 1_000
+"""What it takes to draw and judge an example, in records."""
+_PERCENT_PER_LINE: Final = 25
 _CLEAR: Final = "\r\x1b[K"
 
 
@@ -35,6 +41,9 @@ class TerminalObserver(Observer):
         """Where the running test remembers its failure, also if it is interrupted."""
         self._has_terminal = True
         """Whether standard error is a terminal. While pytest captures it, the last known answer holds."""
+        self._searched: tuple[PropertyStats | None, int] = None, 0
+        """The running property, and the number of its lines in a log."""
+        self._shrink_lines = 0
         self._clock = Progress(auto_refresh=False)
         self._shrink = self._clock.add_task("", total=100)
 
@@ -42,13 +51,16 @@ class TerminalObserver(Observer):
         """Show how many examples ran, and the rarest events that they reached."""
         events = sorted((count, event) for event, count in stats.counters.items() if event.startswith("event:"))
         rare = ", ".join(f"{event.removeprefix('event:')} {count}" for count, event in events[:_MAX_EVENTS])
-        self._status(
-            f"{name}: {stats.examples} of {max_examples} examples, {stats.virtual_ns // NS_PER_S} s of virtual time; {rare}"
-        )
+        text = f"{name}: {stats.examples} of {max_examples} examples, {stats.virtual_ns // NS_PER_S} s of virtual time"
+        self._status(f"{text}; {rare}")
+        lines = (stats.records + stats.examples * _RECORDS_PER_EXAMPLE) // _RECORDS_PER_LINE
+        if lines and self._searched != (stats, lines) and not self._has_terminal:
+            self._searched = stats, lines
+            self._print(text)
 
     def failed(self, failure: Failure) -> None:
         """Write the scenario file of a failure, and print its path."""
-        self._written = None
+        self._written, self._shrink_lines = None, 0
         self._clock.reset(self._shrink)
         self._print(f"failed: {failure.headline}\n  {self._write(failure)}")
 
@@ -60,6 +72,9 @@ class TerminalObserver(Observer):
         left = self._clock.tasks[0].time_remaining
         seconds = "" if left is None else f", at most {left:.0f} s left"
         self._status(f"shrinking: {_size(failure.scenario)}{seconds}")
+        if percent // _PERCENT_PER_LINE > self._shrink_lines and not self._has_terminal:
+            self._shrink_lines = percent // _PERCENT_PER_LINE
+            self._print(f"shrinking {failure.property_name}: {_size(failure.scenario)}, {percent}% of the limit used")
 
     def interrupted(self, failure: Failure) -> None:
         """Print where the smallest scenario is, and how to go on."""

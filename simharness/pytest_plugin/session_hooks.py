@@ -2,26 +2,28 @@
 
 import sys
 from collections.abc import Collection, Generator, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, cast
 from unittest import SkipTest, TestCase
 
 import msgspec
 import pytest
+from hypothesis.errors import FailedHealthCheck, InvalidArgument
 from msgspec.structs import replace
 
 from simharness.model.errors import RefusedError
 from simharness.model.process import ended_by_signals
-from simharness.model.safe_repr import without_controls
+from simharness.model.safe_repr import file_and_line, responsible_frame, without_controls
 from simharness.model.scenario import Scenario
 from simharness.overrides import Overrides
 from simharness.properties import session_options
-from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, failure_error, folder
+from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, failure_error, folder
 from simharness.properties.faults import ENDS
 from simharness.properties.judge_run import add_to_stats, divergence_failure, judge_example
 from simharness.properties.machine import SimulationMachine, limits_of, required_counters
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options
-from simharness.properties.settings import remembers_failures
+from simharness.properties.settings import Search, profile_setting
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary
 from simharness.pytest_plugin.collect import (
@@ -71,6 +73,7 @@ def options_of(config: pytest.Config) -> Options:
         coverage=bool(given("--sim-coverage")),
         overrides=overrides,
         seed=_seed(config, derandomize=profile.derandomize),
+        hypothesis_profile=config.getoption("hypothesis_profile", None) or "",
         artefacts=given("--sim-artefacts") or ROOT,
         directory=str(config.invocation_params.dir),
     )
@@ -95,12 +98,15 @@ class Recorder:
         self._options = options_of(config)
         self._session = Session(self._options)
         self._session.observer = self._observer = TerminalObserver(config, self._session)
+        self._session.around_search = self._around_search
         session_options.start(self._session)
+        self._config = config
+        self._item: pytest.Item | None = None
+        self._searches: list[Search] = []
+        """The searches of the running test."""
         self._is_worker = hasattr(config, "workerinput")
         self._shared_names: frozenset[str] = frozenset()
         self._own_fixtures: dict[str, None] = {}
-        self._compared: list[str] = []
-        """The tests of which an example has run in new processes."""
         self._applied_overrides: set[int] = set()
         """The bugs and options that a test of any worker has applied to a peer."""
 
@@ -140,77 +146,113 @@ class Recorder:
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
         """Store the id of the running test. An earlier test may have started another session, as a sweep does."""
         session_options.start(self._session)
-        self._session.test_id, self._session.options, self._observer.known = item.nodeid, self._options, None
+        self._session.test_id, self._session.options = item.nodeid, self._options
+        self._item, self._searches = item, []
         self._session.applied_overrides.clear()
 
-    @pytest.hookimpl(tryfirst=True, specname="pytest_runtest_call")
-    def pytest_runtest_call_first(self, item: pytest.Item) -> None:
-        """Run the known failure of a property."""
-        machine, session = _machine_of(getattr(item, "cls", None)), self._session
-        if machine is None or not remembers_failures(machine):
-            return
-        stats = session.stats(machine.name)
-        self._observer.known = known = KnownFailures(machine, session, item.config.rootpath)
+    def _seeded_options(self, search: Search | None = None) -> Options:
+        """Return the options with the seed of a search, or with that of each search that has no settings."""
+        if search is not None and search.seed is not None:
+            return replace(self._options, seed=search.seed if type(search.seed) is int else None)
+        has_profile = session_state.option(self._config, "--sim-profile")
+        is_fixed = self._options.profile.derandomize if has_profile else profile_setting("derandomize")
+        is_fixed = is_fixed if search is None else search.own.get("derandomize", is_fixed)
+        return replace(self._options, seed=_seed(self._config, derandomize=is_fixed))
+
+    @contextmanager
+    def _around_search(self, search: Search) -> Iterator[None]:
+        """Run the known failures of a property before its search. Afterwards judge the whole, and remember how it ended."""
+        __tracebackhide__ = True
+        session, stats = self._session, self._session.stats(search.machine.name)
+        session.options = self._seeded_options(search)
+        stats.goals, stats.largest = {}, (0, None)  # a test may search several times under one name
+        known = KnownFailures(search, self._key(), session, self._config.rootpath) if search.remembers else None
+        self._searches.append(search)
+        self._observer.known = known
+        if known is not None:
+            self._run_known(known, search)
+        try:
+            try:
+                yield
+            except PropertyFailedError as error:
+                failure = self._with_difference(search, error.failure)
+            else:
+                failure = self._judge_passed(search)
+            if failure is not None:
+                stats.failures[failure.kind] = failure
+                raise failure_error(failure, session)  # noqa: TRY301  # it is remembered like any other
+        except Exception as error:
+            if known is not None and not isinstance(error, SkipTest):
+                known.remember(error.failure if isinstance(error, PropertyFailedError) else None)
+            raise
+        if known is not None:
+            known.forget_tried()
+
+    def _key(self) -> str:
+        """Return what identifies the next search in later sessions. A collected property may get another test."""
+        test_id = self._session.test_id
+        if _machine_of(getattr(self._item, "cls", None)) is not None:
+            return test_id.partition("::")[0]
+        return f"{test_id}-{len(self._searches)}"
+
+    def _run_known(self, known: KnownFailures, search: Search) -> None:
+        """Raise a known failure that still fails; else give the search the seed of one that has no file."""
+        __tracebackhide__ = True
+        session, stats = self._session, self._session.stats(search.machine.name)
         for example in known.replays():
             result = judge_example(example, session.kinds, twice=False, test_id=session.test_id)
             if result.failure is not None:
-                failure = replace(result.failure, known_from=known.shown_path, machine=machine.__name__)
+                failure = replace(result.failure, known_from=known.shown_path, machine=search.cls.__name__)
                 stats.examples += 1
                 add_to_stats(stats, example.run.scenario.seed, replace(result, failure=failure))
                 raise failure_error(failure, session)
-        has_seed = item.config.getoption("hypothesis_seed", None) is not None
-        if known.repeat_search(has_seed=has_seed, has_profile=bool(session_state.option(item.config, "--sim-profile"))):
+        has_seed = self._config.getoption("hypothesis_seed", None) is not None
+        has_profile = bool(session_state.option(self._config, "--sim-profile"))
+        if known.repeat_search(has_seed=has_seed, has_profile=has_profile) and self._item is not None:
             words = " ".join(session.options.words())
-            item.add_report_section("call", "simharness", f"repeats the search that failed earlier: {words}")
+            self._item.add_report_section("call", "simharness", f"repeats the search that failed earlier: {words}")
 
-    @pytest.hookimpl(wrapper=True, tryfirst=True)
-    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, Any, Any]:
-        """Fail a property that passed vacuously, or whose run depends on the hash seed."""
-        result = yield
-        for name, stats in self._session.open_stats().items():
-            is_unjudged = not stats.examples and _machine_of(getattr(item, "cls", None)) is not None
-            missed = [_NO_EXAMPLE] if is_unjudged else missed_goals(stats.goals)
-            if missed and not stats.failures:
-                raise VacuousError(without_controls("\n".join(f"{name}: {line}" for line in missed)), pytrace=False)
-        machine = self._machine_to_compare(item)
-        if machine is not None and not (stats := self._session.stats(machine.name)).failures:
-            comparison = self._compare(item, machine, stats.largest[1], has_failed=False)
-            if comparison.lines:
-                failure = divergence_failure(stats.largest[1], comparison.lines, test_id=self._session.test_id)
-                if comparison.shares_state:
-                    failure = replace(failure, kind=SHARED_STATE, headline=f"hosts share state in {machine.name}")
-                stats.failures[failure.kind] = failure = replace(failure, hash_seeds=comparison.hash_seeds)
-                raise failure_error(failure, self._session)
-        return result
+    def _judge_passed(self, search: Search) -> Failure | None:
+        """Return the failure of a property whose examples have passed, if its largest one differs between processes.
+
+        Raises:
+            VacuousError: If it has tested nothing.
+        """
+        __tracebackhide__ = True
+        name = search.machine.name
+        stats = self._session.stats(name)
+        missed = missed_goals(stats.goals) if stats.goals else [_NO_EXAMPLE]
+        if missed:
+            raise VacuousError(without_controls("\n".join(f"{name}: {line}" for line in missed)), pytrace=False)
+        largest = stats.largest[1]
+        if largest is None or not (comparison := self._compare(search, largest, has_failed=False)).lines:
+            return None
+        failure = diverged(largest, comparison.lines, test_id=self._session.test_id)
+        if comparison.shares_state:
+            failure = replace(failure, kind=SHARED_STATE, headline=f"hosts share state in {name}")
+        return replace(failure, hash_seeds=comparison.hash_seeds)
 
     def pytest_fixture_setup(self, fixturedef: "pytest.FixtureDef[object]") -> None:
         """Store the names of the fixtures that are not from an installed package."""
         if "-packages" not in str(getattr(sys.modules.get(fixturedef.func.__module__), "__file__", "")):
             self._own_fixtures[fixturedef.argname] = None
 
-    def _machine_to_compare(self, item: pytest.Item) -> type[SimulationMachine] | None:
-        """Return the machine of a test, if it has an example that can run in other processes (ruling X4)."""
-        machine = _machine_of(getattr(item, "cls", None))
-        stats = None if machine is None else self._session.open_stats().get(machine.name)
-        return None if stats is None or stats.largest[1] is None else machine
-
-    def _compare(
-        self, item: pytest.Item, machine: type[SimulationMachine], scenario: Scenario, *, has_failed: bool
-    ) -> Comparison:
-        """Run an example in new processes. If that is left out, the summary says why."""
-        fixtures = [name for name in getattr(item, "fixturenames", ()) if name in self._own_fixtures]
-        comparison = compare_processes(scenario, limits_of(machine), has_failed=has_failed, fixtures=fixtures)
-        self._compared.append(item.nodeid)
-        self._session.stats(machine.name).left_out = comparison.left_out
+    def _compare(self, search: Search, scenario: Scenario, *, has_failed: bool) -> Comparison:
+        """Run an example in new processes (ruling X4). If that is left out, the summary says why."""
+        fixtures = [name for name in getattr(self._item, "fixturenames", ()) if name in self._own_fixtures]
+        comparison = compare_processes(scenario, limits_of(search.machine), has_failed=has_failed, fixtures=fixtures)
+        self._session.stats(search.machine.name).left_out = comparison.left_out
         return comparison
 
-    def _with_difference(self, item: pytest.Item, machine: type[SimulationMachine], failure: Failure) -> Failure:
+    def _with_difference(self, search: Search, failure: Failure) -> Failure:
         """Return a failure that says if its scenario differs between processes, or else the largest example, with larger sets."""
-        comparison = self._compare(item, machine, failure.scenario, has_failed=failure.shown_by_file)
-        largest = self._session.stats(machine.name).largest[1]
+        largest = self._session.stats(search.machine.name).largest[1]
+        if largest is None:
+            return failure
+        comparison = self._compare(search, failure.scenario, has_failed=failure.shown_by_file)
         if comparison.lines or comparison.left_out or largest == failure.scenario:
             return replace(failure, differs=comparison.lines, hash_seeds=comparison.hash_seeds)
-        lines = self._compare(item, machine, largest, has_failed=False).lines
+        lines = self._compare(search, largest, has_failed=False).lines
         return replace(failure, differs=(f"in a larger example, {lines[0]}", *lines[1:])) if lines else failure
 
     @pytest.hookimpl(wrapper=True)
@@ -219,26 +261,25 @@ class Recorder:
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Write the files of a test's properties, and add their summaries to its report."""
         report = yield
-        if call.excinfo is not None and isinstance(call.excinfo.value, PropertyFailedError):
-            # The traceback would show the code of Hypothesis and of the harness only.
-            report.longrepr = str(call.excinfo.value)
-            failure, machine = call.excinfo.value.failure, self._machine_to_compare(item)
-            if machine is not None and item.nodeid not in self._compared:
-                stats = self._session.stats(machine.name)
-                stats.failures[failure.kind] = failure = self._with_difference(item, machine, failure)
-                report.longrepr = describe(failure, self._session)
-        if call.when == "call" and self._observer.known is not None:
-            _update_known(self._observer.known, None if call.excinfo is None else call.excinfo.value)
+        error = None if call.excinfo is None else call.excinfo.value
+        # The traceback would show the code of Hypothesis and of the harness only.
+        if isinstance(error, PropertyFailedError):
+            report.longrepr = str(error)
+        elif isinstance(error, RefusedError | InvalidArgument | FailedHealthCheck) and self._searches:
+            report.longrepr = _refusal_text(error)
         by_name = self._session.close_test() if call.when == "call" else {}
         if by_name:
-            machine = _machine_of(getattr(item, "cls", None))
-            requires = () if machine is None else required_counters(machine)
+            machines, summaries = {search.machine.name: search.machine for search in self._searches}, []
             for name, stats in by_name.items():
                 with ended_by_signals():
-                    report.sections += self._write(name, stats)
-            # The quiet phase ends all faults, also with mutations that the property does not name.
-            unused = () if machine is None else ENDS.difference(machine.faults.kinds, requires)
-            summaries = [summary.summary_of(name, stats, requires, unused) for name, stats in by_name.items()]
+                    report.sections += self._write(
+                        name, stats, is_shared=_machine_of(getattr(item, "cls", None)) is None
+                    )
+                machine = machines.get(name)
+                requires = () if machine is None else required_counters(machine)
+                # The quiet phase ends all faults, also with mutations that the property does not name.
+                unused = () if machine is None else ENDS.difference(machine.faults.kinds, requires)
+                summaries.append(summary.summary_of(name, stats, requires, unused))
             setattr(report, session_state.REPORTED, msgspec.to_builtins(summaries))
         if self._options.overrides.settings:
             # A scenario that was built at import did not get its overrides during this test.
@@ -251,14 +292,14 @@ class Recorder:
         """Collect the bugs and options that a test has applied. With pytest-xdist, the controller gets all reports."""
         self._applied_overrides.update(getattr(report, _APPLIED, ()))
 
-    def _write(self, name: str, stats: session_options.PropertyStats) -> Iterator[tuple[str, str]]:
+    def _write(self, name: str, stats: session_options.PropertyStats, *, is_shared: bool) -> Iterator[tuple[str, str]]:
         """Write failures and rows; yield a report section for each failure, and for the first file that cannot be written."""
         session = self._session
         try:
             for failure in stats.failures.values():
                 artefacts.write_failure(failure, session)
                 yield "simharness", f"written: {folder(failure, session)}/"
-            shared = name in self._shared_names
+            shared = is_shared or name in self._shared_names
             artefacts.write_rows(
                 f"{name}-{session_options.short(session.test_id)}" if shared else name, stats.rows, session
             )
@@ -287,7 +328,7 @@ class Recorder:
         writer = terminalreporter._tw  # noqa: SLF001  # pytest has no public access to its width and colours
         terminalreporter.write_line("")
         terminalreporter.write(summary.table(totals, width=writer.fullwidth, colour=bool(writer.hasmarkup)))
-        terminalreporter.write_line(f"simharness: {' '.join(self._options.words())}")
+        terminalreporter.write_line(f"simharness: {' '.join(self._seeded_options().words())}")
         for line in summary.silent_counters(totals):
             is_error = self._session.options.coverage
             terminalreporter.write_line(f"simharness: {without_controls(line)}", red=is_error, yellow=not is_error)
@@ -299,15 +340,10 @@ class Recorder:
             terminalreporter.write_line(f"simharness: {without_controls(line)}", yellow=True)
 
 
-def _update_known(known: KnownFailures, error: BaseException | None) -> None:
-    """Remember the failure with which a test has ended, or forget an earlier one."""
-    if error is None:
-        known.forget_tried()
-    elif isinstance(error, PropertyFailedError):
-        if not error.failure.known_from:
-            known.remember(error.failure)
-    elif not isinstance(error, VacuousError | pytest.skip.Exception | SkipTest):
-        known.remember(None)
+def _refusal_text(error: Exception) -> str:
+    """Return a refusal, after the line of the user's code that has caused it."""
+    frame = responsible_frame(error)
+    return without_controls(str(error) if frame is None else f"{file_and_line(error)}: {frame.line}\n{error}")
 
 
 def _machine_of(test: object) -> type[SimulationMachine] | None:

@@ -25,7 +25,7 @@ from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
 from simharness.properties.failures import describe, folder_name, replay_lines
 from simharness.properties.session_options import CI, FIX, NIGHTLY, Options, Session
-from simharness.properties.settings import machine_settings
+from simharness.properties.settings import search_of
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit
@@ -351,7 +351,7 @@ def test_profiles_scale_the_budget():
     counts = {}
     for profile in (FIX, CI, NIGHTLY):
         with session_options.using(Options(profile=profile, seed=1)):
-            chosen = machine_settings(NoGap)
+            chosen = search_of(NoGap).hypothesis_settings()
         counts[profile.name] = chosen.max_examples
         assert chosen.deadline is None
         assert HealthCheck.too_slow in chosen.suppress_health_check
