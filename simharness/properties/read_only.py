@@ -1,18 +1,24 @@
-"""Read-only views of hosts. A rule that changed a host would make a run that no scenario file can repeat."""
+"""Read-only views of hosts. A rule that changed a host would make a run that no scenario file can repeat.
 
-from collections import deque
+Containers are copied when they are read. Other objects get a proxy, on which their Python code runs. Like the containment of
+programs, this stops accidents: global variables and class attributes stay writable.
+"""
+
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping
 from copy import deepcopy
 from enum import Enum
-from functools import cache
+from functools import cache, cached_property, partial
 from inspect import getattr_static
 from numbers import Number
-from types import BuiltinFunctionType, FunctionType, MethodType
+from types import BuiltinMethodType, CellType, FunctionType, MethodType, MethodWrapperType, ModuleType
 from typing import Any, Final, NoReturn
 
 from simharness.model.errors import InputError
+from simharness.model.program_events import PROGRAM_KIND
 
-_IMMUTABLE: Final = (str, bytes, Number, type(None), Enum, range, type, FunctionType)
+_IMMUTABLE: Final = (str, bytes, Number, type(None), Enum, range, type)
+_MAPPINGS: Final = (dict, defaultdict, OrderedDict, Counter)
 _CHANGES: Final = (
     *("append", "appendleft", "extend", "extendleft", "insert", "remove", "pop", "popleft", "popitem", "clear", "sort"),
     *("reverse", "rotate", "add", "discard", "update", "setdefault", "subtract", "move_to_end", "difference_update"),
@@ -20,106 +26,207 @@ _CHANGES: Final = (
     *("__ior__", "__iand__", "__isub__", "__ixor__"),
 )
 """The methods that change a container of the standard library."""
+_ARITHMETIC: Final = ("add", "sub", "mul", "truediv", "floordiv", "mod", "and", "or", "xor")
 _OPERATORS: Final = (
-    *("len", "iter", "reversed", "contains", "getitem", "bool", "hash", "repr", "str", "int", "index", "call"),
-    *("eq", "ne", "lt", "le", "gt", "ge", "add", "sub", "and", "or"),
+    *("len", "getitem", "hash", "int", "float", "index", "neg", "abs", "next", "eq", "ne", "lt", "le", "gt", "ge"),
+    *(
+        "iter",
+        "reversed",
+        "contains",
+        "bool",
+        "call",
+        "enter",
+        "exit",
+        *_ARITHMETIC,
+        *[f"r{name}" for name in _ARITHMETIC],
+    ),
 )
+_ABSENT: Final = object()
+
+
+def _refusal(rule: str) -> InputError:
+    return InputError(file="(property)", field="hosts", rule=rule)
 
 
 def _refuse(*_arguments: object, **_keywords: object) -> NoReturn:
-    rule = "a rule or an invariant changes the state of a host. Give the peer a command: `self.call(peer, ...)`"
-    raise InputError(file="(property)", field="hosts", rule=rule)
-
-
-def read_only(value: Any) -> Any:
-    """Return a view that compares and prints as a value does, and refuses each change. Containers are copied when they are read."""
-    if isinstance(value, _IMMUTABLE):
-        return value
-    base = type(value)
-    if base in (tuple, frozenset):
-        return base(map(read_only, value))
-    if isinstance(value, tuple) and hasattr(value, "_make"):
-        return value._make(map(read_only, value))
-    if base in (list, set, deque, bytearray):
-        return _frozen(base)(map(read_only, value))
-    if isinstance(value, dict) and base.__module__ in ("builtins", "collections"):
-        copy = _FrozenDict({read_only(key): read_only(item) for key, item in value.items()})
-        copy.source = value
-        return copy
-    if isinstance(value, MethodType):
-        return MethodType(value.__func__, read_only(value.__self__))
-    return _View(value)
-
-
-@cache
-def _frozen(base: type) -> Any:
-    def as_base(self: Any, *_arguments: object) -> tuple[type, tuple[Any]]:
-        return base, (base(self),)  # `copy` and `deepcopy` give a plain container, which may be changed
-
-    members = {name: _refuse for name in _CHANGES if hasattr(base, name)}
-    return type(
-        base.__name__, (base,), {**members, "__reduce_ex__": as_base, "__repr__": lambda self: repr(base(self))}
+    raise _refusal(
+        "a rule or an invariant changes the state of a host, or calls a method that does. "
+        "Read its attributes, or give the peer a command: `self.call(peer, ...)`"
     )
 
 
-class _FrozenDict(_frozen(dict)):  # type: ignore[misc]  # a subclass of `dict`
-    source: Any
+def read_only(value: Any, enclosing: tuple[tuple[Any, Any], ...] = ()) -> Any:
+    """Return a view that compares and prints as a value does, and refuses each change.
 
-    def __missing__(self, key: object) -> Any:
-        if not hasattr(self.source, "__missing__"):
-            raise KeyError(key)
-        return read_only(self.source.copy()[key])  # a `defaultdict` would add the key
+    Args:
+        value: Any object.
+        enclosing: The containers that are being copied, with their copies. A container may contain itself.
+    """
+    base = type(value)
+    if base is _View or isinstance(value, _IMMUTABLE):
+        return value
+    if base in (tuple, frozenset) or (isinstance(value, tuple) and hasattr(base, "_make")):
+        return getattr(base, "_make", base)([read_only(item, enclosing) for item in value])
+    if base in (list, set, deque, bytearray, *_MAPPINGS):
+        return _frozen_copy(value, enclosing)
+    if base is MethodType:
+        # The cache of `functools.cache` would keep the result, and the host would get it later.
+        function = value.__func__.__wrapped__ if hasattr(value.__func__, "cache_info") else value.__func__
+        return MethodType(function, read_only(value.__self__))
+    if base in (BuiltinMethodType, MethodWrapperType) and not isinstance(value.__self__, ModuleType | type | None):
+        return _method_in_c(value.__self__, value.__name__)
+    return _View(value)
+
+
+def _frozen_copy(value: Any, enclosing: tuple[tuple[Any, Any], ...]) -> Any:
+    for container, copy in enclosing:
+        if container is value:
+            return copy
+    base: Any = type(value)
+    copy = base.__new__(_frozen(base))
+    enclosing = (*enclosing, (value, copy))
+    if base in _MAPPINGS:
+        if base is defaultdict:
+            copy.default_factory = value.default_factory
+        for key, item in value.items():
+            base.__setitem__(copy, read_only(key), read_only(item, enclosing))
+    else:
+        base.__init__(copy, [read_only(item, enclosing) for item in value], *([value.maxlen] if base is deque else []))
+    return copy
+
+
+@cache
+def _frozen(base: Any) -> Any:
+    """Return a subclass of a container that refuses changes. Its copies are plain containers."""
+    members: dict[str, Any] = {name: _refuse for name in _CHANGES if hasattr(base, name)}
+    members["__new__"] = lambda _, *arguments, **keywords: base(*arguments, **keywords)
+    if base is set:  # a subclass would print as `set({1})`
+        members["__repr__"] = lambda copy: base.__repr__(copy)[len("set(") : -1] or "set()"
+    if base is defaultdict:
+        members["__missing__"] = _default_value
+    return type(base.__name__, (base,), members)
+
+
+def _default_value(mapping: Any, key: object) -> Any:
+    if mapping.default_factory is None:
+        raise KeyError(key)
+    return read_only(read_only(mapping.default_factory)())
+
+
+def _method_in_c(owner: object, name: str) -> Any:
+    """Return a method that is written in C. No view can stop it from changing its object, so it runs on a copy."""
+    view = read_only(owner)
+    if type(view) is not _View:
+        return getattr(view, name)
+    return _refuse if name in _CHANGES else getattr(_copy(owner), name)
+
+
+def _copy(value: Any) -> Any:
+    try:
+        return deepcopy(value)
+    except TypeError as error:  # it must not count as a failure of the rule
+        raise _refusal(f"reading a {type(value).__name__} may change it, and it cannot be copied: {error}") from None
 
 
 class _View:
     """Any other object. Its methods and properties run on the view, so they cannot change it either."""
 
-    __slots__ = ("_viewed",)
+    __slots__ = ("__weakref__", "_viewed")
 
     def __init__(self, viewed: object) -> None:
-        _View.__dict__["_viewed"].__set__(self, viewed)
+        _SLOT.__set__(self, viewed)
 
     def __getattribute__(self, name: str) -> Any:
-        viewed = object.__getattribute__(self, "_viewed")
-        member = getattr_static(type(viewed), name, None)
+        viewed = _plain(self)
+        if name in ("__copy__", "__deepcopy__"):
+            return object.__getattribute__(self, name)
+        member = getattr_static(viewed, name, _ABSENT)
         if isinstance(member, property) and member.fget is not None:
             return member.fget(self)
-        value = getattr(viewed, name)
-        if isinstance(value, BuiltinFunctionType) and value.__self__ is viewed:
-            return _on_copy(viewed, name)
-        return read_only(value)
+        if isinstance(member, cached_property):
+            return member.func(self)
+        if member is _ABSENT and isinstance(fallback := getattr(type(viewed), "__getattr__", None), FunctionType):
+            return fallback(self, name)
+        return read_only(getattr(viewed, name))
 
     __setattr__ = __delattr__ = __setitem__ = __delitem__ = _refuse
 
+    def __repr__(self) -> str:
+        return repr(_plain(self))
 
-def _on_copy(viewed: object, name: str) -> Callable[..., Any]:
-    """Return a method that is written in C. No view can stop it from changing its object, so it runs on a copy."""
-    return _refuse if name in _CHANGES else getattr(deepcopy(viewed), name)
+    def __str__(self) -> str:
+        return str(_plain(self))
+
+    def __deepcopy__(self, _memo: object = None) -> Any:
+        return _copy(_plain(self))
+
+    __copy__ = __deepcopy__  # a shallow copy would share the members
+
+
+_SLOT: Final = _View.__dict__["_viewed"]
+
+
+def _plain(value: Any) -> Any:
+    return _SLOT.__get__(value) if type(value) is _View else value
 
 
 def _operator(name: str) -> Callable[..., Any]:
-    def operate(view: _View, *operands: Any) -> Any:
-        viewed = object.__getattribute__(view, "_viewed")
+    def operate(view: _View, /, *operands: Any, **keywords: Any) -> Any:
+        viewed = _plain(view)
         method = getattr(type(viewed), name, None)
         if isinstance(method, FunctionType):
-            return method(view, *operands)
-        plain = [object.__getattribute__(item, "_viewed") if type(item) is _View else item for item in operands]
-        if name == "__iter__":
-            return map(read_only, iter(deepcopy(viewed) if isinstance(viewed, Iterator) else viewed))
-        if name == "__bool__":
-            return bool(viewed)
-        if name == "__contains__":
-            return plain[0] in viewed
-        if method is None:
-            raise TypeError(f"{type(viewed).__name__} has no {name}")
-        result = method(viewed, *plain)
-        return result if result is NotImplemented else read_only(result)
+            return method(view, *operands, **keywords)
+        if name == "__call__":
+            return read_only(_with_read_only_state(viewed)(*operands, **keywords))
+        if name in ("__enter__", "__exit__") and method is not None:  # a lock: no host runs meanwhile
+            return None
+        if isinstance(viewed, Iterator) or (name == "__getitem__" and hasattr(type(viewed), "__missing__")):
+            viewed = _copy(viewed)  # reading changes these
+        return _operate_in_c(viewed, name, [_plain(operand) for operand in operands])
 
     return operate
 
 
+def _operate_in_c(viewed: Any, name: str, operands: list[Any]) -> Any:
+    match name:
+        case "__iter__":
+            return map(read_only, viewed)
+        case "__reversed__":
+            return map(read_only, reversed(viewed))
+        case "__bool__":
+            return bool(viewed)
+        case "__contains__":
+            return operands[0] in viewed
+    method = getattr(type(viewed), name, None)
+    if method is None and name.strip("_").removeprefix("r") not in _ARITHMETIC:
+        raise TypeError(f"{type(viewed).__name__} has no {name}")
+    result = NotImplemented if method is None else method(viewed, *operands)
+    return result if result is NotImplemented else read_only(result)
+
+
+def _with_read_only_state(function: Any) -> Any:
+    """Return a function that has views in place of the values that it has captured."""
+    if isinstance(function, partial):
+        return partial(read_only(function.func), *read_only(function.args), **read_only(function.keywords))
+    if not isinstance(function, FunctionType):
+        return function
+    cells = tuple([CellType(read_only(cell.cell_contents)) for cell in function.__closure__ or ()])
+    copy = FunctionType(function.__code__, function.__globals__, None, read_only(function.__defaults__), cells)
+    copy.__kwdefaults__ = read_only(function.__kwdefaults__)
+    return copy
+
+
 for _name in _OPERATORS:
     setattr(_View, f"__{_name}__", _operator(f"__{_name}__"))
+
+
+class _Program:
+    """Stands for the host of a program. Its methods would talk to the process."""
+
+    def __getattr__(self, name: str) -> NoReturn:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        raise _refusal(f"a program runs in another process, so it has no `{name}` here. Judge its events with a check")
 
 
 class Hosts(Mapping[str, Any]):
@@ -133,10 +240,14 @@ class Hosts(Mapping[str, Any]):
             raise KeyError(
                 f"{peer}: killed, or no peer. Use `self.hosts.get(peer)`; running are {', '.join(self._hosts)}"
             )
-        return read_only(self._hosts[peer])
+        host = self._hosts[peer]
+        return _Program() if getattr(type(host), "kind_tag", None) == PROGRAM_KIND else read_only(host)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._hosts)
 
     def __len__(self) -> int:
         return len(self._hosts)
+
+    def __repr__(self) -> str:
+        return repr(dict(self))
