@@ -226,7 +226,7 @@ def run_rule(machine: Any, rule: Any, arguments: dict[str, Any], code: list[str]
 def plain_test_case(machine: type[RuleBasedStateMachine]) -> Any:
     """Return the `TestCase` that Hypothesis makes for a machine, also if a base class has replaced that attribute."""
     # Else `@settings` on a base class would count as a first one on this class.
-    machine._hypothesis_internal_settings_applied = False  # type: ignore[attr-defined]  # noqa: SLF001  # private API
+    machine._hypothesis_internal_settings_applied = False  # noqa: SLF001  # private API
     return machine._to_test_case()  # noqa: SLF001  # private API
 
 
@@ -245,7 +245,7 @@ class _OwnMachine(BaseException):
     """A factory has built a machine of ours. Hypothesis passes a `BaseException` on at once."""
 
 
-def take_over_searches(base: type, search: Callable[..., None]) -> None:
+def take_over_searches(base: type[RuleBasedStateMachine], search: Callable[..., None]) -> None:
     """Make `run_state_machine_as_test` call `search(machine, factory, settings, **options)` for subclasses of `base`.
 
     Hypothesis has no hook before a search. With `settings=` or a factory it would use a deadline and a seed that no report names.
@@ -256,7 +256,7 @@ def take_over_searches(base: type, search: Callable[..., None]) -> None:
         if isinstance(factory, type):
             if issubclass(factory, base):
                 return lambda *_: search(factory, factory, settings, **options)
-            return get_state_machine_test(factory, settings=settings, **options)
+            return get_state_machine_test(factory, settings=settings, **options)  # type: ignore[arg-type]  # Hypothesis checks it
 
         @wraps(factory)
         def build() -> Any:

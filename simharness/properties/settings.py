@@ -35,6 +35,10 @@ _NO_EXAMPLES: Final = (
 )
 
 
+class SettingError(InvalidArgument):
+    """A property has a setting or a decorator of Hypothesis that cannot work."""
+
+
 class Search(NamedTuple):
     """One search for a failure of a property."""
 
@@ -124,7 +128,7 @@ class Search(NamedTuple):
 
         Raises:
             PropertyFailedError: If an example fails.
-            InvalidArgument: If the property has an `@example`.
+            SettingError: If the property has an `@example`.
         """
         __tracebackhide__ = True
         session, built = session_options.current(), [] if first is None else [first]
@@ -138,7 +142,7 @@ class Search(NamedTuple):
             members = [member for owner in self.cls.__mro__ for member in owner.__dict__.values()]
             functions = [member for member in members if isinstance(member, FunctionType)]
             if any(hasattr(item, _hypothesis.EXAMPLES) for item in (self.factory, self.machine, *functions)):
-                raise InvalidArgument(f"{self.machine.name}: {_NO_EXAMPLES}")
+                raise SettingError(f"{self.machine.name}: {_NO_EXAMPLES}")
             is_fixed = session.options.profile.derandomize or self.setting("derandomize")
             seeds = self.seed, session.options.seed, 0 if is_fixed else None
             decorators = {
@@ -164,7 +168,7 @@ def search_of(machine: Any, factory: Callable[[], Any] | None = None, given: set
     """Return the search of a class, or of a factory and its first machine.
 
     Raises:
-        InvalidArgument: If `given` has a setting that a property does not take.
+        SettingError: If `given` has a setting that a property does not take.
     """
     return Search(machine, factory or machine, {} if given is None else _changes(given, machine))
 
@@ -189,7 +193,7 @@ def _of_profile() -> dict[str, Any]:
 def _changes(given: settings, machine: Any) -> dict[str, Any]:
     """Return what a user has set. A `settings` object does not tell that, so it is each value that differs from the default."""
     if not isinstance(given, settings):
-        raise InvalidArgument(f"{machine.name}: the settings are {given!r}; write `settings(...)`")
+        raise SettingError(f"{machine.name}: the settings are {given!r}; write `settings(...)`")
     default = settings()
     # By `repr`, because equal databases are not `==` in older versions of Hypothesis.
     changes = {
@@ -197,7 +201,7 @@ def _changes(given: settings, machine: Any) -> dict[str, Any]:
     }
     for name, reason in _REFUSED.items():
         if changes.get(name) not in (None, "hypothesis"):
-            raise InvalidArgument(f"{machine.name}: a property takes no `{name}`: {reason}")
+            raise SettingError(f"{machine.name}: a property takes no `{name}`: {reason}")
     if given.derandomize:
         changes.pop("database", None)
     return changes

@@ -23,7 +23,7 @@ from simharness.properties.faults import ENDS
 from simharness.properties.judge_run import add_to_stats, divergence_failure, judge_example
 from simharness.properties.machine import SimulationMachine, limits_of, required_counters
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options
-from simharness.properties.settings import Search, profile_setting
+from simharness.properties.settings import Search, SettingError, profile_setting
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary
 from simharness.pytest_plugin.collect import (
@@ -41,6 +41,7 @@ from simharness.sweep.process_comparison import Comparison, compare_processes
 
 _APPLIED: Final = "_simharness_applied"
 """The attribute of a test report that lists the bugs and options that the test has applied."""
+_REFUSALS: Final = (RefusedError, InvalidArgument, FailedHealthCheck)
 _NO_EXAMPLE: Final = "no example was judged. `phases` of its settings must have `Phase.generate`"
 
 
@@ -171,6 +172,7 @@ class Recorder:
         self._observer.known = known
         if known is not None:
             self._run_known(known, search)
+        failure: Failure | None
         try:
             try:
                 yield
@@ -265,7 +267,7 @@ class Recorder:
         # The traceback would show the code of Hypothesis and of the harness only.
         if isinstance(error, PropertyFailedError):
             report.longrepr = str(error)
-        elif isinstance(error, RefusedError | InvalidArgument | FailedHealthCheck) and self._searches:
+        elif isinstance(error, SettingError) or (isinstance(error, _REFUSALS) and self._searches):
             report.longrepr = _refusal_text(error)
         by_name = self._session.close_test() if call.when == "call" else {}
         if by_name:

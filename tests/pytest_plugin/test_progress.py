@@ -53,3 +53,23 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     assert f"go on with: simharness shrink {folder(failure, session)}/scenario.toml" in text
     assert ("p: 7 of 100 examples, 9 s of virtual time; BecameLeader 2, Voted 5"[:79] in text) is is_terminal
     assert ("shrinking: 2 peers, 0 faults" in text) is is_terminal
+
+
+def test_a_log_gets_a_line_after_a_fixed_amount_of_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Short searches and shrinks print nothing."""
+    screen = Screen(is_terminal=False)
+    monkeypatch.setattr(sys, "stderr", screen)
+    config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
+    observer, stats = TerminalObserver(config, Session(Options(directory=str(tmp_path)))), PropertyStats()
+    for stats.examples in range(250):
+        stats.records = 9_000 * stats.examples
+        observer.searching("p", 250, stats)
+    scenario = find(meshes("echo", peers=2), lambda _: True)
+    for percent in range(60):
+        observer.shrinking(Failure(property_name="p", kind="event_count", headline="", scenario=scenario), percent)
+    assert [line.removeprefix("simharness: ") for line in screen.getvalue().splitlines() if line] == [
+        "p: 100 of 250 examples, 0 s of virtual time",
+        "p: 200 of 250 examples, 0 s of virtual time",
+        "shrinking p: 2 peers, 0 faults, 25% of the limit used",
+        "shrinking p: 2 peers, 0 faults, 50% of the limit used",
+    ]

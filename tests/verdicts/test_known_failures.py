@@ -76,10 +76,12 @@ def test_a_failure_that_the_property_cannot_draw_is_dropped(tmp_path: Path, fix:
 
 
 def test_a_failure_without_a_file_repeats_its_seed(tmp_path: Path) -> None:
-    """No scenario file holds an invariant. A session with a seed of its own leaves the record alone."""
+    """No scenario file shows an error that is no failure of a run. A session with a seed of its own leaves the record alone."""
     change = (
         "faults = sim.faults()\n    @invariant()\n    def lucky(self):\n"
-        "        assert sim.properties.session_options.current().options.seed != 77"
+        "        assert self.now_ns >= 0\n"
+        "        if sim.properties.session_options.current().options.seed == 77:\n"
+        "            self.peers('other')"
     )
     assert session(tmp_path, change, "--hypothesis-seed=77")[0] == 1
     assert session(tmp_path, change, "--hypothesis-seed=78")[0] == 0
