@@ -229,7 +229,7 @@ class Recorder:
         largest = stats.largest[1]
         if largest is None or not (comparison := self._compare(search, largest, has_failed=False)).lines:
             return None
-        failure = diverged(largest, comparison.lines, test_id=self._session.test_id)
+        failure = divergence_failure(largest, comparison.lines, test_id=self._session.test_id)
         if comparison.shares_state:
             failure = replace(failure, kind=SHARED_STATE, headline=f"hosts share state in {name}")
         return replace(failure, hash_seeds=comparison.hash_seeds)
