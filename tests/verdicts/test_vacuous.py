@@ -123,9 +123,9 @@ class WithLine(Base):
 class Vacuous(Base):
     assertions = (sim.EventCount(event_kind="Lost", max=5),)
 
-class NeverJudged(WithLine):
+class OwnTeardown(WithoutLine):
     def teardown(self):
-        self.run.close()
+        pass
 
 @pytest.mark.skip
 class Marked(WithoutLine):
@@ -147,8 +147,8 @@ def test_pytest_runs_each_property_of_a_module_once(tmp_path):
     done = run_pytest(project(tmp_path, test_all=MODULE), "-v", env={"PYTHONHASHSEED": "0"})
     lines = [line for line in done.stdout.splitlines() if line.startswith("test_all.py::")]
     assert {name.split("::")[1] for name in lines} == {
-        *("WithoutLine", "Vacuous", "NeverJudged", "Marked", "TestWithLine")
+        *("WithoutLine", "Vacuous", "OwnTeardown", "Marked", "TestWithLine")
     }
     assert "3 failed, 1 passed, 1 skipped" in done.stdout
     assert "vacuous: no Lost occurred in any example" in done.stdout
-    assert "never_judged: no example was judged" in done.stdout
+    assert "is Fail at 0 ms in own_teardown" in done.stdout  # its `teardown` need not call `super()`
