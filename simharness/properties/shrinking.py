@@ -40,7 +40,7 @@ from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Faults
 from simharness.properties.judge_run import abort_failure, rerun_and_diff
 from simharness.properties.session_options import Session
-from simharness.properties.steps import TEARDOWN, Replayed, RulesHold, Step, reference_to, replay
+from simharness.properties.steps import CHECK, TEARDOWN, Replayed, RulesHold, Step, reference_to, replay
 from simharness.properties.strategies import POOL
 from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate
@@ -87,6 +87,11 @@ class MachineOrigin(Origin):
     dispatches: int = 0
     replayed: Replayed | None = None
     """The run of the steps, once they have run again."""
+
+    @property
+    def rule_steps(self) -> int:
+        """How many of the steps call a rule."""
+        return sum(step.rule != CHECK for step in self.steps)
 
     def start(self, scenario: Scenario) -> Scenario:
         """Allow to remove every fault of the rules. Add the rest of the base, if the example has ended at its failure."""
@@ -161,16 +166,23 @@ class MachineOrigin(Origin):
         for kept in passes.sublists(optional):
             steps = [step for index, step in enumerate(self.steps) if index in kept or index not in optional]
             yield Candidate(scenario, replace(self, steps=tuple(steps)))
+        # The last step may only let time pass until an invariant sees the failure.
+        if optional and optional[-1] == len(self.steps) - 1 and self.steps[-1].rule not in (CHECK, TEARDOWN):
+            check = Step(self.steps[-1].end_ns, CHECK)
+            yield Candidate(scenario, replace(self, steps=(*self.steps[:-1], check)))
 
     def with_earlier_steps(self, scenario: Scenario) -> Iterator[Candidate]:
-        """Yield the scenario with all steps, or one, right after the step before. `teardown` stays after the quiet phase."""
-        ends = (0, *[step.end_ns for step in self.steps])
-        waiting = [index for index, step in enumerate(self.steps) if step.at_ns > ends[index] and step.rule != TEARDOWN]
-        for moved in (range(len(self.steps)), *[[index] for index in waiting]) if waiting else ():
-            steps = [
-                step._replace(at_ns=0) if index in moved and step.rule != TEARDOWN else step
-                for index, step in enumerate(self.steps)
-            ]
+        """Yield the scenario with all steps without pauses, or with one right after the step or a fault before it."""
+        movable = [
+            index for index, step in enumerate(self.steps) if step.rule != TEARDOWN
+        ]  # it follows the quiet phase
+        moves = [dict.fromkeys(movable, 0)]
+        for index in movable:
+            free_ns = self.steps[index - 1].end_ns if index else 0
+            times = {free_ns, *[over_ns(mutation) + NS_PER_MS for mutation in scenario.mutations]}
+            moves += [{index: at_ns} for at_ns in sorted(times) if free_ns <= at_ns < self.steps[index].at_ns]
+        for move in moves if len(moves) > 1 else ():
+            steps = [step._replace(at_ns=move.get(index, step.at_ns)) for index, step in enumerate(self.steps)]
             yield Candidate(scenario, replace(self, steps=tuple(steps)))
 
     def shrink_values(self, scenario: Scenario, accept: Callable[[Candidate], bool]) -> None:

@@ -25,6 +25,11 @@ class Origin:
     dispatches: int = 0
     """The work that it took to run them."""
 
+    @property
+    def rule_steps(self) -> int:
+        """How many of the steps call a rule. The others only check invariants."""
+        return 0
+
     def start(self, scenario: Scenario) -> Scenario:
         """Return the scenario from which shrinking starts."""
         return scenario

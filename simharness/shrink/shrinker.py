@@ -62,6 +62,7 @@ def measure(candidate: Candidate) -> tuple[Any, ...]:
         len(scenario.peers),
         len(injected),
         len(candidate.origin.steps),
+        candidate.origin.rule_steps,
         sum(_size(value) for entry in injected for value in asdict(mutation_of(entry)).values()),
         sum(entry.after.nth for entry in scenario.triggered),
         sum(step.at_ns for step in candidate.origin.steps),

@@ -31,10 +31,10 @@ def no_gap(run):
     return sim.CheckResult(len(steps), [event for event, step in steps if step not in {0, 1}])
 
 
-def machine_of(kind):
+def machine_of(kind, examples=20):
     class NoGap(sim.SimulationMachine):
         scenarios, faults, assertions = sim.meshes(kind, peers=1), sim.faults(sim.DISK_CRASH), (no_gap,)
-        max_duration_ms, max_examples = 1_000, 20
+        max_duration_ms, max_examples = 1_000, examples
 
     return NoGap
 
@@ -67,4 +67,5 @@ def test_the_documented_host_passes_and_the_report_of_another_names_the_call():
     """The other host returns its events at the end of the call."""
     stats, error = explore(machine_of(JOURNAL))
     assert (error, stats.counters["disk_crash"] > 0) == (None, True)
-    assert "note: a disk fault crashed a during a call" in str(explore(machine_of(RETURNING))[1])
+    _, error = explore(machine_of(RETURNING, 1_000))  # one example in fifty fails
+    assert "note: a disk fault crashed a during a call" in str(error)
