@@ -32,6 +32,7 @@ from hypothesis.stateful import (
     get_state_machine_test,
     multiple,
 )
+from hypothesis.vendor.pretty import RepresentationPrinter
 
 from simharness.properties.session_options import ANY_SPEED
 from simharness.shrink.origin import Choices
@@ -196,9 +197,14 @@ def is_possible(machine: RuleBasedStateMachine, rule: Any) -> bool:
     return has_values and all(condition(machine) for condition in rule.preconditions)
 
 
-def draw_arguments(draws: Draws, rule: Any) -> dict[str, Any]:
-    """Draw the arguments of a rule. A value of a bundle is a reference."""
-    return {name: draws(strategy) for name, strategy in rule.arguments_strategies.items()}
+def draw_arguments(draws: Draws, rule: Any, used: list[tuple[int, str]] | None = None) -> dict[str, Any]:
+    """Draw the arguments of a rule. A value of a bundle is a reference; `used` gets the index of its choice, and its name."""
+    arguments = {}
+    for name, strategy in rule.arguments_strategies.items():
+        arguments[name] = value = draws(strategy)
+        if used is not None and isinstance(value, VarReference):
+            used.append((len(draws.choices) - 1, value.name))
+    return arguments
 
 
 def run_rule(machine: Any, rule: Any, arguments: dict[str, Any], code: list[str]) -> None:
@@ -209,7 +215,17 @@ def run_rule(machine: Any, rule: Any, arguments: dict[str, Any], code: list[str]
             return list(map(resolved, value))
         return machine.names_to_values[value.name] if isinstance(value, VarReference) else value
 
-    printed = {name: machine._pretty_print(value) for name, value in arguments.items()}  # noqa: SLF001  # private API
+    def source(value: Any) -> str:
+        # The machine's own printer names each object that is also in a bundle. Which equal values are one object is chance.
+        if isinstance(value, list) and all(isinstance(item, VarReference) for item in value):
+            return f"[{', '.join(map(source, value))}]"
+        if isinstance(value, VarReference):
+            return value.name
+        printer = RepresentationPrinter(context=current_build_context())
+        printer.pretty(value)
+        return printer.getvalue()
+
+    printed = {name: source(value) for name, value in arguments.items()}
     result: Any = multiple()
     try:
         result = rule.function(machine, **{name: resolved(value) for name, value in arguments.items()})

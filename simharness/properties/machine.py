@@ -592,7 +592,8 @@ class SimulationMachine(RuleBasedStateMachine):
             ]
         draws.aim(step.choices)
         at_ns, first, code = self.now_ns, len(draws.choices), list[str]()
-        arguments = {} if chosen is None else _hypothesis.draw_arguments(draws, chosen)
+        drawn, known = list[tuple[int, str]](), len(self.names_list)
+        arguments = {} if chosen is None else _hypothesis.draw_arguments(draws, chosen, drawn)
         try:
             self._running = step.rule
             if chosen is not None:
@@ -605,7 +606,9 @@ class SimulationMachine(RuleBasedStateMachine):
                 self.check_invariants()
         finally:
             text = one_line(code[0]) if code else f"state.{step.rule}()"
-            self._steps.append(Step(at_ns, step.rule, draws.choices[first:], text, self.now_ns, tuple(notes)))
+            choices, made = draws.choices[first:], tuple(self.names_list[known:])
+            used = tuple([(index - first, name) for index, name in drawn if index >= first])
+            self._steps.append(Step(at_ns, step.rule, choices, text, self.now_ns, tuple(notes), made, used))
             notes.clear()
         self._running = ""
         is_same = not step.code or step.code.partition("state.")[2] == text.partition("state.")[2]

@@ -40,7 +40,7 @@ from simharness.properties.fault_state import FaultState
 from simharness.properties.faults import FAULTS, Faults
 from simharness.properties.judge_run import abort_failure, rerun_and_diff
 from simharness.properties.session_options import Session
-from simharness.properties.steps import CHECK, TEARDOWN, Replayed, RulesHold, Step, reference_to, replay
+from simharness.properties.steps import CHECK, TEARDOWN, Replayed, RulesHold, Step, reference_to, replay, without_steps
 from simharness.properties.strategies import POOL
 from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate
@@ -164,8 +164,8 @@ class MachineOrigin(Origin):
         """Yield the scenario without some successive steps."""
         optional = tuple([index for index, step in enumerate(self.steps) if step.rule not in self.initial])
         for kept in passes.sublists(optional):
-            steps = [step for index, step in enumerate(self.steps) if index in kept or index not in optional]
-            yield Candidate(scenario, replace(self, steps=tuple(steps)))
+            for steps in without_steps(self.steps, set(optional).difference(kept)):
+                yield Candidate(scenario, replace(self, steps=steps))
         # The last step may only let time pass until an invariant sees the failure.
         if optional and optional[-1] == len(self.steps) - 1 and self.steps[-1].rule not in (CHECK, TEARDOWN):
             check = Step(self.steps[-1].end_ns, CHECK)

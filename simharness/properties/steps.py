@@ -6,7 +6,7 @@ file names the rules with their drawn arguments, and they run again.
 
 import re
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 from unittest import SkipTest
@@ -48,11 +48,38 @@ class Step(NamedTuple):
     end_ns: int = 0
     notes: tuple[str, ...] = ()
     """What it has passed to `hypothesis.note`."""
+    made: tuple[str, ...] = ()
+    """The names of the values that it has added to bundles, such as `keys_0`."""
+    used: tuple[tuple[int, str], ...] = ()
+    """For each argument from a bundle: the index of its choice, and the name of the value."""
 
     def __str__(self) -> str:
         """Return its line in a scenario file."""
         choices = f"  # {encode_choices(self.choices)}" if self.choices else ""
         return f"{self.at_ns}: {self.code or f'state.{self.rule}()'}{choices}"
+
+
+def without_steps(steps: Sequence[Step], gone: Container[int]) -> list[tuple[Step, ...]]:
+    """Return ways to remove steps so that the others draw the same values from their bundles as before.
+
+    A choice is a position in the bundle. Versions of Hypothesis count it from the newest value or from the oldest.
+    """
+    ways = []
+    for from_newest in (True, False):
+        kept, names, lost = [], list[str](), set[str]()
+        for index, step in enumerate(steps):
+            choices = list(step.choices)
+            for position, name in step.used:
+                before = names[names.index(name) + 1 :] if from_newest else names[: names.index(name)]
+                shift = sum(other.rpartition("_")[0] == name.rpartition("_")[0] for other in before if other in lost)
+                choices[position] = max(0, choices[position] - shift)
+            names += step.made
+            if index in gone:
+                lost.update(step.made)
+            else:
+                kept.append(step._replace(choices=tuple(choices)))
+        ways.append(tuple(kept))
+    return list(dict.fromkeys(ways))
 
 
 def one_line(code: str) -> str:

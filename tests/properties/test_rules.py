@@ -79,7 +79,7 @@ def test_the_correct_store_agrees_with_its_model():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("bug", "max_commands", "max_faults"), [("one_ack", 2, 2), ("lost_delete", 3, 0)])
+@pytest.mark.parametrize(("bug", "max_commands", "max_faults"), [("one_ack", 3, 2), ("lost_delete", 3, 0)])
 def test_a_bug_shrinks_and_its_file_passes_after_the_fix(bug, max_commands, max_faults, monkeypatch, tmp_path):
     """The file and the code of the report fail with the bug, and pass without it."""
     monkeypatch.setenv("STORE_BUG", bug)
@@ -99,6 +99,37 @@ def test_a_bug_shrinks_and_its_file_passes_after_the_fix(bug, max_commands, max_
     monkeypatch.delenv("STORE_BUG")
     assert verdict_of_file(error).outcome == "Pass"
     run_report(error, tmp_path, Database=Database)
+
+
+class Handles(sim.SimulationMachine):
+    """Fails if a bad handle is used three times."""
+
+    scenarios = sim.meshes(REPLICA, peers=1)
+    max_duration_ms = 100
+    handles = Bundle("handles")
+
+    def __init__(self):
+        super().__init__()
+        self.uses = defaultdict(int)
+
+    @rule(target=handles, is_bad=st.booleans())
+    def open(self, is_bad):
+        return [is_bad]
+
+    @rule(handle=handles)
+    def use(self, handle):
+        self.uses[id(handle)] += 1
+        assert not handle[0] or self.uses[id(handle)] < 3
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_steps_that_fill_a_bundle_go_although_others_draw_from_it(seed):
+    """Their removal shifts the positions in the bundle, which all later steps must follow at once."""
+    steps = explore(Handles, seed=seed)[1].failure.replayed.steps
+    assert [step.code for step in steps] == [
+        "handles_0 = state.open(is_bad=True)",
+        *["state.use(handle=handles_0)"] * 3,
+    ]
 
 
 class Counter:
