@@ -23,8 +23,9 @@ _TYPE_WORDS: Final = {
 
 
 def type_word(value: Any) -> str:
-    """Return the TOML name of the value's type, with an article."""
-    return _TYPE_WORDS.get(type(value).__name__, "a date or time")
+    """Return the TOML name of the value's type, with an article. A table that Python code builds may have other types."""
+    name = type(value).__name__
+    return _TYPE_WORDS.get(name, "a date or time" if name in ("date", "time", "datetime") else f"a {name}")
 
 
 def quote_text(text: str) -> str:

@@ -87,7 +87,7 @@ def disturbed(seed: int, bugs: Sequence[Bug] = (), episodes: int = EPISODES) -> 
         interval_ms=timing.interval,
         timeout_ms=timing.timeout,
         suspicion_ms=timing.suspicion,
-        config={"bugs": list(bugs)},
+        config={"bugs": list(map(str, bugs))},
         script=tuple(sorted(script, key=lambda mutation: mutation.at_ns)),
     )
     return msgspec.structs.replace(cluster, seed=seed)

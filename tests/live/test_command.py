@@ -55,7 +55,7 @@ def test_exit_codes_are_those_of_run(simharness: Terminal) -> None:
     ("late_ns", "codes", "last"),
     [
         (24_999_999, (0, 1), "latest tick  24 ms late, of a period of 25 ms"),
-        (25_000_000, (3, 1), "Inconclusive a tick came a whole period late: "),
+        (25_000_000, (3, 1), "Inconclusive a tick was a whole period late: "),
     ],
 )
 def test_a_run_that_is_not_believed_passes_nothing(

@@ -159,4 +159,4 @@ def test_both_bundles_go_through_the_same_commands(
     assert main(["replay", live]) == 2
     said = capsys.readouterr().err
     assert "termination.source" in said
-    assert "so compare their verdicts" in said  # `diff` always finds a difference
+    assert "and compare the verdicts" in said  # `diff` always finds a difference

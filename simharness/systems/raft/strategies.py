@@ -15,7 +15,7 @@ TICK_NS = 50 * NS_PER_MS
 def clusters(draw: st.DrawFn, link: st.SearchStrategy[LinkPolicy], bugs: Sequence[str] = ()) -> Scenario:
     """Three servers and two clients."""
     config = {
-        "bugs": list(bugs),
+        "bugs": list(map(str, bugs)),
         "snapshot_every": draw(st.sampled_from((10, 3))),
         # Impatient clients: while one waits for a server that was cut off, it notices nothing.
         "timeout_ns": 300 * NS_PER_MS,

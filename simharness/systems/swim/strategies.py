@@ -77,7 +77,7 @@ def swim_meshes(
         "indirect_ping_fanout": value_of(draw, fanout),
     }
     own = {} if profile is None else {"profile": profile}
-    raw = {**own, **timings, "bugs": list(bugs), **(config or {})}
+    raw = {**own, **timings, "bugs": list(map(str, bugs)), **(config or {})}
     return draw(
         meshes(
             kind="swim",
