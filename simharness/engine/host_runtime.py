@@ -205,8 +205,6 @@ class HostRuntime:
         self._commanded: dict[int, str] = {}
         """The peer of each command that has been given."""
         self._triggered_seq, self._consequence_seq = band(TRIGGERED), band(CONSEQUENCES)
-        self.triggered_until_ns = 0
-        """The time of the last mutation that an event has triggered so far."""
 
     def close(self) -> None:
         """Close every open host, even if another one raises. Call it if a run is abandoned before its end.
@@ -447,7 +445,6 @@ class HostRuntime:
         for number, mutation in zip(numbers, mutations, strict=False):
             heappush(self._heap, (mutation.at_ns, number, MUTATE, mutation, -1))
             self._aimed.append((triggered, mutation))
-            self.triggered_until_ns = max(self.triggered_until_ns, mutation.at_ns)
 
     def _mutate_later(self, mutation: Mutation) -> None:
         """Enqueue a mutation that the scenario does not declare."""

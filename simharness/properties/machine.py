@@ -6,9 +6,9 @@ its scenario file. Hypothesis draws the steps. `teardown` ends each example, and
 
 import re
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from operator import itemgetter
 from pathlib import Path
 from types import MappingProxyType
@@ -159,7 +159,7 @@ class SimulationMachine(RuleBasedStateMachine):
     name: ClassVar[str] = ""
     """The property's name in reports; made from the class name if empty."""
 
-    run: Simulation
+    _run: Simulation | None = None
     _is_property = True
     _is_scripted = False
     """Whether the drawn scenario is the whole example, with its own length, faults and snapshots. Steps only check it."""
@@ -232,6 +232,25 @@ class SimulationMachine(RuleBasedStateMachine):
         self._outer_error = sys.exc_info()[1]
 
     # --- what a user's rules and invariants call -------------------------------------------------------------------
+
+    @property
+    def run(self) -> Simulation:
+        """The running simulation.
+
+        Raises:
+            InputError: Before it has begun, and if it is assigned to.
+        """
+        if self._run is None:
+            raise InputError(
+                file=self.name, field="__init__", rule="the run begins later; use a rule with `@initialize`"
+            )
+        return self._run
+
+    @run.setter
+    def run(self, _value: object) -> None:
+        raise InputError(
+            file=self.name, field="run", rule="is the running simulation; give your attribute another name"
+        )
 
     @property
     def now_ns(self) -> int:
@@ -359,13 +378,34 @@ class SimulationMachine(RuleBasedStateMachine):
     def from_file(cls, file: str | Path) -> Self:
         """Return a machine on the peers of a scenario file, without its faults. The report of a failure begins with this call.
 
+        The invariants are checked after each rule and each `advance`.
+
         Raises:
             ScenarioError: If the file is wrong.
         """
         scenario, machine = load(file), cls()
         claims = tuple([claim for claim in scenario.assertions if not isinstance(claim, RulesHold)])
         machine._start(replace(scenario, mutations=(), triggered=()), claims)
+        for name in ("advance", *[item.function.__name__ for item in (*cls._parts.rules, *machine._initializers)]):
+            if name == "advance" or any(function.__name__ == name for function in cls._own_code):
+                setattr(machine, name, partial(machine._step_by_hand, name))
+        machine._step_by_hand("advance", ms=0)
         return machine
+
+    def _step_by_hand(self, name: str, /, *args: Any, **kwargs: Any) -> Any:
+        """Run a rule and then the invariants, as a search does. `note`, `event` and `assume` need a context."""
+        step = partial(getattr(type(self), name), self, *args, **kwargs)
+        if self._running:  # a rule calls another
+            return step()
+        with _hypothesis.aimed_draws():
+            self._running = name
+            try:
+                result = step()
+                self._initializers = [item for item in self._initializers if item.function.__name__ != name]
+                self.check_invariants()
+            finally:
+                self._running = ""
+        return result
 
     def judge(self) -> None:
         """End the run of `from_file`.
@@ -373,6 +413,8 @@ class SimulationMachine(RuleBasedStateMachine):
         Raises:
             AssertionError: If an assertion of the file fails.
         """
+        if self.run.abort is not None:
+            raise self.run.abort
         run = self.run.finish(self.name)
         failure = of_verdicts(run.verdicts, run.records, property_name=self.name, scenario=run.scenario)
         assert failure is None, failure.headline
@@ -383,6 +425,7 @@ class SimulationMachine(RuleBasedStateMachine):
     def _begin(self) -> None:
         """Draw a scenario and a subset of the faults, and start the run. In half of the examples, faults only follow events."""
         draws = _hypothesis.current_draws()
+        self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
         self._base, self._base_choices = draws.with_choices(self.scenarios)
         self._enabled = draws(self.faults.subsets())
         only_aimed = self.faults.events is not None and draws(st.booleans())
@@ -394,10 +437,9 @@ class SimulationMachine(RuleBasedStateMachine):
         is_observed = needs_observer((*self._enabled, *scripted)) or self.quiet_ms or self._own_code
         self._start(scenario, self.assertions, self._delays if is_observed else None)
         self._is_search = True
-        self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
-        claims = [function.__name__ for function in self._own_code if can_fail(function)]
+        claims = self._own_claims()
         self._goals = goals_of_faults(self.faults, self.run.fault_state) | ({EFFECT: False} if scripted else {})
-        self._goals |= {f"step:{name}": False for name in claims} | {CLAIM: self._has_own_claim()}
+        self._goals |= {f"step:{name}": False for name in claims} | {CLAIM: bool(claims)}
         self._spacing_ns = self._last_ns // spacing
         self._only_aimed = only_aimed and any(aimable(kind, self.run.fault_state) for kind in self._enabled)
         self._next_fault_ns = 0 if self._only_aimed else self._spacing_ns
@@ -405,7 +447,13 @@ class SimulationMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.now_ns < self._last_ns)
     @rule(ms=_own(lambda machine: machine._steps_of_time()))  # noqa: SLF001  # its own class
     def advance(self, ms: int, ns: int = 0) -> None:
-        """Let virtual time pass. A user's rule may call it too."""
+        """Let virtual time pass. A user's rule may call it too.
+
+        Raises:
+            InputError: If the time is negative.
+        """
+        if ms < 0 or ns < 0:
+            raise InputError(file=self.name, field="advance", rule=f"time never goes back: {ms} ms")
         self._advance(self.now_ns + ms * NS_PER_MS + ns)
         if self._only_aimed and self.now_ns >= self._last_ns // 4 and not self.run.event_counts:
             self._only_aimed = False  # else hosts that record nothing would have no fault in half of the examples
@@ -445,7 +493,7 @@ class SimulationMachine(RuleBasedStateMachine):
             raise _AssertionFailedError
 
     def _start(self, scenario: Scenario, declared: tuple[Declared, ...], delays: Effects | None = None) -> None:
-        self.run = Simulation(scenario, self._session.kinds, declared, delays, limits_of(self), self.faults.peers)
+        self._run = Simulation(scenario, self._session.kinds, declared, delays, limits_of(self), self.faults.peers)
 
     def _steps_of_time(self) -> st.SearchStrategy[int]:
         longest_ms = -(-min(self._last_ns // MIN_STEPS or 1, self._last_ns - self.now_ns) // NS_PER_MS)
@@ -460,11 +508,11 @@ class SimulationMachine(RuleBasedStateMachine):
         left_out = st.lists(pick(own), min_size=1, max_size=len(own) - 1)
         return st.just(every) | left_out.map(lambda gone: [item for item in every if item not in gone])
 
-    def _has_own_claim(self) -> bool:
-        owners = [owner for owner in type(self).__mro__ if owner not in SimulationMachine.__mro__]
-        return any(
-            map(can_fail, [*self._own_code, *[member for owner in owners for member in owner.__dict__.values()]])
-        )
+    @classmethod
+    @cache
+    def _own_claims(cls) -> tuple[str, ...]:
+        """Return the names of the user's functions that can fail. A function that they call may be defined after the class."""
+        return tuple([function.__name__ for function in cls._own_code if can_fail(function, cls)])
 
     def _inject(self, mutation: Mutation) -> None:
         self.run.inject(mutation)
@@ -531,7 +579,9 @@ class SimulationMachine(RuleBasedStateMachine):
         Raises:
             InputError: If an invariant returns a value, which nothing would check.
         """
-        if not hasattr(self, "run"):
+        if not hasattr(self, "_session"):
+            raise InputError(file=self.name, field="__init__", rule="must call `super().__init__()`")
+        if self._run is None:
             return
         if self.run.abort is not None:  # a rule has caught it
             raise self.run.abort
@@ -546,21 +596,38 @@ class SimulationMachine(RuleBasedStateMachine):
             self._running = item.function.__name__ if is_own else ""
             if is_possible(self, item):
                 self._enter(self._running)
-                if (result := item.function(self)) is not None:
-                    rule = f"returns {shown(result)}, which nothing checks; write `assert ...`"
-                    raise InputError(file=self.name, field=item.function.__name__, rule=rule)
+                self._refuse_result(item.function.__name__, item.function(self))
         self._checked_at_ns = self.now_ns
         self._close_step()
+
+    def _refuse_result(self, name: str, result: object) -> None:
+        if isinstance(result, Coroutine | Generator):
+            result.close()
+            raise InputError(
+                file=self.name, field=name, rule="is async or yields, so it never runs; write a plain `def`"
+            )
+        if result is not None:
+            rule = f"returns {shown(result)}, which nothing checks; write `assert ...`"
+            raise InputError(file=self.name, field=name, rule=rule)
 
     def _replay(self, scenario: Scenario, steps: Sequence[Step], draws: Draws, notes: list[str]) -> Replayed:
         """Take given steps under the faults of a scenario; see `steps.replay`."""
         draws.serve(self)
-        self._start(scenario, ())
+        try:
+            self._start(scenario, ())
+        except EngineAbort as abort:
+            return Replayed(
+                replace(scenario, assertions=()), (), (), left_out=f"the run of the steps is aborted: {abort}"
+            )
         left_out, error, is_valid = [], None, True
         try:
+            self._check_between_steps(draws, notes)
             for step in steps:
                 self._advance(step.at_ns)
-                left_out += self._repeat(step, draws, notes)
+                if step.rule != CHECK:
+                    self._check_between_steps(draws, notes)
+                if step.rule != CHECK or self._checked_at_ns < self.now_ns:
+                    left_out += self._repeat(step, draws, notes)
             self._advance(scenario.duration_ns)
         except EngineAbort as abort:
             left_out.append(f"the run of the steps is aborted: {abort}")
@@ -581,6 +648,12 @@ class SimulationMachine(RuleBasedStateMachine):
             is_valid=is_valid,
             dispatches=self.run.dispatches,
         )
+
+    def _check_between_steps(self, draws: Draws, notes: list[str]) -> None:
+        """Check the invariants at the start and after a pause, as a search does. They may remember what they have seen."""
+        if self._checked_at_ns < self.now_ns:
+            self._repeat(Step(self.now_ns, CHECK), draws, notes)
+            self._steps.pop()  # it has passed, and needs no line of its own
 
     def _repeat(self, step: Step, draws: Draws, notes: list[str]) -> list[str]:
         """Take one given step; return how it differs from what was given."""
@@ -611,7 +684,10 @@ class SimulationMachine(RuleBasedStateMachine):
             self._steps.append(Step(at_ns, step.rule, choices, text, self.now_ns, tuple(notes), made, used))
             notes.clear()
         self._running = ""
-        is_same = not step.code or step.code.partition("state.")[2] == text.partition("state.")[2]
+        # Arguments that are built from the values of bundles change with the answers of the system.
+        is_same = not step.code or (
+            choices == step.choices if known else step.code.partition("state.")[2] == text.partition("state.")[2]
+        )
         return [] if is_same else [f"the step {step.code} is now {text}; let the property write the file again"]
 
     def _clean_up(self) -> None:
@@ -634,6 +710,13 @@ class SimulationMachine(RuleBasedStateMachine):
         __tracebackhide__ = True
         del self.teardown  # a cycle of references
         error = sys.exc_info()[1]
+        if self._run is None:
+            if isinstance(error, EngineAbort):  # a host cannot be built
+                start = replace(
+                    self._base, name=self.name, duration_ns=1, mutations=(), triggered=(), snapshots=(), assertions=()
+                )
+                self._finish(run_example(start, self._session.kinds, limits_of(self)))
+            return
         try:
             if error is self._outer_error:
                 try:
@@ -656,7 +739,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if type(self).teardown in self._own_code:
             self._is_torn_down = True
             self._open(TEARDOWN)
-            self.teardown()
+            self._refuse_result(TEARDOWN, self.teardown())  # type: ignore[func-returns-value]  # a user's may return one
 
     def _conclude(self, error: BaseException | None) -> None:
         """Judge the example, unless an error has ended it that is not a failure of the system, as that of `assume`."""
@@ -671,6 +754,8 @@ class SimulationMachine(RuleBasedStateMachine):
                 example = Example(run.finish(self.name), self._delays, limits_of(self))
         elif run.abort is None:
             if not (error is not None and failed_in and is_step_error(error)):
+                if isinstance(error, UnsatisfiedAssumption) and self._keep is None:
+                    self._stats.abandoned += 1
                 return
             example = self._example_of(StepError(failed_in, error))
         if run.abort is not None:
@@ -680,7 +765,10 @@ class SimulationMachine(RuleBasedStateMachine):
                 "failed after a step and holds with later events; remove `safety=True`, or derive it from `Assertion`"
             )
             raise InputError(file=kind_of(example.run.scenario.assertions[0]), field="(check)", rule=rule) from None
-        example = example._replace(goals=self._goals | run.goals(example.run.scenario.duration_ns))
+        self._finish(example._replace(goals=self._goals | run.goals(example.run.scenario.duration_ns)))
+
+    def _finish(self, example: Example) -> None:
+        __tracebackhide__ = True
         if self._keep is not None:
             self._keep(example, self.origin)
             return
@@ -690,7 +778,8 @@ class SimulationMachine(RuleBasedStateMachine):
             stats.reruns += self._again
             stats.records += len(example.run.records)
             stats.largest = max(stats.largest, (len(example.run.records), example.run.scenario), key=itemgetter(0))
-        self._report(judge_example(example, self._session.kinds, twice=self._again, test_id=self._session.test_id))
+        result = judge_example(example, self._session.kinds, twice=self._again, test_id=self._session.test_id)
+        self._report(result, example.run.scenario)
 
     def _example_of(self, error: StepError) -> Example:
         """Return the example of a step that has failed. Its run is cut short, so its other assertions say nothing."""
@@ -703,22 +792,21 @@ class SimulationMachine(RuleBasedStateMachine):
     def _stats(self) -> session_options.PropertyStats:
         return self._session.stats(self.name)
 
-    def _report(self, result: ExampleResult) -> None:
+    def _report(self, result: ExampleResult, scenario: Scenario) -> None:
         """Add an example to the statistics; raise its failure."""
         __tracebackhide__ = True
         stats, failure = self._stats, result.failure
-        if (
-            failure is None or emit(failure.scenario) not in stats.shrunk
-        ):  # Hypothesis repeats a failure; it counts once
+        # Hypothesis repeats a failure; it counts once.
+        if failure is None or emit(failure.scenario) not in stats.shrunk:
             stats.examples += 1
-            stats.virtual_ns += self.now_ns
+            stats.virtual_ns += scenario.duration_ns
             verbose_report(
-                f"example {stats.examples}: {len(self.run.base.peers)} peers, {len(self.run.mutations)} mutations, "
-                f"{self.now_ns // NS_PER_MS} ms: {'no failure' if failure is None else failure.headline}"
+                f"example {stats.examples}: {len(scenario.peers)} peers, {len(scenario.mutations)} mutations, "
+                f"{scenario.duration_ns // NS_PER_MS} ms: {'no failure' if failure is None else failure.headline}"
             )
             if failure is None and self._goals[CLAIM]:  # the `assert` statements of the steps count as one assertion
                 stats.outcomes["Pass"] += 1
-            add_to_stats(stats, self.run.base.seed, result)
+            add_to_stats(stats, scenario.seed, result)
             self._note_bounds(result)
         for counter in result.counters:
             if counter in FAULTS:
@@ -742,7 +830,7 @@ class SimulationMachine(RuleBasedStateMachine):
             base=self._base,
             faults=replace(self.faults, kinds=tuple([kind for kind in self.faults.kinds if kind not in scripted])),
             is_whole=self.max_duration_ms is None,
-            quiet_from_ns=self.run.quiet_from_ns,
+            quiet_from_ns=None if self._run is None else self._run.quiet_from_ns,
             factory=self._factory,
             steps=tuple(self._steps),
             injected=tuple(self._injected),

@@ -120,6 +120,8 @@ class PropertyStats:
         """The records of all examples."""
         self.largest: tuple[int, Any] = 0, None
         """The most records of one example, and its `Scenario`."""
+        self.abandoned = 0
+        """The examples that `assume` has ended."""
         self.left_out = ""
         """Why no example was compared between processes, if that is so."""
 

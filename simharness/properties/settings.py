@@ -202,6 +202,11 @@ def _changes(given: settings, machine: Any) -> dict[str, Any]:
     for name, reason in _REFUSED.items():
         if changes.get(name) not in (None, "hypothesis"):
             raise SettingError(f"{machine.name}: a property takes no `{name}`: {reason}")
+    if Phase.generate not in changes.get("phases", Phase):
+        raise SettingError(f"{machine.name}: `phases` must have `Phase.generate`; without it a property tests nothing")
+    # If nothing differs, the user has set a value that equals the default. To run too many examples is the safe guess.
+    if not changes and "max_examples" not in machine.__dict__ and given.max_examples > machine.max_examples:
+        changes["max_examples"] = given.max_examples
     if given.derandomize:
         changes.pop("database", None)
     return changes

@@ -172,14 +172,15 @@ class MachineOrigin(Origin):
             yield Candidate(scenario, replace(self, steps=(*self.steps[:-1], check)))
 
     def with_earlier_steps(self, scenario: Scenario) -> Iterator[Candidate]:
-        """Yield the scenario with all steps without pauses, or with one right after the step or a fault before it."""
+        """Yield the scenario with all steps without pauses, or with one step earlier."""
         movable = [
             index for index, step in enumerate(self.steps) if step.rule != TEARDOWN
         ]  # it follows the quiet phase
         moves = [dict.fromkeys(movable, 0)]
         for index in movable:
             free_ns = self.steps[index - 1].end_ns if index else 0
-            times = {free_ns, *[over_ns(mutation) + NS_PER_MS for mutation in scenario.mutations]}
+            halfway_ns = (free_ns + self.steps[index].at_ns) // 2 // NS_PER_MS * NS_PER_MS
+            times = {free_ns, halfway_ns, *[over_ns(mutation) + NS_PER_MS for mutation in scenario.mutations]}
             moves += [{index: at_ns} for at_ns in sorted(times) if free_ns <= at_ns < self.steps[index].at_ns]
         for move in moves if len(moves) > 1 else ():
             steps = [step._replace(at_ns=move.get(index, step.at_ns)) for index, step in enumerate(self.steps)]

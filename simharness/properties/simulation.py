@@ -2,6 +2,7 @@
 
 from bisect import insort
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import islice
 from operator import attrgetter
 from typing import Final
 
@@ -14,8 +15,8 @@ from simharness.model.errors import EngineAbort
 from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.fault_ends import end_of, ends, is_end, over_ns
 from simharness.model.host import Answer, Host, KindRegistry
-from simharness.model.mutations import Mutation, Triggered, resolve_targets
-from simharness.model.records import MutationRecord, Record
+from simharness.model.mutations import After, Mutation, Triggered, resolve_targets
+from simharness.model.records import EventRecord, MutationRecord, Record
 from simharness.model.scenario import Scenario, SnapshotDecl
 from simharness.model.units import NS_PER_S
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns, with_named_checks
@@ -198,11 +199,14 @@ class Simulation:
     def heal_all(self, quiet_ns: int) -> None:
         """End every fault, wait for the timed ones, then advance by `quiet_ns`, with a snapshot every second and at the end."""
         self.triggered = self._engine.forget_triggered()
-        self.advance(max(self.now_ns, self._engine.triggered_until_ns + 1))
+        # Wait also for what a fault would do at another peer. Else the limits below would exclude the events of this very run.
+        due = {entry: self._event_ns(entry.after) + entry.after.delay_ns for entry in self.triggered}
+        self.advance(max([self.now_ns, *[due_ns + 1 for due_ns in due.values()]]))
         ended_ns = self.now_ns
         for mutation in dict.fromkeys((*self.fault_state.ends_of_all(ended_ns), *self._ends_of_triggered())):
             self.inject(mutation)
-        self.advance(max(self.now_ns, self.fault_state.busy_until_ns))
+        over = [due_ns + self._longest_ns(entry) for entry, due_ns in due.items()]
+        self.advance(max([self.now_ns, self.fault_state.busy_until_ns, *over]))
         self.quiet_from_ns = self.now_ns
         self._keep_triggered_before(ended_ns, self.now_ns)
         end_ns = self.now_ns + quiet_ns
@@ -210,6 +214,21 @@ class Simulation:
             self.snapshot(at_ns)
         self.snapshot(end_ns)
         self.advance(end_ns)
+
+    def _event_ns(self, after: After) -> int:
+        """Return the time of an event that has occurred."""
+        times = (
+            record.virtual_time_ns
+            for record in self._sink.records
+            if type(record) is EventRecord
+            and record.event["kind"] == after.event
+            and record.kind_tag != "engine"
+            and (after.peers is None or record.host_id in after.peers)
+        )
+        return next(islice(times, after.nth - 1, None))
+
+    def _longest_ns(self, entry: Triggered) -> int:
+        return max(map(over_ns, self._possible_faults(entry)), default=0)
 
     def _ends_of_triggered(self) -> Iterator[Mutation]:
         """Yield the ends of faults that follow an event and have no end of their own.
@@ -226,8 +245,7 @@ class Simulation:
         """Limit how late each event may trigger its faults. In changed code it may come in the quiet phase."""
         latest: dict[tuple[str, int], int] = {}
         for entry in self.triggered:
-            lasts_ns = max(map(over_ns, self._possible_faults(entry)), default=0)
-            event_ns = min(ended_ns - 1, quiet_from_ns - lasts_ns) - entry.after.delay_ns
+            event_ns = min(ended_ns - 1, quiet_from_ns - self._longest_ns(entry)) - entry.after.delay_ns
             key = entry.after.event, entry.after.nth
             latest[key] = max(0, min(event_ns, latest.get(key, event_ns)))
         replace = msgspec.structs.replace

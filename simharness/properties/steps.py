@@ -300,8 +300,8 @@ def example_code(scenario: Scenario, result: Replayed | None) -> list[str]:
             break
         advance(step.at_ns)
         failed = result.error.function if result and result.error and step is steps[-1] else step.rule
-        lines += [] if step.rule == CHECK and failed != CHECK else [step.code]
-        lines += [f"state.{failed}()"] if failed != step.rule else []
+        lines += [] if step.rule == CHECK else [step.code]
+        lines += [f"# now the invariant {failed} fails"] if failed != step.rule else []
         lines += [f"# {line}" for note in step.notes for line in note.splitlines()]
         now_ns = step.end_ns
     if result is None or result.error is None:

@@ -346,7 +346,10 @@ def space(build: Callable[[Numbers], Scenario], /, **numbers: range | Sequence[i
     @st.composite
     def scenarios(draw: st.DrawFn) -> Scenario:
         seed = draw(seeds())
-        return replace(build({name: draw(values) for name, values in choices.items()}), seed=seed)
+        scenario: object = build({name: draw(values) for name, values in choices.items()})
+        if not isinstance(scenario, Scenario):
+            raise InputError(file="(strategy)", field="build", rule=f"returned {shown(scenario)}, not a `Scenario`")
+        return replace(scenario, seed=seed)
 
     return scenarios()
 

@@ -4,9 +4,10 @@ Each example reports its goals, such as `event:Deposited`, and whether it has re
 example at least. pytest and `sweep` both ask `missed_goals`.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dis import opmap
-from inspect import unwrap
+from inspect import getattr_static, unwrap
+from sys import stdlib_module_names
 from types import CodeType, FunctionType
 from typing import Final
 
@@ -64,17 +65,38 @@ def missed_goals(total: Mapping[str, bool]) -> list[str]:
     return [_MESSAGES[prefix].format(subject) for prefix, _, subject in missed]
 
 
-def can_fail(function: object) -> bool:
-    """Tell whether a function has an `assert` or a `raise`, or calls something like `assert_equal` or `pytest.fail`."""
+def can_fail(function: Callable[..., object], owner: type) -> bool:
+    """Tell whether a method has an `assert` or a `raise`, or calls something like `assert_equal` or `pytest.fail`.
 
-    def in_code(code: CodeType) -> bool:
+    The user's functions that it names count too: those of its module, the methods of their classes, and those of `owner`.
+    """
+    seen: dict[CodeType, None] = {}
+
+    def in_code(code: CodeType, names: Mapping[str, object]) -> bool:
+        if code in seen:
+            return False
+        seen[code] = None
         return (
             _RAISE in code.co_code[::2]
             or any(name.startswith(("assert", "fail", "raises")) for name in code.co_names)
-            or any(in_code(inner) for inner in code.co_consts if isinstance(inner, CodeType))
+            or any(in_code(inner, names) for inner in code.co_consts if isinstance(inner, CodeType))
+            or any(
+                in_code(unwrap(value).__code__, unwrap(value).__globals__)
+                for name in code.co_names
+                for value in (getattr_static(owner, name, None), names.get(name), *_methods(names, name))
+                if isinstance(value, FunctionType) and _is_users(value)
+            )
         )
 
-    return isinstance(function, FunctionType) and in_code(unwrap(function).__code__)
+    return in_code(function.__code__, function.__globals__)
+
+
+def _methods(names: Mapping[str, object], name: str) -> list[object]:
+    return [getattr_static(value, name, None) for value in names.values() if isinstance(value, type)]
+
+
+def _is_users(function: FunctionType) -> bool:
+    return function.__module__.partition(".")[0] not in ("simharness", "hypothesis", *stdlib_module_names)
 
 
 def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:

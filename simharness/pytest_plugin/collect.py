@@ -104,7 +104,7 @@ class RefusedMachine(pytest.Collector):
 def is_uncollected_property(obj: object, collector: pytest.Collector) -> bool:
     """Tell whether a member of a test module is a property that the module defines, and pytest would not run by itself.
 
-    A base class without scenarios or assertions is none. Nor is a class with a leading underscore, or with `__test__ = False`.
+    A base class without scenarios or without a claim is none. Nor is a class with a leading underscore, or with `__test__ = False`.
     """
     if not (issubclass(type(obj), type) and issubclass(obj, SimulationMachine)):  # type: ignore[arg-type]  # checked: it is a class
         return False
@@ -112,7 +112,8 @@ def is_uncollected_property(obj: object, collector: pytest.Collector) -> bool:
     module: Any = collector.getparent(pytest.Module)
     if machine.__module__ != module.obj.__name__ or machine.__name__.startswith("_"):
         return False
-    is_base = machine.__subclasses__() and not (hasattr(machine, "scenarios") and machine.assertions)
+    has_claim = machine.assertions or machine._own_claims()  # noqa: SLF001  # no API for users
+    is_base = machine.__subclasses__() and not (hasattr(machine, "scenarios") and has_claim)
     tests = [value for value in module.obj.__dict__.values() if issubclass(type(value), type)]
     return (
         machine.__dict__.get("__test__", True)

@@ -336,6 +336,7 @@ class Recorder:
             terminalreporter.write_line(f"simharness: {without_controls(line)}", red=is_error, yellow=not is_error)
         for line in (
             *summary.often_inconclusive(totals),
+            *summary.often_abandoned(totals),
             *summary.doubtful_passes(totals),
             *(f"{item.name}: {item.left_out}" for item in totals if item.left_out),
         ):

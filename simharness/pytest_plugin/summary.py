@@ -26,6 +26,7 @@ class PropertySummary(msgspec.Struct, kw_only=True):
     name: str
     examples: int = 0
     reruns: int = 0
+    abandoned: int = 0
     outcomes: dict[str, int] = {}
     counters: dict[str, int] = {}
     requires: list[str] = []
@@ -43,6 +44,7 @@ def summary_of(
         name=name,
         examples=stats.examples,
         reruns=stats.reruns,
+        abandoned=stats.abandoned,
         outcomes=dict(stats.outcomes),
         counters={counter: seen for counter, seen in stats.counters.items() if counter not in unused},
         requires=list(requires),
@@ -68,6 +70,16 @@ def often_inconclusive(summaries: Sequence[PropertySummary]) -> list[str]:
         for item in summaries
         for kind, (undecided, total) in _verdicts(item.counters).items()
         if undecided * 100 > total * _REMARKABLE_PERCENT and not item.failed
+    ]
+
+
+def often_abandoned(summaries: Sequence[PropertySummary]) -> list[str]:
+    """Return a line for every passed property in which `assume` has ended more examples than were judged."""
+    remedy = "Those that are left have few steps. Use `@precondition`, or a strategy that draws only valid arguments"
+    return [
+        f"{item.name}: `assume` abandoned {item.abandoned} of {item.abandoned + item.examples} examples. {remedy}"
+        for item in summaries
+        if item.abandoned > item.examples and not item.failed
     ]
 
 
@@ -99,6 +111,7 @@ def added_up(reported: Sequence[Any]) -> list[PropertySummary]:
         total = totals.setdefault(item.name, PropertySummary(name=item.name))
         total.examples += item.examples
         total.reruns += item.reruns
+        total.abandoned += item.abandoned
         total.outcomes = dict(Counter(total.outcomes) + Counter(item.outcomes))
         total.counters = dict(Counter(total.counters) + Counter(item.counters))
         total.requires = list(dict.fromkeys((*total.requires, *item.requires)))

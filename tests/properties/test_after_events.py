@@ -2,8 +2,10 @@
 
 import pytest
 
+import simharness as sim
 from simharness import LOSS_BURST, MESSAGE_DELAY, SimulationMachine, after_events, faults, ints, meshes
 from simharness.checks.counts import EventCount
+from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.session_options import FIX
 from simharness.registry import KINDS
 from simharness.run import simulate
@@ -53,3 +55,30 @@ def test_an_aimed_fault_is_found_and_replayed(machine):
     played = simulate(loads(failure.toml(), KINDS), KINDS)
     assert played.digest == failure.digest
     assert [verdict.outcome for verdict in played.verdicts] == ["Fail"]
+
+
+class Boss(sim.Node):
+    def on_tick(self):
+        self.record("Beat")
+
+
+class Idle(sim.Node):
+    pass
+
+
+BOSS = sim.JsonKind("tests.properties.test_after_events:BOSS", Boss)
+IDLE = sim.JsonKind("tests.properties.test_after_events:IDLE", Idle)
+
+
+@pytest.mark.slow
+def test_the_file_of_a_quiet_phase_keeps_the_faults_of_its_run():
+    """A fault for `@same_kind` hits nothing at the only peer of its kind, but would last long at another peer."""
+
+    class Quiet(SimulationMachine):
+        scenarios = meshes({BOSS: 1, IDLE: 2})
+        faults = sim.faults(sim.LOSS_BURST, sim.RESTART, sim.PARTITION, sim.HEAL)
+        max_duration_ms, quiet_ms = 2_000, 500
+
+    examples = SeededExamples("quiet", Quiet)
+    runs = [examples.example(seed).ran.run for seed in range(60)]
+    assert [run.digest for run in runs] == [sim.simulate(run.scenario).digest for run in runs]

@@ -31,9 +31,9 @@ def examples() -> list[object]:
     class Recorded(Streams):
         """Keeps the scenario of each example."""
 
-        def _report(self, conclusion: object) -> None:
+        def _report(self, *arguments: object) -> None:
             found.append(self.run.scenario("x"))
-            super()._report(conclusion)
+            super()._report(*arguments)
 
     _, error = explore(Recorded)
     assert error is None

@@ -11,9 +11,9 @@ from hypothesis.stateful import Bundle, consumes, initialize, invariant, precond
 import simharness as sim
 from simharness.model.errors import InputError
 from simharness.model.mutations import GiveCommand, PeerKill, kind_of
-from simharness.properties._hypothesis import aimed_draws
 from simharness.properties.session_options import FIX
 from simharness.properties.vacuity import missed_goals
+from simharness.pytest_plugin.summary import often_abandoned, summary_of
 from simharness.registry import KINDS
 from simharness.scenario.loader import loads
 from tests.properties.replicated_store import REPLICA
@@ -67,8 +67,7 @@ def run_report(error, tmp_path, **names):
     lines = [line.strip() for line in str(error).partition("\n  state = ")[2].partition("\n\n")[0].splitlines()]
     tmp_path.joinpath("s.toml").write_text(error.failure.toml())
     first = f"state = {lines[0].partition('(')[0]}({str(tmp_path / 's.toml')!r})"
-    with aimed_draws():  # `note` works only inside a test of Hypothesis
-        exec("\n".join([first, *lines[1:]]), {"sim": sim, **names})  # noqa: S102
+    exec("\n".join([first, *lines[1:]]), {"sim": sim, **names})  # noqa: S102
 
 
 @pytest.mark.slow
@@ -188,7 +187,7 @@ def test_a_broken_invariant_is_a_failure_like_any_other():
     stats, error = explore(Watched)
     assert str(error).startswith("items_are_small fails at ")
     assert [command.argument for command in commands(error.failure.scenario)] == [90]
-    assert "\n  state.items_are_small()\n" in str(error)
+    assert "\n  # now the invariant items_are_small fails\n" in str(error)
     assert (stats.outcomes["Fail"], verdict_of_file(error).outcome) == (1, "Fail")
 
 
@@ -397,3 +396,115 @@ def test_commands_and_answers_are_a_history():
     given = [(command.call, command.argument) for command in commands(error.failure.scenario)]
     assert (error.failure.kind.endswith("linearizable"), given) == (True, [("write", 0), ("read", None)])
     assert explore(type("One", (History,), {"scenarios": sim.meshes(REGISTER, peers=1)}))[1] is None
+
+
+class Remembers(_Small):
+    """Its invariant keeps what it has seen, from before the first step on."""
+
+    scenarios = sim.meshes(COUNTER, peers=1)
+
+    def __init__(self):
+        super().__init__()
+        self.lengths = []
+
+    @rule()
+    def push(self):
+        self.call("a", "push", argument=1)
+
+    @invariant()
+    def remember(self):
+        self.lengths.append(len(self.hosts["a"].items))
+
+    def teardown(self):
+        assert sorted(set(self.lengths)) == list(range(self.lengths[-1] + 1))
+
+
+def test_invariants_run_again_where_the_search_ran_them(monkeypatch, tmp_path):
+    """Else an invariant with a memory would fail the shrunk file on correct code."""
+    correct = Counter.recv
+
+    def twice(self, message, now_ns):
+        self.items.append(0)
+        return correct(self, message, now_ns)
+
+    monkeypatch.setattr(Counter, "recv", twice)
+    _, error = explore(Remembers)
+    assert (len(commands(error.failure.scenario)), verdict_of_file(error).outcome) == (1, "Fail")
+    with pytest.raises(AssertionError):
+        run_report(error, tmp_path, Remembers=Remembers)
+    monkeypatch.undo()
+    assert verdict_of_file(error).outcome == "Pass"
+    run_report(error, tmp_path, Remembers=Remembers)
+
+
+class Pairs(_Small):
+    answers = Bundle("answers")
+
+    @rule(target=answers)
+    def ask(self):
+        return self.call("a", "echo", argument=1).result
+
+    @rule(pair=st.tuples(answers, answers))
+    def add(self, pair):
+        assert sum(pair) == 2
+
+
+def test_a_file_passes_although_the_fix_changes_the_values_of_a_bundle(monkeypatch):
+    monkeypatch.setattr(Counter, "recv", lambda _self, message, _now_ns: [sim.Answer(message.id, 5)])
+    _, error = explore(Pairs)
+    monkeypatch.undo()
+    assert verdict_of_file(error).outcome == "Pass"
+
+
+def check_model(machine):
+    assert machine.hosts
+
+
+def test_a_claim_in_a_helper_counts():
+    class Helped(_Small):
+        @precondition(lambda self: False)
+        @rule()
+        def never(self):
+            self.compare()
+
+        def compare(self):
+            check_model(self)
+
+    assert [line.partition(",")[0] for line in missed_goals(explore(Helped)[0].goals)] == ["never never ran"]
+
+
+async def _async_teardown(self):
+    raise AssertionError
+
+
+@pytest.mark.parametrize(
+    ("members", "message"),
+    [
+        ({"teardown": _async_teardown}, "is async or yields"),
+        ({"teardown": lambda self: False}, "which nothing checks"),
+        ({"__init__": lambda self: None}, r"must call `super\(\).__init__\(\)`"),
+        ({"__init__": lambda self: self.call("a", "get")}, "use a rule with `@initialize`"),
+        ({"__init__": lambda self: setattr(self, "run", 0)}, "give your attribute another name"),
+        ({"teardown": lambda self: self.advance(-5)}, "time never goes back"),
+    ],
+)
+def test_a_wrong_member_is_refused(members, message):
+    with pytest.raises(InputError, match=message):
+        explore(type("Wrong", (_Small,), members))
+
+
+def test_a_host_that_cannot_be_built_is_a_failure_with_a_file(monkeypatch):
+    monkeypatch.setattr(Counter, "__init__", lambda _self, _context: {}["typo"])
+    _, error = explore(Remembers)
+    assert (error.failure.kind, "KeyError" in str(error)) == ("engine_abort", True)
+
+
+def test_many_abandoned_examples_are_mentioned():
+    class Assumes(_Small):
+        @rule(fits=st.booleans())
+        def step(self, fits):
+            assume(fits)
+            assert self.hosts
+
+    (line,) = often_abandoned([summary_of("assumes", explore(Assumes)[0], ())])
+    assert line.startswith("assumes: `assume` abandoned ")

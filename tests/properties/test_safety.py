@@ -104,7 +104,7 @@ def test_a_violation_ends_the_example_at_its_step(claim, profile):
         assertions = (gets_done, sim.EventCount(event_kind="Done", min=1), claim)
 
         def check_invariants(self, *arguments):
-            times.append(self.now_ns if hasattr(self, "run") else 0)
+            times.append(0 if self._run is None else self.now_ns)
             super().check_invariants(*arguments)
 
     stats, error = explore(Machine, profile=profile)
