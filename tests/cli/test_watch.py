@@ -63,7 +63,7 @@ def project(tmp_path: Path) -> Path:
     shutil.copytree(ROOT / "scenarios", tmp_path / "scenarios", ignore=ignored)
     tmp_path.joinpath("pytest.ini").write_text("[pytest]\n")
     shutil.copy(ROOT / "conftest.py", tmp_path)  # brings the plugin, installed or not
-    text = ROOT.joinpath("properties", "swim", "test_recovery.py").read_text().replace("TestPauseExcused", "TestPause")
+    text = ROOT.joinpath("properties", "swim", "test_recovery.py").read_text()
     tmp_path.joinpath("test_pause.py").write_text(text)
     return tmp_path
 
@@ -136,7 +136,7 @@ def test_a_scenario_runs_again_on_the_edited_code(project: Path, watching) -> No
 @pytest.mark.slow
 def test_a_property_runs_again_on_the_edited_code(project: Path, watching) -> None:
     """The same for a property: its verdicts are those of all examples together."""
-    watcher = watching("test_pause.py::TestPause")
+    watcher = watching("test_pause.py::PauseExcused")
     check = "simharness.systems.swim.checks:pause_is_excused"
     assert watcher.turn()["verdicts"] == {check: "Pass", "pytest": "Pass"}
     node = project / "simharness" / "systems" / "swim" / "node.py"

@@ -28,7 +28,6 @@ from simharness.properties.session_options import CI, FIX, NIGHTLY, Options, Ses
 from simharness.properties.settings import search_of
 from simharness.registry import KINDS
 from simharness.run import simulate
-from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.systems.swim.assertions import ConvergenceAfter, NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.strategies import swim_meshes
@@ -132,7 +131,7 @@ def test_every_example_runs_twice_if_asked():
 
 @pytest.mark.slow
 def test_the_text_of_a_failure_is_enough_to_replay_it(found):
-    """The text holds the verdict, its evidence, the file's path, both commands, and the scenario itself."""
+    """The text holds the verdict, its evidence, the file's path, both commands, and the faults."""
     _, error = found
     session = Session(Options(seed=0, overrides=Overrides.parse(("REFUTE_STALE_CLAIM",))))
     failure = error.failure
@@ -142,7 +141,7 @@ def test_the_text_of_a_failure_is_enough_to_replay_it(found):
     assert f"scenario: .simharness/failures/{folder_name(failure)}/scenario.toml" in text
     assert f"replay:   simharness run .simharness/failures/{folder_name(failure)}/scenario.toml" in text
     assert "scenario.toml  # once stream is a kind of a system in simharness.systems" in text
-    assert text.endswith(emit(failure.scenario, brief=True))
+    assert "state.inject(sim.mutations.LossBurst(" in text
     named = msgspec.structs.replace(failure, test_id="properties/test_x.py::TestNoGap::runTest")
     assert replay_lines(named, session)[1] == (
         "pytest properties/test_x.py::TestNoGap::runTest --hypothesis-seed=0 --sim-profile=dev --bug=REFUTE_STALE_CLAIM"

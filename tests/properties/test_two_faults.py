@@ -6,8 +6,6 @@ import pytest
 
 import simharness as sim
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
-from simharness.run import simulate
 
 LEASE_NS = 1_000_000_000
 
@@ -88,7 +86,7 @@ class OneHolder(sim.SimulationMachine):
 
 @pytest.mark.slow
 def test_a_late_answer_reaches_the_next_process():
-    """One example in fifty finds it."""
+    """About one example in two hundred finds it."""
     examples = SeededExamples("one_holder", OneHolder)
-    runs = (simulate(examples.example(seed).scenario, KINDS) for seed in range(200))
+    runs = (examples.example(seed).ran.run for seed in range(2_000))
     assert any(verdict.outcome == "Fail" for run in runs for verdict in run.verdicts)

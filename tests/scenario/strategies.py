@@ -6,7 +6,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.model.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.model.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange
+from simharness.model.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange, in_file
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.model.units import PPM, U64_MAX
 from tests.checks.registered import ASSERTION_TYPES
@@ -157,7 +157,9 @@ def value_of(
             return times
         case "peer":
             return st.sampled_from(
-                peers[:1] if of.__name__ in ("WorkerExit", "PeerSlow", "ProcessExit", "ProcessSignal") else peers
+                peers[:1]
+                if of.__name__ in ("WorkerExit", "PeerSlow", "ProcessExit", "ProcessSignal", "GiveCommand")
+                else peers
             )
         case "peers" | "observers":
             least = 2 if of.__name__ in AMONG_PEERS else 1
@@ -167,6 +169,8 @@ def value_of(
         case "links":
             refs = st.sampled_from(legs).map(lambda pair: LinkRef(source=pair[0], target=pair[1]))
             return st.lists(refs, min_size=1, max_size=3).map(tuple)
+        case "key" | "argument":
+            return (st.none() | TEXT | st.lists(st.none() | U64, max_size=2)).map(in_file)
         case "name":
             return st.text(min_size=1, max_size=8)
     if bool in (field.type, *get_args(field.type)):
@@ -187,7 +191,7 @@ def scenarios(draw: st.DrawFn) -> Scenario:
         drawn = [draw(entries(kind, ids, network, end_ns)) for kind in kinds]
         return tuple(entry for entry in drawn if entry is not None)
 
-    assertions = some(ASSERTION_TYPES)
+    assertions = some(tuple(of for of in ASSERTION_TYPES if of.__name__ != "RulesHold"))  # its lines have a syntax
     return Scenario(
         name=draw(st.text(min_size=1, max_size=8)),
         seed=draw(U64),

@@ -312,8 +312,8 @@ def test_exit_codes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 def test_a_library_property_with_rules_can_be_swept(capsys: pytest.CaptureFixture[str]) -> None:
-    assert sweep("mesh_under_faults", "--seeds", "0..3", "--jobs", "1") == 0
-    assert "3 Pass" in capsys.readouterr().out
+    assert sweep("mesh_under_faults", "--seeds", "0..12", "--jobs", "1") == 0  # enough for each fault to have an effect
+    assert "12 Pass" in capsys.readouterr().out
 
 
 def test_an_inconclusive_seed_is_named(capsys: pytest.CaptureFixture[str]) -> None:

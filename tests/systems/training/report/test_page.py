@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.model.errors import InputError
+from simharness.model.errors import InputError, OperationalError
 from simharness.systems.training.report import report as reports
 from simharness.systems.training.report.charts import invisible_figure, sweep_figure
 from simharness.systems.training.report.page import page
@@ -298,5 +298,5 @@ def test_the_summary() -> None:
 def test_without_the_library_the_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     """Plotly is an optional extra."""
     monkeypatch.setitem(sys.modules, "plotly", None)
-    with pytest.raises(InputError, match=r"simharness\[report\]"):
+    with pytest.raises(OperationalError, match=r"simharness\[report\]"):
         page(small())
