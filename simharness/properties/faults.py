@@ -92,6 +92,8 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     kinds: tuple[str, ...] = ()
     peers: tuple[str, ...] = ()
     """The ids and host kinds of the peers that faults may hit; () for all peers."""
+    is_default: bool = False
+    """Whether `kinds` is the default set. Then an example uses only those that apply to its scenario."""
     duration_ms: Ints = logarithmic(100, 5_000)
     factor_x100: Ints = ints(150, 1_000)
     loss_ppm: Ints = favouring((PPM, *pool(50_000, PPM)[:-1]))
@@ -114,6 +116,11 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     """The share of unsynced bytes that a loss of power keeps."""
     events: tuple[str, ...] | None = ()
     """Kinds of events that may trigger faults; () for every kind that the hosts record, None for no such faults."""
+
+    def suited_to(self, start: FaultState) -> "Faults":
+        """Return the default set without the kinds that cannot apply to a scenario. Kinds that a user has named all stay."""
+        kinds = tuple([kind for kind in self.kinds if not self.is_default or FAULTS[kind].applies_to(start)])
+        return msgspec.structs.replace(self, kinds=kinds)
 
     def subsets(self) -> st.SearchStrategy[tuple[str, ...]]:
         """Return a strategy for the fault kinds of one example (swarm testing, Groce et al. 2012). It is not empty.
@@ -163,7 +170,8 @@ def faults(*kinds: str | AfterEvents, peers: Iterable[str | Kind] = (), **number
     """Return the faults that a machine may use. Each example uses a random subset of them.
 
     Args:
-        kinds: Mutation kinds such as `PARTITION`, and `after_events(...)`.
+        kinds: Mutation kinds such as `PARTITION`, and `after_events(...)`. Without a mutation kind, each example uses the
+            default faults that apply to its peers and links.
         peers: The peers that faults may hit: their ids, or host kinds. All peers unless given.
         numbers: Strategies in place of the defaults of `Faults`.
 
@@ -179,7 +187,10 @@ def faults(*kinds: str | AfterEvents, peers: Iterable[str | Kind] = (), **number
             rule = f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}"
             raise InputError(file="(faults)", field="kinds", rule=rule)
     return Faults(
-        kinds=names, peers=tuple([peer.kind_tag if isinstance(peer, Kind) else peer for peer in peers]), **numbers
+        kinds=names or tuple([name for name, kind in FAULTS.items() if kind.is_default]),
+        is_default=not names,
+        peers=tuple([peer.kind_tag if isinstance(peer, Kind) else peer for peer in peers]),
+        **numbers,
     )
 
 
@@ -348,6 +359,12 @@ class FaultKind(NamedTuple):
     """Whether the records do not show the effect, so that a `DeliveryObserver` must count it."""
     applies: Callable[[FaultState], bool] | None = None
     """Whether such a fault can ever make sense in a scenario. None if `possible` tells that at the start of a run."""
+    is_default: bool = False
+    """Whether `faults()` has it: it is common on real machines, and correct code must survive it wherever it applies."""
+
+    def applies_to(self, start: FaultState) -> bool:
+        """Tell whether such a fault can ever make sense in a scenario, given the state at its start."""
+        return (self.applies or self.possible)(start)
 
 
 def _has_links(now: FaultState) -> bool:
@@ -400,23 +417,28 @@ def _held(fault: PeerPause, seen: Effects) -> int:
 
 FAULTS: Final[Mapping[str, FaultKind]] = {
     PARTITION: FaultKind(
+        is_default=True,
         draws=_cuts(Partition),
         possible=lambda now: len(now.senders) > 1,
         effect=_cut_off,
     ),
     HEAL: FaultKind(
+        is_default=True,
         draws=_heals,
         possible=lambda now: now.is_cut,
+        applies=lambda start: len(start.senders) > 1,
         effect=lambda fault, seen: seen.healed(fault.at_ns),
         in_delays=True,
     ),
     LATENCY_SPIKE: FaultKind(
+        is_default=True,
         draws=_on_links(LatencySpike, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: seen.delayed(fault, "latency_spike"),
         in_delays=True,
     ),
     LOSS_BURST: FaultKind(
+        is_default=True,
         draws=_on_links(LossBurst, prob_ppm="loss_ppm", duration_ns="duration_ms"),
         possible=_has_links,
         effect=_lost_on_links,
@@ -442,13 +464,16 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
     ),
     WORKER_EXIT: FaultKind(draws=_worker_exits, possible=_has_target(WorkerExit), effect=_records_at_fault),
     RELAY_KILL: FaultKind(
+        is_default=True,
         draws=_at_relay(RelayKill, up=True),
         possible=_relay_up,
         effect=lambda fault, seen: len(seen.lost(fault, "relay_down")),
     ),
     RELAY_BOOT: FaultKind(
+        is_default=True,
         draws=_at_relay(RelayBoot, up=False),
         possible=lambda now: not all(map(now.relay_is_up, now.relays)),
+        applies=_relay_up,
         effect=lambda fault, seen: seen.delayed(fault, "relay_cold_start"),
         in_delays=True,
     ),
@@ -461,17 +486,20 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         in_delays=True,
     ),
     RELAY_PEER_CONN_DOWN: FaultKind(
+        is_default=True,
         draws=_refused_pairs,
         possible=lambda now: any(now.through(relay, peer) for relay in now.relays for peer in now.exposed),
         effect=lambda fault, seen: seen.lost(fault, "relay_peer_conn_down").count((fault.source, fault.target)),
     ),
     PEER_PAUSE: FaultKind(
+        is_default=True,
         draws=_at_peer(PeerPause, duration_ns="duration_ms", last_sender_first="last_sender_first"),
         possible=_has_target(PeerPause),
         effect=_held,
         in_delays=True,
     ),
     PEER_SLOW: FaultKind(
+        is_default=True,
         draws=_at_peer(PeerSlow, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_target(PeerSlow),
         effect=lambda fault, seen: _records_at_fault(fault, seen) + seen.late_receipts(fault),
@@ -494,6 +522,7 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         in_delays=True,
     ),
     DUPLICATE_BURST: FaultKind(
+        is_default=True,
         draws=_on_links(DuplicateBurst, prob_ppm="duplicate_ppm", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: sum(at_ns >= fault.at_ns for at_ns in seen.copied_at),
@@ -508,14 +537,21 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         ),
         in_delays=True,
     ),
-    ONE_WAY_CUT: FaultKind(draws=_cuts(OneWayCut), possible=lambda now: len(now.senders) > 1, effect=_cut_off),
+    ONE_WAY_CUT: FaultKind(
+        is_default=True,
+        draws=_cuts(OneWayCut),
+        possible=lambda now: len(now.senders) > 1,
+        effect=_cut_off,
+    ),
     RESTART: FaultKind(
+        is_default=True,
         draws=_restarts,
         possible=_has_target(Restart),
         effect=lambda fault, seen: sum(seen.called(peer, fault.at_ns + fault.down_ns) for peer in fault.peers),
         in_delays=True,
     ),
     DISK_CRASH: FaultKind(
+        is_default=True,
         draws=_at_peer(DiskCrash, nth="change", duration_ns="duration_ms", kept_ppm="kept_ppm"),
         possible=_has_target(DiskCrash),
         effect=lambda fault, seen: seen.disk_refused(fault, "power_lost"),
@@ -526,6 +562,7 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         effect=lambda fault, seen: seen.disk_refused(fault, "full"),
     ),
     MESSAGE_LOSS: FaultKind(
+        is_default=True,
         draws=_on_messages(MessageLoss, duration_ns="duration_ms"),
         possible=lambda now: bool(now.message_kinds),
         applies=lambda start: bool(start.senders),
@@ -533,6 +570,7 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         in_delays=True,
     ),
     MESSAGE_DELAY: FaultKind(
+        is_default=True,
         draws=_on_messages(MessageDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
         possible=lambda now: bool(now.message_kinds),
         applies=lambda start: bool(start.senders),

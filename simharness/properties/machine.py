@@ -40,7 +40,8 @@ from simharness.properties.coverage import needs_observer
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, failure_error, of_verdicts
-from simharness.properties.faults import FAULTS, Faults, faults
+from simharness.properties.fault_state import FaultState
+from simharness.properties.faults import FAULTS, Faults
 from simharness.properties.faults_after_events import aimable, triggered
 from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example, run_example
 from simharness.properties.read_only import Hosts
@@ -62,7 +63,7 @@ from simharness.properties.steps import (
 from simharness.properties.strategies import pick
 from simharness.properties.vacuity import CLAIM, EFFECT, Goals, can_fail, goals_of_faults
 from simharness.properties.validate_property import first_error
-from simharness.run import load
+from simharness.run import kinds_of, load
 from simharness.scenario.emit import emit
 
 _FAULTS_AT_ONCE: Final = 2
@@ -136,8 +137,8 @@ class SimulationMachine(RuleBasedStateMachine):
 
     scenarios: ClassVar[st.SearchStrategy[Scenario]]
     """The peers and links, such as `meshes(...)`. A scenario may bring faults of its own, as those of `space(...)` do."""
-    faults: ClassVar[Faults] = faults()
-    """The faults that may be injected; see `faults`. Each example uses a subset."""
+    faults: ClassVar[Faults] = Faults()
+    """The faults that may be injected; see `faults`. Each example uses a subset. There are none unless given."""
     assertions: ClassVar[tuple[Declared, ...]] = ()
     """The assertions that must hold: templates, checks, or assertions as in a scenario."""
     max_duration_ms: ClassVar[int | None] = None
@@ -155,7 +156,7 @@ class SimulationMachine(RuleBasedStateMachine):
     max_pending: ClassVar[int] = 10_000
     """The most queued entries in one example. An example with more fails."""
     requires: ClassVar[tuple[str, ...] | None] = None
-    """Counters that must be non-zero with `--sim-coverage`. None means the kinds of `faults` and the events of `after_events`."""
+    """Counters that must be non-zero with `--sim-coverage`. None means the faults and events that `faults` names."""
     name: ClassVar[str] = ""
     """The property's name in reports; made from the class name if empty."""
 
@@ -427,7 +428,7 @@ class SimulationMachine(RuleBasedStateMachine):
         draws = _hypothesis.current_draws()
         self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
         self._base, self._base_choices = draws.with_choices(self.scenarios)
-        self._enabled = draws(self.faults.subsets())
+        self._enabled = draws(self._suited_faults().subsets())
         only_aimed = self.faults.events is not None and draws(st.booleans())
         spacing, self._again = draws(_SPACINGS), draws(_ONE_IN_TWENTY)
         self._rules = draws(self._subsets_of_rules())
@@ -494,6 +495,13 @@ class SimulationMachine(RuleBasedStateMachine):
 
     def _start(self, scenario: Scenario, declared: tuple[Declared, ...], delays: Effects | None = None) -> None:
         self._run = Simulation(scenario, self._session.kinds, declared, delays, limits_of(self), self.faults.peers)
+
+    def _suited_faults(self) -> Faults:
+        if not self.faults.is_default:
+            return self.faults
+        return self.faults.suited_to(
+            FaultState(self._base, kinds_of(self._base, self._session.kinds), self.faults.peers)
+        )
 
     def _steps_of_time(self) -> st.SearchStrategy[int]:
         longest_ms = -(-min(self._last_ns // MIN_STEPS or 1, self._last_ns - self.now_ns) // NS_PER_MS)
@@ -903,4 +911,5 @@ def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:
     """Return the counters that `--sim-coverage` requires of a machine."""
     faults = machine.faults
     aimed = [f"event:{name}" for name in faults.events or ()]
-    return (*faults.kinds, *aimed) if machine.requires is None else machine.requires
+    named = () if faults.is_default else faults.kinds
+    return (*named, *aimed) if machine.requires is None else machine.requires

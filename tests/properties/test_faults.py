@@ -257,7 +257,14 @@ def test_the_documented_ranges():
     )
     rows = re.findall(r"^\| `(\w+)` \| (\S+) \| (\S+) \| ", text, re.MULTILINE)
     drawn = {}
-    for name in set(Faults.__struct_fields__) - {"kinds", "peers", "events"}:
+    for name in set(Faults.__struct_fields__) - {"kinds", "peers", "is_default", "events"}:
         values = _by_first_draw(getattr(faults(), name))  # the ends of a range are favoured, so they take one draw
         drawn[name] = (f"{min(values):,}", f"{max(values):,}") if type(values[0]) is int else ("false", "true")
     assert {name: (low, high) for name, low, high in rows} == drawn
+
+
+def test_the_documented_default_faults():
+    """docs/properties.md lists the kinds of `faults()`."""
+    text = ROOT.joinpath("docs/properties.md").read_text(encoding="utf-8")
+    table = text.partition("| where | default faults |")[2].partition("\n\n")[0]
+    assert sorted(re.findall(r"`(\w+)`", table.lower())) == sorted(faults().kinds)

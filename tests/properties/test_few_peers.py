@@ -3,6 +3,7 @@
 import pytest
 
 import simharness as sim
+from simharness.properties.vacuity import missed_goals
 from tests.properties.running import explore
 
 
@@ -56,3 +57,15 @@ def test_faults_after_events_have_a_target(machine):
     stats, error = explore(machine, twice=True)
     assert error is None
     assert stats.counters["restart"]
+
+
+@pytest.mark.parametrize(("peers", "has_links"), [(1, False), (2, True)])
+@pytest.mark.slow
+def test_the_default_faults_suit_the_scenario(peers, has_links):
+    """Kinds that cannot apply are not drawn, and do not make the property vacuous."""
+    attributes = {"scenarios": sim.meshes({SERVER: peers}), "faults": sim.faults(), "max_examples": 40}
+    stats, error = explore(type("Default", (Few,), attributes))
+    assert (error, missed_goals(stats.goals)) == (None, [])
+    assert stats.counters["restart"]
+    assert ("fault:partition" in stats.goals) is has_links
+    assert not {"fault:relay_kill", "fault:peer_slow", "fault:clock_offset"} & set(stats.goals)

@@ -142,7 +142,7 @@ class Never(NoGap):
 
 
 class Fine(NoGap):
-    faults = faults()
+    faults = SimulationMachine.faults
     max_examples = 10
 
 

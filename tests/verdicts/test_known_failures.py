@@ -66,7 +66,7 @@ def test_a_known_failure_fails_until_the_code_is_fixed(tmp_path: Path) -> None:
     [
         "scenarios = sim.meshes(KIND, peers=1, config=dict(bug=False))",
         'assertions = (sim.EventCount(event_kind="Lost", max=1),)',
-        "faults = sim.faults()",
+        "faults = sim.SimulationMachine.faults",
     ],
 )
 def test_a_failure_that_the_property_cannot_draw_is_dropped(tmp_path: Path, fix: str) -> None:
@@ -78,7 +78,7 @@ def test_a_failure_that_the_property_cannot_draw_is_dropped(tmp_path: Path, fix:
 def test_a_failure_without_a_file_repeats_its_seed(tmp_path: Path) -> None:
     """No scenario file shows an error that is no failure of a run. A session with a seed of its own leaves the record alone."""
     change = (
-        "faults = sim.faults()\n    @invariant()\n    def lucky(self):\n"
+        "faults = sim.SimulationMachine.faults\n    @invariant()\n    def lucky(self):\n"
         "        assert self.now_ns >= 0\n"
         "        if sim.properties.session_options.current().options.seed == 77:\n"
         "            self.peers('other')"
