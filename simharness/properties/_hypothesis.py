@@ -297,13 +297,44 @@ def take_over_searches(base: type[RuleBasedStateMachine], search: Callable[..., 
     hypothesis.stateful.get_state_machine_test = test_of  # type: ignore[assignment]  # the same arguments
 
 
-def run_loop(build: Any, named: Any, decorators: Mapping[str, object], **options: Any) -> None:
-    """Run Hypothesis' search on the machines of `build`. `named` gives the key in its database; `decorators` are attributes."""
+class _SearchOver(BaseException):
+    """The time of a search is over. Hypothesis passes a `BaseException` on at once."""
+
+
+def _until(is_over: Callable[[], bool], run_example: Callable[..., None]) -> Callable[..., None]:
+    """Return a test that ends its search after a passing example. Once an example has failed, Hypothesis must report that."""
+    has_failed = False
+
+    @wraps(run_example)
+    def run(*args: Any, **kwargs: Any) -> None:
+        __tracebackhide__ = True
+        nonlocal has_failed
+        try:
+            run_example(*args, **kwargs)
+        except BaseException as error:
+            has_failed |= not isinstance(error, StopTest | UnsatisfiedAssumption)
+            raise
+        if not has_failed and is_over():
+            raise _SearchOver
+
+    return run
+
+
+def run_loop(
+    build: Any, named: Any, decorators: Mapping[str, object], is_over: Callable[[], bool] | None, **options: Any
+) -> None:
+    """Run Hypothesis' search on the machines of `build`, until its examples are used or `is_over` returns true.
+
+    `named` gives the key in its database; `decorators` are attributes.
+    """
     __tracebackhide__ = True
     build = wraps(named, updated=())(build)
     build.__dict__.update(decorators)
-    test = get_state_machine_test(build, **options)
-    test(*[build for _ in signature(test).parameters])  # older versions of Hypothesis take the factory
+    test: Any = get_state_machine_test(build, **options)
+    if is_over is not None:
+        test.hypothesis.inner_test = _until(is_over, test.hypothesis.inner_test)
+    with suppress(_SearchOver):
+        test(*[build for _ in signature(test).parameters])  # older versions of Hypothesis take the factory
 
 
 def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tuple[_T, Choices]]:

@@ -73,6 +73,8 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     """The steps that have given its commands, if they are known."""
     blob: str = ""
     """Its `@reproduce_failure`, if the property has asked for it."""
+    examples: int = 0
+    """The number of examples that its search has run, with this one; 0 if no example of a search has failed."""
     hash_seeds: tuple[int, ...] = ()
     """Two values of `PYTHONHASHSEED` with which its scenario gives different events, or none. Its replay has the first."""
 
@@ -194,7 +196,10 @@ def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
     run = (_run_line(failure, session),) if failure.shown_by_file or not failure.test_id else ()
     if not failure.test_id:
         return run
-    search = shlex.join(("pytest", failure.test_id, *session.options.words()))
+    options = session.options
+    if options.seconds and failure.examples:  # a slower machine would not reach the example in that time
+        options = msgspec.structs.replace(options, seconds=None, examples=failure.examples)
+    search = shlex.join(("pytest", failure.test_id, *options.words()))
     return *run, with_hash_seed(search, failure.hash_seeds if failure.shown_by_file else ())
 
 

@@ -854,6 +854,7 @@ class SimulationMachine(RuleBasedStateMachine):
             failure = replace(
                 failure, scenario=origin.with_limits(failure.scenario), machine=type(self).__name__, blob=blob
             )
+            failure = replace(failure, examples=self._stats.examples)
             self._session.observer.failed(failure)
             known[text] = shrink_failure(failure, origin, self._session, limits_of(self), shrinks=search.shrinks)
         self._stats.failures[failure.kind] = small = known[text]

@@ -70,6 +70,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """The session's settings; each has a command-line option of the same name."""
 
     profile: Profile = DEV
+    seconds: int | None = None
+    """`--sim-seconds`: each property searches for this long on the wall clock, in place of its number of examples."""
+    examples: int | None = None
+    """`--sim-examples`: the number of examples of each property, in place of its own."""
     twice: bool = False
     """Run every example twice and compare the digests."""
     coverage: bool = False
@@ -88,6 +92,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         """Return the command-line options that reproduce the same examples."""
         words = [] if self.seed is None else [f"--hypothesis-seed={self.seed}"]
         words.append(f"--sim-profile={self.profile.name}")
+        if self.seconds:
+            words.append(f"--sim-seconds={self.seconds}")
+        if self.examples:
+            words.append(f"--sim-examples={self.examples}")
         if self.hypothesis_profile:
             words.append(f"--hypothesis-profile={self.hypothesis_profile}")
         if self.twice:
@@ -128,6 +136,11 @@ class PropertyStats:
 
 class Observer:
     """Is notified of the progress of a property. This one does nothing."""
+
+    def stopwatch(self, seconds: int) -> Callable[[], bool]:
+        """Return a function that tells whether this time has passed. This observer has no clock, so it always has."""
+        del seconds
+        return lambda: True
 
     def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
         """Handle the end of one example."""

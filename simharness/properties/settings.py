@@ -19,6 +19,8 @@ from simharness.properties.session_options import ANY_SPEED, PROFILE_PREFIX
 
 MIN_STEPS: Final = 8
 """The fewest steps of time in one example. Faults come between them."""
+_UNLIMITED: Final = 1_000_000_000
+"""The number of examples of a search that a time ends."""
 _NAMES: Final = tuple([name for name in signature(settings.__init__).parameters if name not in ("self", "parent")])
 _ATTRIBUTES: Final = {"max_examples": "max_examples", "stateful_step_count": "max_steps"}
 """The settings that are attributes of a property."""
@@ -78,7 +80,10 @@ class Search(NamedTuple):
     @property
     def max_examples(self) -> int:
         """The number of examples in this session."""
-        return session_options.current().options.profile.examples(self.sizes["max_examples"])
+        options = session_options.current().options
+        if options.seconds:
+            return _UNLIMITED
+        return options.examples or options.profile.examples(self.sizes["max_examples"])
 
     @property
     def shrinks(self) -> bool:
@@ -149,7 +154,11 @@ class Search(NamedTuple):
                 _hypothesis.SEED: next((seed for seed in seeds if seed is not None), None),
                 _hypothesis.REPRODUCE_FAILURE: self._decorated(_hypothesis.REPRODUCE_FAILURE),
             }
-            _hypothesis.run_loop(build, self.factory, decorators, settings=self.hypothesis_settings(), **options)
+            seconds = session.options.seconds
+            is_over = session.observer.stopwatch(seconds) if seconds else None
+            _hypothesis.run_loop(
+                build, self.factory, decorators, is_over, settings=self.hypothesis_settings(), **options
+            )
 
     @property
     def rebuilder(self) -> "partial[Any]":

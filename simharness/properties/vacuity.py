@@ -30,6 +30,9 @@ Goals = dict[str, bool]
 EFFECT: Final = "effect:"
 """The goal that some fault has an effect."""
 
+FAULT: Final = "fault:"
+"""The prefix of the goal that a kind of fault can apply."""
+
 CLAIM: Final = "claim:"
 """The goal that the property can fail."""
 
@@ -112,7 +115,7 @@ def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
 def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
     """Return whether each kind of fault can apply to a scenario, and whether the peers that they name exist."""
     kinds = [kind for kind in faults.suited_to(start).kinds if kind not in ENDS]
-    goals = {f"fault:{kind}": FAULTS[kind].applies_to(start) for kind in kinds}
+    goals = {f"{FAULT}{kind}": FAULTS[kind].applies_to(start) for kind in kinds}
     names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
     goals |= {f"peer:{name}": name in names for name in faults.peers}
     return goals | ({EFFECT: False} if faults.kinds else {})

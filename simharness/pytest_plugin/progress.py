@@ -5,7 +5,7 @@ Each new failure is printed at once.
 """
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Final, TextIO
 
@@ -47,11 +47,17 @@ class TerminalObserver(Observer):
         self._clock = Progress(auto_refresh=False)
         self._shrink = self._clock.add_task("", total=100)
 
+    def stopwatch(self, seconds: int) -> Callable[[], bool]:
+        """Return a function that tells whether this time has passed, on the clock of the status line."""
+        end = self._clock.get_time() + seconds
+        return lambda: self._clock.get_time() >= end
+
     def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
         """Show how many examples ran, and the rarest events that they reached."""
         events = sorted((count, event) for event, count in stats.counters.items() if event.startswith("event:"))
         rare = ", ".join(f"{event.removeprefix('event:')} {count}" for count, event in events[:_MAX_EVENTS])
-        text = f"{name}: {stats.examples} of {max_examples} examples, {stats.virtual_ns // NS_PER_S} s of virtual time"
+        total = "" if self._session.options.seconds else f" of {max_examples}"
+        text = f"{name}: {stats.examples}{total} examples, {stats.virtual_ns // NS_PER_S} s of virtual time"
         self._status(f"{text}; {rare}")
         lines = (stats.records + stats.examples * _RECORDS_PER_EXAMPLE) // _RECORDS_PER_LINE
         if lines and self._searched != (stats, lines) and not self._has_terminal:

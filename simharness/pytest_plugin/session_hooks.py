@@ -68,8 +68,12 @@ def options_of(config: pytest.Config) -> Options:
         overrides = Overrides.parse(given("--bug") or (), given("--sim-option") or ())
     except RefusedError as error:
         raise pytest.UsageError(_usage_text(error)) from None
+    if given("--sim-seconds") and given("--sim-examples"):
+        raise pytest.UsageError("--sim-seconds: cannot be combined with --sim-examples; give one of them")
     return Options(
         profile=profile,
+        seconds=given("--sim-seconds"),
+        examples=given("--sim-examples"),
         twice=bool(given("--sim-check-determinism")),
         coverage=bool(given("--sim-coverage")),
         overrides=overrides,
@@ -281,7 +285,7 @@ class Recorder:
                 requires = () if machine is None else required_counters(machine)
                 # The quiet phase ends all faults, also with mutations that the property does not name.
                 unused = () if machine is None else ENDS.difference(machine.faults.kinds, requires)
-                summaries.append(summary.summary_of(name, stats, requires, unused))
+                summaries.append(summary.summary_of(name, stats, requires, unused, is_green=report.passed))
             setattr(report, session_state.REPORTED, msgspec.to_builtins(summaries))
         if self._options.overrides.settings:
             # A scenario that was built at import did not get its overrides during this test.
@@ -331,6 +335,8 @@ class Recorder:
         terminalreporter.write_line("")
         terminalreporter.write(summary.table(totals, width=writer.fullwidth, colour=bool(writer.hasmarkup)))
         terminalreporter.write_line(f"simharness: {' '.join(self._seeded_options().words())}")
+        for line in summary.covered(totals, is_timed=bool(self._options.seconds)):
+            terminalreporter.write_line(f"simharness: {without_controls(line)}")
         for line in summary.silent_counters(totals):
             is_error = self._session.options.coverage
             terminalreporter.write_line(f"simharness: {without_controls(line)}", red=is_error, yellow=not is_error)

@@ -1,6 +1,7 @@
 """The options, the seed and the summaries of a pytest session. This module imports no large module."""
 
 import secrets
+from argparse import ArgumentTypeError
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -15,8 +16,16 @@ REPORTED: Final = "_simharness"
 SENT_SEED: Final = "simharness_seed"
 
 
+def _positive(text: str) -> int:
+    if not (text.isdecimal() and int(text)):
+        raise ArgumentTypeError(f"{text!r} is not an integer of at least 1")
+    return int(text)
+
+
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--sim-profile": {"metavar": "NAME", "help": "how much to try: fix, dev, ci, nightly (dev)"},
+    "--sim-seconds": {"metavar": "N", "type": _positive, "help": "search each property for N seconds"},
+    "--sim-examples": {"metavar": "N", "type": _positive, "help": "search each property with N examples"},
     "--sim-check-determinism": {"action": "store_true", "help": "run every example twice and compare the digests"},
     "--sim-coverage": {"action": "store_true", "help": "fail if a required counter of a property stays zero"},
     "--sim-artefacts": {"metavar": "DIR", "help": "where failures are written (.simharness)"},

@@ -1,7 +1,7 @@
 """The summary of a session: a table of the properties, and the counters that stayed zero."""
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -10,12 +10,17 @@ from rich.console import Console
 from rich.table import Table
 
 from simharness.checks.typo_hint import remark
+from simharness.model.records import ENGINE_EVENTS
+from simharness.model.units import NS_PER_S
 from simharness.properties.coverage import DECIDED, INCONCLUSIVE
 from simharness.properties.session_options import PropertyStats
+from simharness.properties.vacuity import FAULT
+from simharness.registry import KINDS
 
 _REMARKABLE_PERCENT: Final = 10
 """A higher share of Inconclusive verdicts is mentioned below the table."""
 _EVENT: Final = "event:"
+_MAX_RAREST: Final = 3
 _MIN_WIDTH: Final = 110
 _OUTCOMES: Final = ("Pass", "Fail", "Inconclusive")
 
@@ -34,10 +39,15 @@ class PropertySummary(msgspec.Struct, kw_only=True):
     remarks: dict[str, str] = {}
     """Remarks on event kinds that a Pass has limited and that never occurred (ruling C10)."""
     left_out: str = ""
+    virtual_ns: int = 0
+    reachable: list[str] = []
+    """The counters of the faults that can apply, and of the events that the host kinds declare."""
+    is_green: bool = True
+    """Whether its tests have passed. A vacuous property fails its test without a failing example."""
 
 
 def summary_of(
-    name: str, stats: PropertyStats, requires: Sequence[str], unused: Collection[str] = ()
+    name: str, stats: PropertyStats, requires: Sequence[str], unused: Collection[str] = (), *, is_green: bool = True
 ) -> PropertySummary:
     """Return the summary of a stats, without the counters that are `unused`."""
     return PropertySummary(
@@ -51,7 +61,45 @@ def summary_of(
         failed=bool(stats.failures),
         left_out=stats.left_out,
         remarks=_remarks(stats),
+        virtual_ns=stats.virtual_ns,
+        reachable=_reachable(stats),
+        is_green=is_green and not stats.failures,
     )
+
+
+def _reachable(stats: PropertyStats) -> list[str]:
+    faults = [goal.removeprefix(FAULT) for goal in stats.goals if goal.startswith(FAULT)]
+    largest = stats.largest[1]
+    kinds = [KINDS.get(tag) for tag in dict.fromkeys(peer.kind for peer in (largest.peers if largest else ()))]
+    # A kind that records other events too declares only those of the harness, such as a failure of a program.
+    events = [name for kind in kinds if kind and not kind.records_other_events for name in kind.event_kinds or ()]
+    return [*faults, *(f"{_EVENT}{name}" for name in events)]
+
+
+def covered(summaries: Sequence[PropertySummary], *, is_timed: bool = False) -> Iterator[str]:
+    """Yield two lines for every passed property: what its examples covered, and what none of them reached."""
+    for item in summaries:
+        if not item.is_green:
+            continue
+        faults = [name for name in item.reachable if ":" not in name and item.counters.get(name)]
+        events = {name.removeprefix(_EVENT): seen for name, seen in item.counters.items() if name.startswith(_EVENT)}
+        recorded = {name: seen for name, seen in events.items() if name not in ENGINE_EVENTS}
+        rarest = sorted(recorded, key=lambda name: (recorded[name], name))[:_MAX_RAREST]
+        parts = [
+            f"{item.virtual_ns // NS_PER_S} s of virtual time in {item.examples} example{'s' * (item.examples != 1)}"
+            + (f" (repeat them with --sim-examples={item.examples} in place of --sim-seconds)" if is_timed else ""),
+            f"kinds of faults: {len(faults)}",
+            f"rarest events: {', '.join(f'{name} {recorded[name]}' for name in rarest) or 'none'}",
+        ]
+        missed = [
+            f"event {name.removeprefix(_EVENT)}" if name.startswith(_EVENT) else f"an effect of {name}"
+            for name in item.reachable
+            if not item.counters.get(name)
+        ]
+        yield f"{item.name} covered {'; '.join(parts)}"
+        yield f"{item.name} " + (
+            f"never reached: {', '.join(missed)}" if missed else "reached all its faults and declared events"
+        )
 
 
 def _remarks(stats: PropertyStats) -> dict[str, str]:
@@ -116,6 +164,9 @@ def added_up(reported: Sequence[Any]) -> list[PropertySummary]:
         total.counters = dict(Counter(total.counters) + Counter(item.counters))
         total.requires = list(dict.fromkeys((*total.requires, *item.requires)))
         total.failed |= item.failed
+        total.is_green &= item.is_green
+        total.virtual_ns += item.virtual_ns
+        total.reachable = list(dict.fromkeys((*total.reachable, *item.reachable)))
         total.left_out = total.left_out or item.left_out
         total.remarks = {**item.remarks, **total.remarks}
     return list(totals.values())

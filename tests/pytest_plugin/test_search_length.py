@@ -1,0 +1,53 @@
+"""A search may be given a time, and a Pass says what it covered (ruling K16)."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.properties.running import STREAM_PROPERTY, project, run_pytest
+
+pytestmark = pytest.mark.slow
+
+_GREEN = """
+import simharness as sim
+
+class Host:
+    def __init__(self, context):
+        pass
+
+    def start(self, now_ns):
+        return [sim.RecordEvent(dict(kind="Started"))]
+
+    def recv(self, message, now_ns):
+        return []
+
+KIND = sim.JsonKind("test_green:KIND", Host, event_kinds=["Started", "Lost"])
+
+class Green(sim.SimulationMachine):
+    scenarios, faults = sim.meshes(KIND, peers=1), sim.faults()
+    assertions = (sim.EventCount(event_kind="Lost", max=0),)
+    max_duration_ms = 2_000
+"""
+
+
+def test_a_count_repeats_a_timed_search(tmp_path: Path) -> None:
+    """The rows of the examples are the same, however many of them the machine has run in a second."""
+    project(tmp_path, test_green=_GREEN)
+    rows = tmp_path / ".simharness/properties/green.ndjson"
+    assert run_pytest(tmp_path, "--hypothesis-seed=3", "--sim-seconds=1").returncode in (0, 1)  # 1: too few for a fault
+    timed = rows.read_text().splitlines()
+    text = run_pytest(tmp_path, "--hypothesis-seed=3", f"--sim-examples={len(timed) + 20}").stdout
+    assert rows.read_text().splitlines()[:-20] == timed
+    assert re.search(rf"green covered \d+ s of virtual time in {len(timed) + 20} examples; .*: Started \d+\n", text)
+    assert re.search(r"green never reached: .*an effect of disk_crash.*, event Lost\n", text)
+
+
+def test_a_failure_of_a_timed_search_is_repeated_by_a_count(tmp_path: Path) -> None:
+    """A failure ends the search at once, and has no lines about coverage."""
+    project(tmp_path, test_gap=STREAM_PROPERTY)
+    options = "--sim-profile=fix", "--sim-artefacts=first"
+    text = run_pytest(tmp_path, *options, "--sim-seconds=3600").stdout
+    (count,) = set(re.findall(r"replay: .* (--sim-examples=\d+)\n", text))
+    assert "no_gap covered" not in text
+    assert run_pytest(tmp_path, options[0], count).returncode == 1
