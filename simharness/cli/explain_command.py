@@ -14,8 +14,8 @@ from simharness.registry import Kinds
 from simharness.scenario.loader import load
 from simharness.shrink.causes import explain
 from simharness.view.causes import certainty_of, needed_faults, seeds_of, unneeded_faults
-from simharness.view.run_page import draw_run
-from simharness.view.run_view import record_run
+from simharness.view.run_page import draw_run, history_of
+from simharness.view.run_view import record_run, seconds
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -45,6 +45,7 @@ def run(args: argparse.Namespace) -> int:
     seed = () if args.seed is None else ("--seed", str(args.seed))
     view, _ = record_run(scenario, kinds, shlex.join(("simharness", "run", args.file, *seed)))
     write_file(out, draw_run(view, kinds, explanation=explanation).encode())
+    history = history_of(view, kinds)
     if args.json:
         formatting.print_json(
             {
@@ -55,6 +56,7 @@ def run(args: argparse.Namespace) -> int:
                 "failing": explanation.failing,
                 "certain_ns": explanation.certain_ns,
                 "over_time": [{"at_ns": at_ns, "failing": failing} for at_ns, failing in explanation.over_time],
+                "history": [{"at_ns": row.at_ns, "where": row.where, "text": row.text} for row in history],
                 "view": printable(str(out)),
             }
         )
@@ -68,5 +70,7 @@ def run(args: argparse.Namespace) -> int:
         print(f"not needed   {printable(other)}")
     print(f"seeds        {seeds_of(explanation)}")
     print(f"certainty    {certainty_of(explanation)}")
+    for index, row in enumerate(history):
+        print(f"{'' if index else 'led to it':<13}{seconds(row.at_ns)}  {printable(f'{row.where}: {row.text}')}")
     print(f"view         {printable(str(out))}")
     return PASSED

@@ -6,6 +6,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from simharness.model.checks import Event
+from simharness.model.scenario import Scenario
 from simharness.view.run_view import (
     FailedCheck,
     RunView,
@@ -70,7 +71,18 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     rows |= {
         HistoryRow(at_ns, -2, peer, text, "fault") for at_ns, peer, text in samples.restarts() if at_ns <= failed_ns
     }
-    return sorted(rows)
+    names = peer_names(run.trace.scenario)
+    return [
+        row._replace(where=" to ".join(names.get(peer, peer) for peer in row.where.split(" to ")))
+        for row in sorted(rows)
+    ]
+
+
+def peer_names(scenario: Scenario) -> dict[str, str]:
+    """Return a name with the host kind for each peer, such as `server b`. It is the id if the kind would add nothing."""
+    kinds = {peer.id: peer.kind.rpartition(":")[2].lower() for peer in scenario.peers}
+    is_mixed = len(dict.fromkeys(kinds.values())) > 1
+    return {peer: f"{kind} {peer}" if is_mixed and kind not in peer.lower() else peer for peer, kind in kinds.items()}
 
 
 def _order_of(event: Event) -> int:

@@ -8,7 +8,7 @@ from simharness.model.host import KindRegistry
 from simharness.shrink.causes import REDRAWN_RUNS, Explanation, causes_of
 from simharness.view import causes
 from simharness.view.charts import BarChart, Palette, TimeAxis, operation_chart, state_chart
-from simharness.view.failure_history import LISTED_INFLUENCES, failure_history
+from simharness.view.failure_history import LISTED_INFLUENCES, HistoryRow, failure_history, peer_names
 from simharness.view.lanes import window_picture, zoomable_picture
 from simharness.view.run_view import RunView, describe_event, faults_of, is_command, seconds
 from simharness.view.states import SampledStates, StateSpan, sample_states, states_of
@@ -58,6 +58,15 @@ def draw_run(
     return render_page(timeline, window, samples, states, fields, explanation)
 
 
+def history_of(run: RunView, kinds: KindRegistry) -> Sequence[HistoryRow]:
+    """Return the rows that the page lists under "What led to it"; none if nothing has failed."""
+    if run.first_failure is None:
+        return ()
+    timeline = Timeline(run)
+    window = timeline.around(None, None)
+    return failure_history(timeline, sample_states(run, kinds, window.start_ns, window.end_ns), run.first_failure)
+
+
 def render_page(
     timeline: Timeline,
     window: TimeWindow,
@@ -84,6 +93,7 @@ def render_page(
         "run.html",
         run=run,
         summary=summarise(run),
+        peer_names=peer_names(run.trace.scenario),
         has_causes=any(causes_of(run.trace.scenario)),
         explanation=explanation,
         curve_axis=explanation and TimeAxis(0, max(explanation.failure.at_ns, 1), 60, _WIDTH - 30),

@@ -24,6 +24,10 @@ from simharness.view.run_view import (
 _WORD: Final = re.compile(r"\b[A-Za-z_]+\b")
 _NUMBER: Final = re.compile(r"(\w+)=(-?\d+)\b")
 _MAX_SURPRISING: Final = 4
+_RARE_PERCENT: Final = 5
+"""A kind of event is rare if it has at most this share of the records that can have influenced the failure."""
+_MAX_RARE: Final = 10
+_MAX_RARE_OF_A_KIND: Final = 4
 UNRANKED: Final = 1 << 30
 """The rank of what did not lead to the failure."""
 _WINDOW_MESSAGES: Final = 60
@@ -48,10 +52,10 @@ class Influence(NamedTuple):
 
 
 def rank_influences(run: RunView, messages: Sequence[Message], events: Sequence[Event]) -> list[Influence]:
-    """Return the evidence of the first failure, then a few records whose numbers went back, then the last record of each kind.
+    """Return the evidence of the first failure, then rare events, then a few records whose numbers went back.
 
-    The last but one of each kind follows, and so on. Records are of one kind if they have the same words, and the same numbers went
-    back. Periodic messages are of few kinds, so an election, or a retransmission, does not disappear among them.
+    The last record of each kind follows, then the last but one, and so on. Records are of one kind if they have the same words,
+    and the same numbers went back. Periodic messages are of few kinds, so a retransmission does not disappear among them.
     """
     members = [peer.id for peer in run.trace.scenario.peers]
     last: dict[tuple[object, ...], int] = {}
@@ -81,7 +85,21 @@ def rank_influences(run: RunView, messages: Sequence[Message], events: Sequence[
     ]
     ranked = [influence for _, _, influence in sorted(rounds, key=lambda influence: influence[:2])]
     surprising = [influence for influence in ranked if influence.went_back][:_MAX_SURPRISING]
-    return sorted(ranked, key=lambda influence: (influence.record not in cited, influence not in surprising))
+    rare = _rare_events([influence for influence in ranked if influence.record not in cited])
+    return sorted(
+        ranked,
+        key=lambda influence: (influence.record not in cited, influence not in rare, influence not in surprising),
+    )
+
+
+def _rare_events(ranked: Sequence[Influence]) -> list[Influence]:
+    """Return the first few events of each rare kind, such as an election or a change of members. The rarest kind comes first."""
+    kinds: dict[str, list[Influence]] = {}
+    for influence in ranked:
+        if isinstance(influence.record, Event):
+            kinds.setdefault(influence.record.kind, []).append(influence)
+    rare = [group for group in sorted(kinds.values(), key=len) if len(group) * 100 <= len(ranked) * _RARE_PERCENT]
+    return [group[index] for index in range(_MAX_RARE_OF_A_KIND) for group in rare if index < len(group)][:_MAX_RARE]
 
 
 def _past(run: RunView, messages: Sequence[Message], events: Sequence[Event]) -> Iterator[Influence]:

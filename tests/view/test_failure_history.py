@@ -1,9 +1,11 @@
 """What the page lists of a run that failed."""
 
+from msgspec.structs import replace
+
 import simharness as sim
 from simharness.model.call_trace import Call
 from simharness.model.checks import Event, Trace
-from simharness.view.failure_history import failure_history
+from simharness.view.failure_history import failure_history, peer_names
 from simharness.view.run_view import FailedCheck, RunView
 from simharness.view.states import SampledStates
 from simharness.view.timeline import Timeline
@@ -30,3 +32,30 @@ def test_a_drop_at_another_server_is_listed() -> None:
     )
     rows = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0])
     assert [row.text for row in rows] == ["Ordered order=a-7", "Dropped order=a-7", "Answered order=a-7"]
+
+
+def test_rare_events_are_listed_among_many_later_ones() -> None:
+    """The later events have so many different words that the last one of each would fill the list."""
+    said = [{"kind": "Elected", "term": 1}, {"kind": "Elected", "term": 2}]
+    said += [{"kind": "Wrote", "key": "k" * length} for length in range(1, 60)]
+    lines = [Event(at, at, "a", event["kind"], event) for at, event in enumerate(said)]
+    view = RunView(
+        trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
+        calls=[Call("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
+        messages=(),
+        call_of={at: at for at in range(len(lines))},
+        failures=[FailedCheck("a0", "", len(lines) - 1, lines[-1:])],
+        end_ns=len(lines),
+        replay="",
+    )
+    rows = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0])
+    assert [row.text for row in rows[:2]] == ["Elected term=1", "Elected term=2"]
+
+
+def test_peers_are_named_after_their_kind() -> None:
+    """Only where that tells them apart."""
+    scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
+    kinds = {"a": "shop:SERVER", "b": "shop:CLIENT", "client2": "shop:CLIENT"}
+    peers = tuple(replace(scenario.peers[0], id=peer, kind=kind) for peer, kind in kinds.items())
+    assert list(peer_names(replace(scenario, peers=peers)).values()) == ["server a", "client b", "client2"]
+    assert list(peer_names(replace(scenario, peers=peers[1:])).values()) == ["b", "client2"]
