@@ -18,7 +18,8 @@ class Listener:
     """A port that accepts connections. `waiting` holds those that the program has not accepted yet."""
 
     def __init__(self, local: Endpoint, backlog: int) -> None:
-        self.local, self.backlog = local, max(backlog, 1)
+        self.local, self.backlog = local, backlog
+        self.arrivals = 0
         self.waiting: deque[Connection] = deque()
 
 
@@ -27,14 +28,17 @@ class DatagramPort:
 
     def __init__(self, local: Endpoint) -> None:
         self.local = local
+        self.arrivals = 0
+        self.capacity = _DATAGRAM_BUFFER
         self.remote: Endpoint | None = None
         """If set, datagrams from other addresses are dropped."""
         self.waiting: deque[tuple[bytes, Endpoint]] = deque()
 
     def receive(self, data: bytes, source: Endpoint) -> None:
         """Store a datagram if there is room."""
-        if self.remote in {None, source} and sum(len(data) for data, _ in self.waiting) + len(data) <= _DATAGRAM_BUFFER:
+        if self.remote in {None, source} and sum(len(data) for data, _ in self.waiting) < self.capacity:
             self.waiting.append((data, source))
+            self.arrivals += 1
 
 
 class Binding(NamedTuple):

@@ -30,9 +30,12 @@ class HostNames:
         """Return the address of a peer id, or None if it is unknown. An IPv4 address is returned unchanged."""
         if host in self.address_of:
             return self.address_of[host]
-        if host == "localhost":
+        if is_address(host):
+            return host
+        name = host.lower()
+        if name == "localhost":
             return LOOPBACK
-        return host if is_address(host) else None
+        return next((address for peer, address in self.address_of.items() if peer.lower() == name), None)
 
 
 def is_address(host: str) -> bool:

@@ -12,7 +12,7 @@ from typing import Final
 from simharness.programs.net.bound_ports import DatagramPort, Listener, PortTable
 from simharness.programs.net.names import ANY, HostNames, is_loopback, is_to_all
 from simharness.programs.net.segments import ACK, FIN, RST, SYN, Datagram, Segment, decode, encode
-from simharness.programs.net.stream import Connection, Endpoint, TcpState
+from simharness.programs.net.stream import ETHERNET_DATA, FIRST_SEND_BUFFER, Connection, Endpoint, TcpState
 
 _SEQUENCE_TICK_NS: Final = 4_000
 """Time per step of the clock that generates initial sequence numbers (RFC 9293 section 3.4.1)."""
@@ -30,6 +30,8 @@ class Stack:
         self.names = HostNames(peers)
         self.address = self.names.address_of[peer]
         self.tcp_ports, self.udp_ports = PortTable(now_ns), PortTable(now_ns)
+        self.segment_size = ETHERNET_DATA
+        """Bytes of data in a segment to another machine."""
         self._now_ns = now_ns
         self._connections: dict[tuple[Endpoint, Endpoint], Connection] = {}
         self._listeners: dict[Endpoint, Listener] = {}
@@ -111,10 +113,17 @@ class Stack:
         local = Endpoint(self._source_address(local.address, remote.address), local.port)
         if (local, remote) in self._connections:
             raise OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
-        connection = Connection(local, remote, self._first_sequence(local, remote))
-        self._connections[local, remote] = connection
-        self.update(connection)
-        return connection
+        return self._add_connection(local, remote, None)
+
+    def is_port_busy(self, local: Endpoint) -> bool:
+        """Tell whether a connection has this port, also one in TIME-WAIT."""
+        return any(
+            other.local.port == local.port
+            and local.address in {ANY, other.local.address}
+            and other.state is not TcpState.CLOSED
+            and (other.expires_ns is None or other.closed_first)
+            for other in self._connections.values()
+        )
 
     def listen(self, local: Endpoint, backlog: int) -> Listener:
         """Accept connections at a bound port.
@@ -147,8 +156,10 @@ class Stack:
         if port in ports:
             ports.remove(port)
 
-    def send(self, port: DatagramPort, data: bytes, target: Endpoint) -> None:
+    def send(self, port: DatagramPort, data: bytes, target: Endpoint, *, loops: bool = True) -> None:
         """Send one datagram, or one to each machine if the address is a broadcast or multicast address.
+
+        This machine is among them if `loops` is true.
 
         Raises:
             OSError: ENETUNREACH, if no machine has the address.
@@ -156,7 +167,8 @@ class Stack:
         if is_to_all(target.address):
             packet = Datagram(port.local.port, target.port, data, to_all=True)
             for address in self.names.peer_at:
-                self._emit(self.address, address, packet)
+                if loops or address != self.address:
+                    self._emit(self.address, address, packet)
             self._deliver_local()
             return
         source = self._source_address(port.local.address, target.address)
@@ -185,6 +197,14 @@ class Stack:
         if local != ANY:
             return local
         return remote if self._is_local(remote) else self.address
+
+    def _add_connection(self, local: Endpoint, remote: Endpoint, request: Segment | None) -> Connection:
+        connection = Connection(local, remote, self._first_sequence(local, remote), request=request)
+        if not self._is_local(remote.address):
+            connection.segment_size, connection.send_buffer = self.segment_size, FIRST_SEND_BUFFER
+        self._connections[local, remote] = connection
+        self.update(connection)
+        return connection
 
     def _first_sequence(self, local: Endpoint, remote: Endpoint) -> int:
         return (self._now_ns // _SEQUENCE_TICK_NS + (local.port << 16) + remote.port) % (1 << 32)
@@ -244,16 +264,15 @@ class Stack:
                 connection.close(discard=True)
             else:
                 listener.waiting.append(connection)
+                listener.arrivals += 1
         self.update(connection)
 
     def _receive_first(self, local: Endpoint, remote: Endpoint, segment: Segment, *, is_request: bool) -> None:
         """Answer a segment that belongs to no connection. A connection request is accepted or refused; anything else is refused."""
         listener = self._listener(local)
         if is_request and listener is not None:
-            if len(listener.waiting) < listener.backlog:
-                connection = Connection(local, remote, self._first_sequence(local, remote), request=segment)
-                self._connections[local, remote] = connection
-                self.update(connection)
+            if len(listener.waiting) <= listener.backlog:  # one more than the backlog, as on Linux
+                self._add_connection(local, remote, segment)
         elif not segment.flags & RST:
             length = len(segment.data) + bool(segment.flags & SYN) + bool(segment.flags & FIN)
             flags, sequence = (RST, segment.acknowledgement) if segment.flags & ACK else (RST | ACK, 0)

@@ -7,15 +7,20 @@ import errno
 from enum import Enum
 from typing import Final, NamedTuple
 
-from simharness.programs.net.segments import ACK, FIN, PSH, RST, SYN, Segment, unwrap
+from simharness.programs.net.segments import ACK, FIN, PSH, RST, SYN, WINDOW_SHIFT, Segment, unwrap
+from simharness.programs.net.tcp_options import SECOND, TcpOptions
 
 MAX_DATA: Final = 16 * 1024
-"""Bytes of data in one segment. This is more than on a real link, to reduce the number of messages."""
+"""Bytes of data in one segment of a bulk transfer, which network cards join. It keeps the number of messages low (ruling NW1)."""
+ETHERNET_DATA: Final = 1_448
+MIN_DATA: Final = 536
+"""Bytes of data in one segment: on Ethernet, and on a path of which nothing is known (RFC 9293 section 3.7.1)."""
+FIRST_SEND_BUFFER: Final = 46_080
+"""Linux starts with this send buffer on Ethernet, and lets it grow with the congestion window."""
 
 BUFFER: Final = 256 * 1024
 """Buffer size of each direction, in bytes: unacknowledged and unsent data at the sender, unread data at the receiver."""
 
-SECOND: Final = 1_000_000_000
 FIRST_TIMEOUT: Final = SECOND
 MIN_TIMEOUT: Final = SECOND // 5
 MAX_TIMEOUT: Final = 120 * SECOND
@@ -62,6 +67,11 @@ class Connection:
         """The errno for the next call of the program. `take_error` returns it."""
         self.ended = False
         """Whether the other side has sent all its data and closed its direction."""
+        self.options = TcpOptions()
+        self.segment_size, self.send_buffer = MAX_DATA, BUFFER
+        """In bytes. The stack lowers both for a connection to another machine."""
+        self.closed_first = False
+        """Whether this side began to close. Only that side keeps its port in TIME-WAIT."""
         self.timer_ns: int | None = None
         self.expires_ns: int | None = None
         """When the stack may delete a finished connection."""
@@ -86,6 +96,9 @@ class Connection:
         self._must_acknowledge = False
         self._replies: list[Segment] = []
 
+        self._resend_ns: int | None = None
+        self._stuck_since_ns: int | None = None  # since when data waits without any progress
+        self._heard_ns = self._keepalives = 0
         self._timeout = FIRST_TIMEOUT
         self._backoff = self._retries = 0
         self._round_trip: tuple[int, int] | None = None  # smoothed value and variation
@@ -108,7 +121,17 @@ class Connection:
     @property
     def room(self) -> int:
         """Number of bytes that can be written without waiting."""
-        return BUFFER - len(self._outgoing) if self.state is TcpState.OPEN else 0
+        return max(self._capacity() - len(self._outgoing), 0) if self.state is TcpState.OPEN else 0
+
+    @property
+    def has_room(self) -> bool:
+        """Whether enough of the send buffer is free to wake a writer."""
+        return self.room > self._capacity() // 3
+
+    @property
+    def progress(self) -> tuple[int, int]:
+        """Two numbers that grow when something arrives, and when something is acknowledged."""
+        return self._expected, self._unacknowledged
 
     @property
     def can_write(self) -> bool:
@@ -123,7 +146,7 @@ class Connection:
         """Return and remove up to `size` received bytes."""
         data = bytes(self._incoming[:size])
         del self._incoming[:size]
-        if self._advertised < BUFFER // 4 and self._window() >= BUFFER // 2:
+        if self._advertised < self._receive_buffer() // 4 and self._window() >= self._receive_buffer() // 2:
             self._must_acknowledge = True
         return data
 
@@ -141,6 +164,7 @@ class Connection:
 
     def finish(self) -> None:
         """Close the writing direction. Data that was already written still arrives."""
+        self.closed_first |= not self.ended
         self._finishing = True
 
     def close(self, *, discard: bool = False) -> None:
@@ -151,7 +175,7 @@ class Connection:
         elif discard or self._incoming or self.state is TcpState.ACCEPTING:
             self.reset()
         elif self.state is TcpState.OPEN:
-            self._finishing = True
+            self.finish()
 
     def reset(self) -> None:
         """Abort the connection, and send a reset to the other side."""
@@ -168,6 +192,7 @@ class Connection:
 
     def receive(self, segment: Segment, now_ns: int) -> None:
         """Process a received segment of this connection."""
+        self._heard_ns, self._keepalives = now_ns, 0
         if self.state is TcpState.CONNECTING:
             self._receive_answer(segment, now_ns)
             return
@@ -176,7 +201,7 @@ class Connection:
         sequence = unwrap(segment.sequence, self._expected)
         if segment.flags & RST:
             if self._expected <= sequence <= self._expected + BUFFER:
-                self._end(errno.ECONNRESET)
+                self._end(errno.EPIPE if self.ended else errno.ECONNRESET)
         elif segment.flags & SYN:
             if self.state is TcpState.ACCEPTING:
                 self._next = self._unacknowledged  # our answer was lost
@@ -195,10 +220,36 @@ class Connection:
         self._end(errno.ECONNRESET)
 
     def expire(self, now_ns: int) -> None:
-        """Handle the timer if it is due: resend data, probe a closed window, or give up."""
-        if self.timer_ns is None or now_ns < self.timer_ns:
+        """Handle the timers that are due: resend data, probe the other side, or give up."""
+        if (deadline_ns := self._user_deadline_ns()) is not None and deadline_ns <= now_ns:
+            self._end(errno.ETIMEDOUT)
+        elif self._resend_ns is not None and self._resend_ns <= now_ns:
+            self._time_out()
+        elif (keepalive_ns := self._keepalive_ns()) is not None and keepalive_ns <= now_ns:
+            self._keep_alive(now_ns)
+
+    def _user_deadline_ns(self) -> int | None:
+        if self._stuck_since_ns is None or not self.options.user_timeout_ns:
+            return None
+        return self._stuck_since_ns + self.options.user_timeout_ns
+
+    def _keepalive_ns(self) -> int | None:
+        if self.options.keeps_alive and self.state is _OPEN and self._resend_ns is None and self.expires_ns is None:
+            return self.options.next_keepalive_ns(self._heard_ns, self._keepalives)
+        return None
+
+    def _keep_alive(self, now_ns: int) -> None:
+        if self.options.gives_up(now_ns - self._heard_ns, self._keepalives):
+            self.reset()
+            self.error = errno.ETIMEDOUT
             return
-        self.timer_ns = None
+        # A probe may be late, as after a pause. The other side still gets a whole interval to answer.
+        self._heard_ns += now_ns - self.options.next_keepalive_ns(self._heard_ns, self._keepalives)
+        self._keepalives += 1
+        self._replies.append(self._segment(self._unacknowledged - 1, ACK))  # RFC 9293 section 3.8.4
+
+    def _time_out(self) -> None:
+        self._resend_ns = None
         if self._retries == (RETRIES if self.state is TcpState.OPEN else HANDSHAKE_RETRIES):
             self._end(errno.ETIMEDOUT)
             return
@@ -232,11 +283,26 @@ class Connection:
         self._must_acknowledge = False
         self._highest = max(self._highest, self._next)
         waiting = self._next > self._unacknowledged or self._next < self._end_of_data()
-        if self.timer_ns is None and waiting:
-            self.timer_ns = now_ns + min(self._timeout << self._backoff, MAX_TIMEOUT)
+        if self._resend_ns is None and waiting:
+            self._resend_ns = now_ns + min(self._timeout << self._backoff, MAX_TIMEOUT)
+        if self._stuck_since_ns is None and waiting:
+            self._stuck_since_ns = now_ns
+        timers = self._resend_ns, self._user_deadline_ns(), self._keepalive_ns()
+        self.timer_ns = min([at_ns for at_ns in timers if at_ns is not None], default=None)
         return segments
 
     # --- sending -----------------------------------------------------------------------------------------------------
+
+    def _capacity(self) -> int:
+        return self.options.send_buffer or self.send_buffer
+
+    def _full_size(self, waiting: int) -> int:
+        """Return the size of the next segment, if so many bytes wait. The end of each write has segments of real size."""
+        if waiting > MAX_DATA:
+            return MAX_DATA
+        size = min(self.segment_size, self.options.max_segment or MAX_DATA)
+        # The lengths of signatures differ between runs. With whole blocks, the padding hides that.
+        return min(max(size - size % _TLS_BLOCK, _TLS_BLOCK) if self._is_tls else size, waiting)
 
     def _end_of_data(self) -> int:
         return self._unacknowledged + len(self._outgoing)
@@ -250,9 +316,9 @@ class Connection:
         edge = self._unacknowledged + max(min(self._congestion_window, self._peer_window), int(self._probe))
         self._probe = False
         while self._next < end:
-            size = min(MAX_DATA, edge - self._next, end - self._next)
-            is_fragment = size < min(MAX_DATA, end - self._next)
-            if size <= 0 or (is_fragment and self._next > self._unacknowledged):
+            full_size = self._full_size(end - self._next)
+            size = min(full_size, edge - self._next)
+            if size <= 0 or (size < full_size and self._next > self._unacknowledged):
                 break  # wait for an acknowledgement instead of sending small segments (RFC 9293 section 3.8.6.2.1)
             self._time(self._next + size, now_ns)
             segments.append(self._data_segment(self._next, size))
@@ -283,6 +349,7 @@ class Connection:
 
     def _end(self, error: int) -> None:
         self.state, self.error, self.timer_ns = TcpState.CLOSED, error, None
+        self._resend_ns = self._stuck_since_ns = None
         self._outgoing.clear()
 
     # --- receiving ---------------------------------------------------------------------------------------------------
@@ -330,14 +397,14 @@ class Connection:
         elif self._highest > self._unacknowledged and not segment.data and not segment.flags & FIN and not has_reopened:
             self._count_duplicate()
         if has_reopened:
-            self._next, self._backoff, self.timer_ns = self._unacknowledged, 0, None
+            self._next, self._backoff, self._resend_ns = self._unacknowledged, 0, None
 
     def _advance(self, count: int, now_ns: int) -> None:
         """Process an acknowledgement of `count` further sequence numbers."""
         self._unacknowledged += count
         self._next = max(self._next, self._unacknowledged)
         self._backoff = self._retries = self._duplicates = 0
-        self.timer_ns = None  # set again while data is unacknowledged
+        self._resend_ns = self._stuck_since_ns = None  # set again while data is unacknowledged
         if self._timed is not None and self._unacknowledged >= self._timed[0]:
             self._measure(now_ns - self._timed[1])
             self._timed = None
@@ -345,6 +412,7 @@ class Connection:
             self._congestion_window += count
         else:
             self._congestion_window += MAX_DATA * count // self._congestion_window
+        self.send_buffer = min(max(self.send_buffer, 2 * self._congestion_window), BUFFER)
         if self._recovery_end is not None:
             if self._unacknowledged < self._recovery_end:
                 self._resend = True  # the next segment is missing too (RFC 6582)
@@ -370,12 +438,19 @@ class Connection:
         self._round_trip = smoothed, variation
         self._timeout = min(max(smoothed + 4 * variation, MIN_TIMEOUT), MAX_TIMEOUT)
 
+    def _receive_buffer(self) -> int:
+        return min(self.options.receive_buffer or BUFFER, BUFFER)
+
     def _window(self) -> int:
-        return max(BUFFER - len(self._incoming), 0)
+        return max(self._receive_buffer() - len(self._incoming), 0) >> WINDOW_SHIFT << WINDOW_SHIFT
+
+    def _space(self) -> int:
+        """Return how many bytes are accepted. A window that was offered stays valid if the program lowers its buffer."""
+        return BUFFER - len(self._incoming) if self._advertised else self._window()
 
     def _receive_data(self, start: int, segment: Segment) -> None:
         end = start + len(segment.data)
-        if end > start or segment.flags & FIN:
+        if end > start or segment.flags & FIN or start == self._expected - 1:  # the last is a keepalive probe
             self._must_acknowledge = True
         if self._abandoned and end > self._expected:
             self.reset()  # the program will not read it
@@ -386,14 +461,14 @@ class Connection:
             self._accept(start, segment.data)
             while self._early and (start := min(self._early)) <= self._expected:
                 self._accept(start, self._early.pop(start))
-        elif end <= self._expected + self._window() and len(segment.data) > len(self._early.get(start, b"")):
+        elif end <= self._expected + self._space() and len(segment.data) > len(self._early.get(start, b"")):
             self._early[start] = segment.data
         if self._expected == self._peer_end:
             self._expected += 1
             self.ended = True
 
     def _accept(self, start: int, data: bytes) -> None:
-        fresh = data[self._expected - start :][: self._window()]
+        fresh = data[self._expected - start :][: self._space()]
         self._incoming += fresh
         self._expected += len(fresh)
 

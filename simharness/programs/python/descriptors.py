@@ -30,7 +30,7 @@ def read(fd: int, length: int, /) -> bytes:
     """Read up to `length` bytes."""
     file = KERNEL.find(fd)
     assert file is not None
-    file.wait(READABLE, None if file.is_blocking else 0)
+    file.wait(READABLE, None)
     return file.read(length)
 
 
@@ -38,8 +38,7 @@ def write(fd: int, data: Any, /) -> int:
     """Write bytes; return how many."""
     file = KERNEL.find(fd)
     assert file is not None
-    file.wait(WRITABLE, None if file.is_blocking else 0)
-    return file.write(memoryview(data).cast("B"))
+    return file.send(memoryview(data).cast("B"), None)
 
 
 def readv(fd: int, buffers: Any, /) -> int:

@@ -6,6 +6,7 @@ Simulated descriptors have numbers that no real descriptor of the process can ha
 import errno
 import heapq
 import os
+from contextlib import suppress
 from typing import Final
 
 from simharness.programs.net.stack import Stack
@@ -37,6 +38,17 @@ class OpenFile:
     def __init__(self) -> None:
         self.references = 0
         self.is_blocking = True
+        self.options: dict[str, int | bytes] = {}
+        """The socket options that the program has set, by name."""
+        self.timeouts_ns: dict[int, int] = {}
+        """How long a blocking call waits for `READABLE` or `WRITABLE` (SO_RCVTIMEO, SO_SNDTIMEO); 0 for no limit."""
+
+    def apply_options(self) -> None:
+        """Let a change of `options` take effect."""
+
+    def progress(self) -> tuple[int, int] | None:
+        """Return two numbers that change when data arrives, and when room is freed. None if the file does not count that."""
+        return None
 
     def is_quiet(self) -> bool:
         """Tell quickly that a reader has nothing to learn from `readiness`. False if in doubt."""
@@ -62,8 +74,10 @@ class OpenFile:
     def wait(self, events: int, timeout_ns: int | None) -> None:
         """Wait until the file is ready for one of `events`, or has failed. A timeout of 0 does not wait.
 
+        Without a timeout, the mode and the options of the file decide how long.
+
         Raises:
-            BlockingIOError: If it is not ready, and the timeout is 0.
+            BlockingIOError: If it is not ready, and the timeout is 0 or that of the file.
             TimeoutError: If it was not ready in time.
         """
 
@@ -72,13 +86,26 @@ class OpenFile:
 
         if is_ready():
             return
-        if timeout_ns == 0:
+        if timeout_ns == 0 or (timeout_ns is None and not self.is_blocking):
             let_others_run()
             if is_ready():
                 return
             raise failure(errno.EAGAIN)
-        if not block(is_ready, None if timeout_ns is None else now_ns() + timeout_ns):
-            raise TimeoutError("timed out")
+        limit_ns = timeout_ns or self.timeouts_ns.get(events)
+        if not block(is_ready, now_ns() + limit_ns if limit_ns else None):
+            raise TimeoutError("timed out") if timeout_ns else failure(errno.EAGAIN)
+
+    def send(self, data: memoryview, timeout_ns: int | None) -> int:
+        """Wait and write, as one system call does. A blocking call takes all data, unless an error stops it halfway."""
+        self.wait(WRITABLE, timeout_ns)
+        count = self.write(data)
+        with suppress(BlockingIOError):
+            while count < len(data) and timeout_ns is None and self.is_blocking:
+                self.wait(WRITABLE, None)
+                if self.readiness() & FAILED:  # the next call reports it
+                    break
+                count += self.write(data[count:])
+        return count
 
 
 class Pipe:
@@ -87,6 +114,8 @@ class Pipe:
     def __init__(self) -> None:
         self.data = bytearray()
         self.has_reader = self.has_writer = True
+        self.capacity = _PIPE_CAPACITY
+        self.reads = self.writes = 0
 
     def reader_flags(self) -> int:
         """Return the readiness flags of the reading end."""
@@ -94,12 +123,13 @@ class Pipe:
 
     def writer_flags(self) -> int:
         """Return the readiness flags of the writing end."""
-        return (WRITABLE if len(self.data) < _PIPE_CAPACITY else 0) | (0 if self.has_reader else FAILED)
+        return (WRITABLE if len(self.data) < self.capacity else 0) | (0 if self.has_reader else FAILED)
 
     def read(self, size: int) -> bytes:
         """Return and remove up to `size` bytes."""
         data = bytes(self.data[:size])
         del self.data[:size]
+        self.reads += 1
         wake()
         return data
 
@@ -111,7 +141,8 @@ class Pipe:
         """
         if not self.has_reader:
             raise failure(errno.EPIPE)
-        taken = data[: _PIPE_CAPACITY - len(self.data)]
+        taken = data[: max(self.capacity - len(self.data), 0)]
+        self.writes += 1
         self.data += taken
         wake()
         return len(taken)
@@ -123,6 +154,15 @@ class PipeEnd(OpenFile):
     def __init__(self, source: Pipe | None, target: Pipe | None) -> None:
         super().__init__()
         self.source, self.target = source, target
+
+    def apply_options(self) -> None:
+        """Set the size of the buffer. In the Unix domain, only that of the sender counts."""
+        if self.target is not None:
+            self.target.capacity = int(self.options.get("SO_SNDBUF", _PIPE_CAPACITY))
+
+    def progress(self) -> tuple[int, int]:
+        """Return how often the other end has written and read."""
+        return self.source.writes if self.source else 0, self.target.reads if self.target else 0
 
     def readiness(self) -> int:
         """Return the readiness flags of this end."""

@@ -21,6 +21,7 @@ import msgspec
 
 from simharness.model.program_events import PROGRAM_WAITING
 from simharness.programs.net.stack import Stack
+from simharness.programs.net.stream import ETHERNET_DATA, MIN_DATA
 from simharness.programs.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 from simharness.programs.python import (
     deadlocks,
@@ -72,6 +73,7 @@ class Program:
         start = msgspec.msgpack.decode(channel.receive(), type=ProgramStart)
         object_hashes.start_program()
         stack = Stack(start.peer, start.peers, self._scheduler.now_ns())
+        stack.segment_size = (ETHERNET_DATA, ETHERNET_DATA, MIN_DATA)[start.seed % 3]
         networking.install(stack)
         self._turns = Turns(channel, stack, self.log, self._deliver_from_scenario)
         self._scheduler.time_source = self._turns

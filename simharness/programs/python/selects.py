@@ -22,6 +22,7 @@ from simharness.programs.python.kernel import (
 )
 
 _ONE_SHOT: Final = 1 << 30
+_EDGE_TRIGGERED: Final = 1 << 31
 _ALWAYS_REPORTED: Final = FAILED | HUNG_UP
 _MILLISECOND: Final = 1_000_000
 _SECOND: Final = 1_000_000_000
@@ -148,14 +149,25 @@ class Poll:
         return ready
 
 
+def _edge_of(file: OpenFile, events: int) -> object:
+    """Return a value that changes with each of these events of a file. None if the file does not count them."""
+    progress = file.progress()
+    if progress is None:
+        return None
+    ends = file.readiness() & (ENDED | _ALWAYS_REPORTED)
+    return events & READABLE and progress[0], events & WRITABLE and progress[1], ends, file.options.get("SO_SNDBUF")
+
+
 class Epoll(OpenFile):
-    """`select.epoll()`. Edge-triggered descriptors are treated as level-triggered."""
+    """`select.epoll()`."""
 
     def __init__(self, sizehint: int = -1, flags: int = 0) -> None:
         """Open a set of watched descriptors."""
         del sizehint, flags
         super().__init__()
         self._registered: dict[int, tuple[OpenFile, int]] = {}
+        self._reported: dict[int, object] = {}
+        """The state of each edge-triggered descriptor when it was last reported."""
         self._descriptor = KERNEL.open(self)
 
     def __enter__(self) -> Self:
@@ -190,6 +202,7 @@ class Epoll(OpenFile):
         number, file = self._find(fd)
         if number in self._registered and self._registered[number][0] is file:
             raise failure(errno.EEXIST)
+        self._reported.pop(number, None)
         self._registered[number] = file, eventmask
 
     def modify(self, fd: Any, eventmask: int) -> None:
@@ -197,6 +210,7 @@ class Epoll(OpenFile):
         number, file = self._find(fd)
         if number not in self._registered:
             raise failure(errno.ENOENT)
+        self._reported.pop(number, None)
         self._registered[number] = file, eventmask
 
     def unregister(self, fd: Any) -> None:
@@ -215,6 +229,8 @@ class Epoll(OpenFile):
             ready = ready[:maxevents]
         for number, _ in ready:
             file, events = self._registered[number]
+            if events & _EDGE_TRIGGERED:
+                self._reported[number] = _edge_of(file, events)
             if events & _ONE_SHOT:
                 self._registered[number] = file, 0
         return ready
@@ -224,9 +240,12 @@ class Epoll(OpenFile):
         for number, (file, events) in self._registered.items():
             if events and file.references and not (events == READABLE and file.is_quiet()):
                 flags = file.readiness() & (events | _ALWAYS_REPORTED)
-                if flags:
+                if flags and not (events & _EDGE_TRIGGERED and self._was_reported(number, _edge_of(file, events))):
                     ready.append((number, flags))
         return ready
+
+    def _was_reported(self, number: int, edge: object) -> bool:
+        return edge is not None and self._reported.get(number) == edge
 
     def _check_open(self) -> None:
         if self._descriptor == -1:
@@ -250,7 +269,7 @@ def install() -> None:
         setattr(module, f"EPOLL{name}", value)
     module.POLLNVAL = INVALID
     module.EPOLLET, module.EPOLLONESHOT, module.EPOLLEXCLUSIVE, module.EPOLL_CLOEXEC = (
-        1 << 31,
+        _EDGE_TRIGGERED,
         _ONE_SHOT,
         1 << 28,
         0o2000000,

@@ -8,7 +8,7 @@ from typing import Final, Self
 
 from simharness.programs.net.bound_ports import Binding, DatagramPort, Listener, PortTable
 from simharness.programs.net.names import ANY, BROADCAST, is_to_all
-from simharness.programs.net.stream import BUFFER, Connection, Endpoint, TcpState
+from simharness.programs.net.stream import Connection, Endpoint, TcpState
 from simharness.programs.python.blocking import wake
 from simharness.programs.python.kernel import (
     ENDED,
@@ -20,6 +20,7 @@ from simharness.programs.python.kernel import (
     OpenFile,
     failure,
 )
+from simharness.programs.python.socket_options import pair_of, tcp_options, value_of
 
 UNBOUND: Final = Endpoint(ANY, 0)
 _MAX_DATAGRAM: Final = 65_507
@@ -34,10 +35,6 @@ class InternetSocket(OpenFile):
         super().__init__()
         self.stack = KERNEL.stack
         self.family = int(real.AF_INET)
-        self.options: dict[tuple[int, int], int | bytes] = {}
-        self.shares_port = False
-        self.discards = False
-        """Whether closing resets the connection (SO_LINGER with 0 seconds)."""
         self._ports = ports
         self._binding: Binding | None = None
 
@@ -66,7 +63,10 @@ class InternetSocket(OpenFile):
         is_own = local.address in {ANY, self.stack.address} or local.address.startswith("127.")
         if not is_own and not is_to_all(local.address):
             raise failure(errno.EADDRNOTAVAIL)
-        self._binding = self._ports.bind(local, shared=self.shares_port)
+        self._binding = self._ports.bind(local, shared=self._shares_port())
+
+    def _shares_port(self) -> bool:
+        return bool(self.options.get("SO_REUSEPORT"))
 
     def take_error(self) -> int:
         """Return the pending errno and clear it (SO_ERROR)."""
@@ -105,6 +105,28 @@ class StreamSocket(InternetSocket):
             raise failure(errno.ENOTCONN)
         return self.connection.remote
 
+    def bind(self, local: Endpoint) -> None:
+        """Bind to a port. One that an earlier connection still has needs SO_REUSEADDR."""
+        if (
+            local.port
+            and not (self.options.get("SO_REUSEADDR") or self._shares_port())
+            and self.stack.is_port_busy(local)
+        ):
+            raise failure(errno.EADDRINUSE)
+        super().bind(local)
+
+    def apply_options(self) -> None:
+        """Pass the options to the connection."""
+        if self.connection is not None and self.options:
+            self.connection.options = tcp_options(self.options)
+            self.stack.update(self.connection)
+
+    def progress(self) -> tuple[int, int] | None:
+        """Return how much has arrived, and how much was acknowledged."""
+        if self.listener is not None:
+            return self.listener.arrivals, 0
+        return (0, 0) if self.connection is None else self.connection.progress
+
     def is_quiet(self) -> bool:
         """Tell whether the connection is idle, as most connections of a server are."""
         return self.connection is not None and not self._reads_no_more and self.connection.is_quiet()
@@ -123,7 +145,7 @@ class StreamSocket(InternetSocket):
         flags = READABLE if connection.unread else 0
         if connection.ended or self._reads_no_more:
             flags |= READABLE | ENDED | (0 if connection.can_write else HUNG_UP)
-        if connection.room > BUFFER // 3 or not connection.can_write:
+        if connection.has_room or not connection.can_write:
             flags |= WRITABLE
         return flags
 
@@ -133,7 +155,7 @@ class StreamSocket(InternetSocket):
             raise failure(errno.EINVAL)
         if self.listener is None:
             self.listener = self.stack.listen(self._bound(), backlog)
-        self.listener.backlog = max(backlog, 1)
+        self.listener.backlog = max(backlog, 0)
 
     def accept(self) -> Self:
         """Return the first waiting connection."""
@@ -144,6 +166,8 @@ class StreamSocket(InternetSocket):
         accepted = type(self)(self.listener.waiting.popleft())
         accepted.family = self.family
         accepted.options.update(self.options)
+        accepted.timeouts_ns.update(self.timeouts_ns)
+        accepted.apply_options()
         return accepted
 
     def connect(self, remote: Endpoint) -> None:
@@ -158,6 +182,7 @@ class StreamSocket(InternetSocket):
             raise failure(errno.EALREADY if self.connection.state is TcpState.CONNECTING else errno.EISCONN)
         address = "127.0.0.1" if remote.address == ANY else remote.address
         self.connection = self.stack.connect(self._bound(), Endpoint(address, remote.port))
+        self.apply_options()
         wake()
 
     def take_error(self) -> int:
@@ -168,10 +193,12 @@ class StreamSocket(InternetSocket):
         """Return received bytes. They stay in the buffer if `keep` is true. An empty result means the end of the stream."""
         connection = self._connected()
         if not connection.unread:
+            if connection.ended:  # the end of the stream came before any error
+                return b""
             error = connection.take_error()
             if error:
                 raise failure(error)
-            if connection.state is TcpState.OPEN and not connection.ended and not self._reads_no_more:
+            if connection.state is TcpState.OPEN and not self._reads_no_more:
                 raise failure(errno.EAGAIN)
             return b""
         if keep:
@@ -198,6 +225,8 @@ class StreamSocket(InternetSocket):
             self._stop_listening()
             return
         connection = self._connected()
+        if connection.state is TcpState.CLOSED and not isinstance(self, UnixSocket):
+            raise failure(errno.ENOTCONN)
         self._reads_no_more |= reading
         if writing:
             connection.finish()
@@ -208,9 +237,14 @@ class StreamSocket(InternetSocket):
         if self.listener is not None:
             self._stop_listening()
         if self.connection is not None:
-            self.connection.close(discard=self.discards)
+            self.connection.close(discard=self.linger_seconds() == 0)
             self._changed(self.connection)
         super().close()
+
+    def linger_seconds(self) -> int | None:
+        """Return how long closing waits for data to be acknowledged (SO_LINGER). With 0 it resets the connection."""
+        is_on, seconds = pair_of(self.options, "SO_LINGER")
+        return seconds if is_on else None
 
     def _stop_listening(self) -> None:
         assert self.listener is not None
@@ -293,6 +327,19 @@ class DatagramSocket(InternetSocket):
         super().bind(local)
         self._port = self.stack.open_port(self.local)
         self._port.remote = self._remote
+        self.apply_options()
+
+    def _shares_port(self) -> bool:
+        return super()._shares_port() or bool(self.options.get("SO_REUSEADDR"))
+
+    def apply_options(self) -> None:
+        """Set the size of the receive buffer."""
+        if self._port is not None:
+            self._port.capacity = int(value_of(self.options, "SO_RCVBUF"))
+
+    def progress(self) -> tuple[int, int]:
+        """Return how many datagrams have arrived. There is always room."""
+        return 0 if self._port is None else self._port.arrivals, 0
 
     def connect(self, remote: Endpoint | None) -> None:
         """Send only to `remote`, and receive only from it. None removes this restriction."""
@@ -306,19 +353,20 @@ class DatagramSocket(InternetSocket):
             raise failure(errno.EAGAIN)
         return self._port.waiting[0] if keep else self._port.waiting.popleft()
 
-    def send(self, data: bytes, target: Endpoint) -> int:
+    def send_to(self, data: bytes, target: Endpoint) -> int:
         """Send one datagram.
 
         Raises:
             OSError: EMSGSIZE, ENETUNREACH, or EACCES for a broadcast without SO_BROADCAST.
         """
-        if target.address == BROADCAST and not self.options.get((real.SOL_SOCKET, real.SO_BROADCAST)):
+        if target.address == BROADCAST and not self.options.get("SO_BROADCAST"):
             raise failure(errno.EACCES)
         if len(data) > _MAX_DATAGRAM:
             raise failure(errno.EMSGSIZE)
         self._bound()
         assert self._port is not None
-        self.stack.send(self._port, data, target)
+        loops = all(value_of(self.options, name) for name in ("IP_MULTICAST_LOOP", "IPV6_MULTICAST_LOOP"))
+        self.stack.send(self._port, data, target, loops=loops or target.address == BROADCAST)
         wake()
         return len(data)
 
@@ -328,7 +376,7 @@ class DatagramSocket(InternetSocket):
 
     def write(self, data: memoryview) -> int:
         """Send a datagram to the connected address."""
-        return self.send(bytes(data), self.remote)
+        return self.send_to(bytes(data), self.remote)
 
     def close(self) -> None:
         """Stop receiving, and release the port."""

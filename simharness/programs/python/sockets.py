@@ -3,7 +3,6 @@
 import _socket as real
 import errno
 import os
-import struct
 import sys
 import types
 import warnings
@@ -11,8 +10,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from simharness.programs.net.stream import Endpoint
-from simharness.programs.python import resolver
-from simharness.programs.python.blocking import now_ns
+from simharness.programs.python import resolver, socket_options
+from simharness.programs.python.blocking import block, now_ns
 from simharness.programs.python.kernel import KERNEL, READABLE, WRITABLE, OpenFile, Pipe, PipeEnd, failure
 from simharness.programs.python.socket_files import DatagramSocket, InternetSocket, StreamSocket, UnixSocket
 
@@ -20,9 +19,8 @@ _SECOND: Final = 1_000_000_000
 _TYPE_FLAGS: Final = 0o2004000
 """SOCK_NONBLOCK and SOCK_CLOEXEC: flags that callers add to the socket type."""
 _NONBLOCK: Final = 0o4000
-_LINGER: Final = struct.Struct("ii")
+_TIMEOUTS: Final = {"SO_RCVTIMEO": READABLE, "SO_SNDTIMEO": WRITABLE}
 _ERROR_QUEUE: Final = getattr(real, "MSG_ERRQUEUE", 0)
-_ASKS_FOR_TARGET: Final = int(real.IPPROTO_IPV6), getattr(real, "IPV6_RECVPKTINFO", -1)
 _TARGET: Final = int(real.IPPROTO_IPV6), getattr(real, "IPV6_PKTINFO", -1)
 _PURE: Final = (
     *("ntohs", "ntohl", "htons", "htonl", "inet_aton", "inet_ntoa", "inet_pton", "inet_ntop", "CMSG_LEN", "CMSG_SPACE"),
@@ -53,7 +51,7 @@ class Socket:
         else:
             self._file = _socket_file(fileno)
             self._descriptor = int(fileno)
-        self._file.is_blocking = self._timeout_ns is None
+        self._file.is_blocking &= self._timeout_ns is None
         self._family = self._file.family if isinstance(self._file, InternetSocket) else int(real.AF_UNIX)
         self._kind = int(real.SOCK_DGRAM if isinstance(self._file, DatagramSocket) else real.SOCK_STREAM)
         self.proto = max(int(proto), 0)
@@ -61,7 +59,7 @@ class Socket:
     def __del__(self) -> None:
         if getattr(self, "_descriptor", -1) != -1:
             warnings.warn(f"unclosed {self!r}", ResourceWarning, stacklevel=2, source=self)
-            self.close()
+            KERNEL.close(Socket.detach(self))  # a finalizer does not linger
 
     # --- descriptor and timeout --------------------------------------------------------------------------------------
 
@@ -72,8 +70,14 @@ class Socket:
     def close(self) -> None:
         """Close the descriptor."""
         descriptor, self._descriptor = self._descriptor, -1
-        if descriptor != -1:
-            KERNEL.close(descriptor)
+        if descriptor == -1:
+            return
+        KERNEL.close(descriptor)
+        file = self._file
+        if isinstance(file, StreamSocket) and not file.references and (seconds := file.linger_seconds()):
+            connection = file.connection
+            if connection is not None and connection.unsent:
+                block(lambda: not connection.unsent, now_ns() + seconds * _SECOND)
 
     def detach(self) -> int:
         """Close the object, but leave the descriptor open."""
@@ -185,9 +189,14 @@ class Socket:
         else:
             stream.connect(resolver.endpoint(address))
         assert stream.connection is not None
-        if self._timeout_ns == 0 and not isinstance(stream, UnixSocket):
+        if (self._timeout_ns == 0 or (self._timeout_ns is None and not stream.is_blocking)) and not isinstance(
+            stream, UnixSocket
+        ):
             return errno.EINPROGRESS  # also on the loopback network, as on Linux
-        stream.wait(WRITABLE, self._timeout_ns)
+        try:
+            stream.wait(WRITABLE, self._timeout_ns)
+        except BlockingIOError:  # SO_SNDTIMEO has passed
+            return errno.EAGAIN if isinstance(stream, UnixSocket) else errno.EINPROGRESS
         return stream.take_error()
 
     # --- data --------------------------------------------------------------------------------------------------------
@@ -219,7 +228,7 @@ class Socket:
         """Receive, with the only control message that is supported: the address that a datagram was sent to (RFC 3542)."""
         data, address = self._receive(bufsize, flags)
         file = self._open_file()
-        if not (ancbufsize and isinstance(file, DatagramSocket) and file.options.get(_ASKS_FOR_TARGET)):
+        if not (ancbufsize and isinstance(file, DatagramSocket) and file.options.get("IPV6_RECVPKTINFO")):
             return data, [], 0, address
         target = real.inet_pton(real.AF_INET6, resolver.as_ipv6(KERNEL.stack.address))
         return data, [(*_TARGET, target + bytes(4))], 0, address
@@ -253,7 +262,10 @@ class Socket:
             return data[:size], self._address_tuple(sender)
         data = file.read(size, keep=keep) if isinstance(file, StreamSocket) else file.read(size)
         while flags & real.MSG_WAITALL and data and len(data) < size and not keep:
-            file.wait(READABLE, limit)
+            try:
+                file.wait(READABLE, limit)
+            except BlockingIOError:
+                break
             chunk = file.read(size - len(data))
             if not chunk:
                 break
@@ -261,10 +273,8 @@ class Socket:
         return data, None
 
     def send(self, data: Any, flags: int = 0, /) -> int:
-        """Send as many bytes as fit, and return their number."""
-        file = self._open_file()
-        file.wait(WRITABLE, 0 if flags & real.MSG_DONTWAIT else self._timeout_ns)
-        return file.write(memoryview(data).cast("B"))
+        """Send bytes, and return their number. Only a blocking socket without a timeout waits until all fit."""
+        return self._open_file().send(memoryview(data).cast("B"), 0 if flags & real.MSG_DONTWAIT else self._timeout_ns)
 
     def sendall(self, data: Any, flags: int = 0, /) -> None:
         """Send all bytes. The timeout applies to the whole call."""
@@ -282,7 +292,7 @@ class Socket:
         file = self._open_file()
         if not isinstance(file, DatagramSocket):
             return self.send(data)
-        return file.send(bytes(data), resolver.endpoint(arguments[-1]))
+        return file.send_to(bytes(data), resolver.endpoint(arguments[-1]))
 
     def sendmsg(
         self, buffers: Iterable[Any], ancdata: Sequence[Any] = (), flags: int = 0, address: Any = None, /
@@ -304,36 +314,34 @@ class Socket:
     # --- options -----------------------------------------------------------------------------------------------------
 
     def setsockopt(self, level: int, option: int, value: Any, optlen: int = 0, /) -> None:
-        """Store an option. Only options about ports and lingering have an effect."""
-        del optlen
-        file = self._open_file()
-        if not isinstance(file, InternetSocket):
-            return
-        file.options[int(level), int(option)] = value if isinstance(value, int) else bytes(value or b"")
-        if level == real.SOL_SOCKET:
-            if option == real.SO_REUSEPORT or (option == real.SO_REUSEADDR and isinstance(file, DatagramSocket)):
-                file.shares_port = bool(value)
-            elif option == real.SO_LINGER:
-                file.discards = _LINGER.unpack(value) == (1, 0)
+        """Set an option, or refuse it."""
+        file, name = self._open_file(), self._option_name(level, option)
+        given = value if isinstance(value, int) else bytes(optlen if value is None else memoryview(value))
+        file.options[name] = socket_options.checked(name, given)
+        if name in _TIMEOUTS:
+            seconds, microseconds = socket_options.pair_of(file.options, name)
+            file.timeouts_ns[_TIMEOUTS[name]] = seconds * _SECOND + microseconds * 1_000
+        file.apply_options()
 
     def getsockopt(self, level: int, option: int, buflen: int = 0, /) -> int | bytes:
-        """Return an option, or 0 if it was never set."""
-        file = self._open_file()
-        value: int | bytes = 0
-        if isinstance(file, InternetSocket):
-            value = file.options.get((int(level), int(option)), 0)
-        if level == real.SOL_SOCKET:
-            if option == real.SO_TYPE:
-                value = self.type
-            elif option == real.SO_ERROR:
-                value = file.take_error() if isinstance(file, InternetSocket) else 0
-            elif option == real.SO_ACCEPTCONN:
-                value = int(isinstance(file, StreamSocket) and file.listener is not None)
-            elif option in {real.SO_SNDBUF, real.SO_RCVBUF}:
-                value = value or 212_992
-        if buflen and isinstance(value, int):
-            return value.to_bytes(4, sys.byteorder)[:buflen]
-        return value
+        """Return an option, or refuse it."""
+        file, name = self._open_file(), self._option_name(level, option)
+        protocol = real.IPPROTO_UDP if isinstance(file, DatagramSocket) else real.IPPROTO_TCP
+        value = {
+            "SO_TYPE": self._kind,
+            "SO_DOMAIN": self._family,
+            "SO_PROTOCOL": 0 if self._family == real.AF_UNIX else int(protocol),
+            "SO_ACCEPTCONN": int(isinstance(file, StreamSocket) and file.listener is not None),
+        }.get(name, socket_options.value_of(file.options, name))
+        if name == "SO_ERROR" and isinstance(file, InternetSocket):
+            value = file.take_error()
+        data = value.to_bytes(4, sys.byteorder, signed=True) if isinstance(value, int) else value
+        return data[:buflen] if buflen else int.from_bytes(data[:4], sys.byteorder, signed=True)
+
+    def _option_name(self, level: int, option: int) -> str:
+        if level != real.SOL_SOCKET and self._family == real.AF_UNIX:
+            raise failure(errno.EOPNOTSUPP)
+        return socket_options.name_of(int(level), int(option))
 
     # --- files -------------------------------------------------------------------------------------------------------
 

@@ -1,0 +1,406 @@
+"""Probes of the kernel. Each runs on Linux and in a peer, and must return the same. To add one, add a function.
+
+A probe uses only the loopback network. Its result must not depend on the speed of the machine: wait for events, not for a time.
+"""
+
+import errno
+import fcntl
+import gc
+import os
+import resource
+import select
+import signal
+import socket
+import struct
+import sys
+import threading
+import time
+import weakref
+from socket import IPPROTO_TCP, SOL_SOCKET
+
+PROBES = {}
+LIMITS = {}
+"""The probes that differ, each with the words of docs/own_service.md that say so."""
+HERE = "127.0.0.1", 0
+
+
+def probe(function):
+    PROBES[function.__name__] = function
+    return function
+
+
+def limit(words):
+    def add(function):
+        LIMITS[function.__name__] = words
+        return probe(function)
+
+    return add
+
+
+def outcome(call, *arguments):
+    try:
+        return call(*arguments)
+    except OSError as error:
+        return errno.errorcode.get(error.errno, type(error).__name__)
+
+
+def connected():
+    with socket.create_server(HERE) as server:
+        return socket.create_connection(server.getsockname()), server.accept()[0]
+
+
+def in_thread(function, *arguments):
+    thread = threading.Thread(target=function, args=arguments, daemon=True)
+    thread.start()
+    return thread
+
+
+def wait_for(sock, events):
+    poll = select.poll()
+    poll.register(sock, events)
+    poll.poll()
+
+
+def read_all(sock):
+    return sum(map(len, iter(lambda: sock.recv(65_536), b"")))
+
+
+def abort(sock):
+    sock.setsockopt(SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    sock.close()
+
+
+def fill(sock):
+    sock.settimeout(0.05)
+    result = outcome(sock.sendall, bytes(30_000_000))
+    sock.settimeout(None)
+    return result
+
+
+def udp_port():
+    sock = socket.socket(type=socket.SOCK_DGRAM)
+    sock.bind(HERE)
+    return sock
+
+
+@probe
+def blocking_send_takes_all():
+    near, far = connected()
+    in_thread(read_all, far)
+    return near.send(bytes(1_000_000)), os.write(near.fileno(), bytes(1_000_000))
+
+
+@probe
+def small_send_buffer_gives_a_short_write():
+    near, far = connected()
+    near.setsockopt(SOL_SOCKET, socket.SO_SNDBUF, 4_096)
+    near.setblocking(False)
+    return near.send(bytes(200_000)) < 200_000, near.getsockopt(SOL_SOCKET, socket.SO_SNDBUF)
+
+
+@probe
+def small_receive_buffer_loses_nothing():
+    server = socket.create_server(HERE)
+    server.setsockopt(SOL_SOCKET, socket.SO_RCVBUF, 8_192)
+    near, far = socket.create_connection(server.getsockname()), server.accept()[0]
+    in_thread(lambda: (near.sendall(bytes(400_000)), near.close()))
+    return read_all(far), far.getsockopt(SOL_SOCKET, socket.SO_RCVBUF)
+
+
+@probe
+def full_buffers_stop_the_sender():
+    near, far = connected()
+    return fill(near)
+
+
+@probe
+def writes_are_joined():
+    near, far = connected()
+    near.sendall(b"one"), near.sendall(b"two"), near.close()
+    wait_for(far, select.POLLRDHUP)
+    return far.recv(100)
+
+
+@probe
+def timeouts_of_the_kernel():
+    near, far = connected()
+    for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):
+        near.setsockopt(SOL_SOCKET, option, struct.pack("ll", 0, 20_000))
+    return outcome(near.recv, 1), 0 < near.send(bytes(30_000_000)) < 30_000_000
+
+
+@probe
+def nonblocking_by_fcntl():
+    ends = (*socket.socketpair(), *connected(), socket.create_server(HERE))
+    for end in ends:
+        fcntl.fcntl(end, fcntl.F_SETFL, fcntl.fcntl(end, fcntl.F_GETFL) | os.O_NONBLOCK)
+    return [outcome(end.recv, 1) for end in ends[:-1]], outcome(ends[-1].accept)
+
+
+@probe
+def user_timeout_with_a_closed_window():
+    near, far = connected()
+    near.setsockopt(IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 100)
+    return outcome(near.sendall, bytes(30_000_000))
+
+
+@probe
+def values_of_options():
+    sock = socket.socket()
+    names = socket.TCP_KEEPIDLE, socket.TCP_KEEPCNT, socket.TCP_USER_TIMEOUT, socket.TCP_NODELAY
+    wrong = [outcome(sock.setsockopt, IPPROTO_TCP, name, -1) for name in names[:-1]]
+    for name in names:
+        sock.setsockopt(IPPROTO_TCP, name, 1)
+    facts = [sock.getsockopt(SOL_SOCKET, name) for name in (socket.SO_TYPE, socket.SO_DOMAIN, socket.SO_PROTOCOL)]
+    unknown = outcome(sock.setsockopt, SOL_SOCKET, 9_999, 1)
+    unix = outcome(socket.socketpair()[0].setsockopt, IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return wrong, [sock.getsockopt(IPPROTO_TCP, name) for name in names], facts, unknown, unix
+
+
+@limit("Any other option is refused")
+def an_option_that_is_not_simulated():
+    return outcome(socket.socket().setsockopt, SOL_SOCKET, socket.SO_RCVLOWAT, 10)
+
+
+@probe
+def linger_of_zero_resets():
+    near, far = connected()
+    abort(far)
+    return outcome(near.recv, 1), outcome(near.shutdown, socket.SHUT_RDWR), outcome(near.getpeername)
+
+
+@probe
+def linger_waits():
+    near, far = connected()
+    fill(near)
+    near.setsockopt(SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 1))
+    start = time.monotonic()
+    near.close()
+    return time.monotonic() - start > 0.9
+
+
+@probe
+def close_with_unread_data_resets():
+    near, far = connected()
+    near.sendall(b"x"), wait_for(far, select.POLLIN), far.close()
+    return outcome(near.recv, 1)
+
+
+@probe
+def write_after_the_other_side_has_closed():
+    near, far = connected()
+    far.close(), wait_for(near, select.POLLIN)
+    first = near.send(b"x")
+    wait_for(near, select.POLLHUP)
+    return first, outcome(near.recv, 1), outcome(near.send, b"x"), outcome(near.recv, 1)
+
+
+@probe
+def half_close():
+    near, far = connected()
+    near.sendall(b"ask"), near.shutdown(socket.SHUT_WR)
+    return read_all(far), far.send(b"!"), near.recv(9), outcome(near.send, b"x")
+
+
+@probe
+def backlog():
+    server = socket.create_server(HERE, backlog=2)
+    accepted = [socket.create_connection(server.getsockname()) for _ in range(3)]
+    return len(accepted), outcome(socket.create_connection, server.getsockname(), 0.05)
+
+
+@probe
+def closed_port_refuses():
+    bound = socket.socket()
+    bound.bind(HERE)
+    return outcome(socket.create_connection, bound.getsockname())
+
+
+@probe
+def ports_in_use():
+    server, (near, far) = socket.create_server(HERE), connected()
+    return outcome(socket.create_server, server.getsockname()), outcome(socket.socket().bind, near.getsockname())
+
+
+@probe
+def time_wait_needs_reuseaddr():
+    near, far = connected()
+    address = far.getsockname()
+    far.close(), near.recv(1), near.close()
+    return outcome(socket.socket().bind, address), socket.create_server(address).getsockname() == address
+
+
+@probe
+def epoll_reports_the_end_of_the_stream():
+    near, far = connected()
+    poll = select.epoll()
+    poll.register(near, select.EPOLLIN | select.EPOLLRDHUP)
+    far.shutdown(socket.SHUT_WR)
+    return poll.poll()[0][1]
+
+
+@probe
+def edge_triggered_reading():
+    counts = []
+    for near, far in (connected(), socket.socketpair()):
+        poll = select.epoll()
+        poll.register(near, select.EPOLLIN | select.EPOLLET)
+        for act in (lambda: far.send(b"1234"), lambda: far.send(b"5"), lambda: far.shutdown(socket.SHUT_WR)):
+            act()
+            counts += len(poll.poll()), len(near.recv(1)), len(poll.poll(0))
+    return counts
+
+
+@probe
+def edge_triggered_writing():
+    near, far = connected()
+    poll = select.epoll()
+    poll.register(near, select.EPOLLOUT | select.EPOLLET)
+    counts = len(poll.poll()), len(poll.poll(0))
+    fill(near), in_thread(read_all, far)
+    return counts, len(poll.poll())
+
+
+@probe
+def shutdown_wakes_accept():
+    server, results = socket.create_server(HERE), []
+    thread = in_thread(lambda: results.append(outcome(server.accept)))
+    time.sleep(0.01), server.shutdown(socket.SHUT_RDWR), thread.join()
+    return results
+
+
+@probe
+def sendfile():
+    near, far = connected()
+    with open("sent", "w+b") as file:
+        file.write(b"abc"), file.seek(0), near.sendfile(file)
+    return far.recv(3, socket.MSG_WAITALL)
+
+
+@limit("Nagle's algorithm")
+def small_writes_wait_for_an_acknowledgement():
+    near, far = connected()
+    in_thread(lambda: [far.send(b"k") for _ in iter(lambda: far.recv(2, socket.MSG_WAITALL), b"")])
+    start = time.monotonic()
+    for _ in range(10):
+        near.send(b"1"), near.send(b"2"), near.recv(1)
+    return time.monotonic() - start > 0.03
+
+
+@limit("limits are not enforced")
+def descriptors_run_out():
+    resource.setrlimit(resource.RLIMIT_NOFILE, (64, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+    return outcome(lambda: len([socket.socket() for _ in range(100)]))
+
+
+@limit("There is no ICMP")
+def datagram_to_a_closed_port():
+    closed, sock = udp_port(), udp_port()
+    sock.connect(closed.getsockname()), closed.close(), sock.settimeout(60), sock.send(b"x")
+    return outcome(sock.recv, 1)
+
+
+@probe
+def datagrams_overflow_the_buffer():
+    near, far = udp_port(), udp_port()
+    far.setsockopt(SOL_SOCKET, socket.SO_RCVBUF, 4_096), far.setblocking(False)
+    for _ in range(50):
+        near.sendto(bytes(1_000), far.getsockname())
+    wait_for(far, select.POLLIN)
+    return len(list(iter(lambda: outcome(far.recv, 1_000), "EAGAIN"))) < 50
+
+
+@probe
+def names_ignore_case():
+    return socket.gethostbyname("LocalHost")
+
+
+@probe
+def alarm_interrupts_recv():
+    def ring(*_):
+        raise TimeoutError
+
+    near, far = connected()
+    signal.signal(signal.SIGALRM, ring)
+    return outcome(lambda: (signal.setitimer(signal.ITIMER_REAL, 0.01), near.recv(1)))
+
+
+@probe
+def signal_reaches_asyncio():
+    import asyncio
+
+    async def wait():
+        stop = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+        in_thread(os.kill, os.getpid(), signal.SIGTERM)
+        return await stop.wait()
+
+    return asyncio.run(wait())
+
+
+@probe
+def threads_meet():
+    barrier, condition, local, seen = threading.Barrier(3), threading.Condition(), threading.local(), []
+    local.value = 1
+
+    def work():
+        barrier.wait()
+        with condition:
+            seen.append(hasattr(local, "value")), condition.notify()
+
+    in_thread(work), in_thread(work), barrier.wait()
+    with condition:
+        return condition.wait_for(lambda: len(seen) == 2), condition.wait(0.01), seen
+
+
+@limit("Computing takes no virtual time")
+def time_passes_while_computing():
+    start = time.perf_counter()
+    sum(range(100_000))
+    return time.perf_counter() > start
+
+
+@limit("`time.process_time()` also counts waits")
+def process_time_stops_in_a_sleep():
+    start = time.process_time()
+    time.sleep(0.2)
+    return time.process_time() - start < 0.1
+
+
+@limit("A sleep is exact")
+def a_sleep_is_never_short():
+    def slept():
+        start = time.time()
+        time.sleep(0.01)
+        return time.time() - start
+
+    return min(slept() for _ in range(5)) >= 0.01
+
+
+@probe
+def time_zone_changes_at_run_time():
+    import datetime
+
+    os.environ["TZ"] = "EST5"
+    time.tzset()
+    return time.localtime(0).tm_hour, round((datetime.datetime.now().timestamp() - time.time()) / 3_600)
+
+
+@limit("runs after each 1,000 waits")
+def allocations_start_the_garbage_collector():
+    class Cycle: ...
+
+    cycle = Cycle()
+    cycle.itself, reference = cycle, weakref.ref(cycle)
+    del cycle
+    kept = [[] for _ in range(200_000)]
+    return reference() is None, gc.isenabled()
+
+
+def main():
+    print(repr(PROBES[sys.argv[1]]()), flush=True)
+
+
+if __name__ == "__main__":
+    main()
+    os._exit(0)

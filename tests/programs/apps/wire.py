@@ -1,0 +1,43 @@
+"""Programs that notice what a real network does to a connection. The peer `a` is the server."""
+
+import errno
+import os
+import socket
+import sys
+import threading
+import time
+
+
+def serve(handle):
+    server = socket.create_server(("", 1))
+    while True:
+        threading.Thread(target=handle, args=server.accept()[:1], daemon=True).start()
+
+
+def short_reads_and_writes():
+    if os.environ["PEER"] == "a":
+        serve(lambda sock: print(*map(len, iter(lambda: sock.recv(100_000), b""))))
+    for size in (3_000, 100_000):
+        with socket.create_connection(("a", 1), timeout=5) as sock:
+            print(sock.send(bytes(size)))
+        time.sleep(1)
+
+
+def silent_server():
+    if os.environ["PEER"] == "a":
+        serve(lambda sock: sock.recv(1))
+    sock = socket.create_connection(("a", 1))
+    if "keepalive" in sys.argv:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT):
+            sock.setsockopt(socket.IPPROTO_TCP, option, 2)
+    if "user_timeout" in sys.argv:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 9_500)
+    start = time.monotonic()
+    try:
+        if "send" in sys.argv:
+            time.sleep(2.2)
+            sock.send(b"x")
+        sock.recv(1)
+    except OSError as error:
+        print(errno.errorcode[error.errno], round(time.monotonic() - start))

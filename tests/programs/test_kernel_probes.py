@@ -1,0 +1,38 @@
+"""Linux is the oracle: each probe runs on the real kernel and in a peer."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.documents import ROOT
+from tests.programs.apps import kernel_probes
+from tests.programs.apps.kernel_probes import LIMITS, PROBES
+from tests.programs.running import run
+
+SLOW = ("linger_waits", "user_timeout_with_a_closed_window")
+PAGE = " ".join(ROOT.joinpath("docs/own_service.md").read_text("utf-8").split())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the oracle is Linux")
+@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.slow] * (name in SLOW)) for name in PROBES])
+def test_a_peer_answers_as_linux_does(name: str, tmp_path: Path) -> None:
+    """NW2: a probe differs only if the page of limits says so, and a limit that is gone leaves that page."""
+    command = [sys.executable, "-I", "-S", kernel_probes.__file__, name]
+    real = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True, timeout=300).stdout
+    ran = run("kernel_probes:main", args=[name], seconds=600)
+    assert ran.failures() == []
+    (simulated,) = ran.printed()
+    if name in LIMITS:
+        assert simulated != real.strip()
+        assert LIMITS[name] in PAGE
+    else:
+        assert simulated == real.strip()
+
+
+def test_the_page_lists_the_options() -> None:
+    """NW2: each option that a program may set is named."""
+    from simharness.programs.python.socket_options import SIMULATED, WITHOUT_EFFECT
+
+    assert [name for name in (*SIMULATED, *WITHOUT_EFFECT) if f"`{name}`" not in PAGE] == []
