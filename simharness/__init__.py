@@ -88,8 +88,12 @@ if TYPE_CHECKING:
     from simharness.properties.faults import BANDWIDTH_DROP as BANDWIDTH_DROP
     from simharness.properties.faults import CLOCK_DRIFT as CLOCK_DRIFT
     from simharness.properties.faults import CLOCK_OFFSET as CLOCK_OFFSET
+    from simharness.properties.faults import CONNECTION_DROP as CONNECTION_DROP
+    from simharness.properties.faults import CONNECTION_RESET as CONNECTION_RESET
     from simharness.properties.faults import DISK_CRASH as DISK_CRASH
     from simharness.properties.faults import DISK_FULL as DISK_FULL
+    from simharness.properties.faults import DNS_DELAY as DNS_DELAY
+    from simharness.properties.faults import DNS_FAILURE as DNS_FAILURE
     from simharness.properties.faults import DUPLICATE_BURST as DUPLICATE_BURST
     from simharness.properties.faults import HEAL as HEAL
     from simharness.properties.faults import LATENCY_SPIKE as LATENCY_SPIKE

@@ -47,8 +47,12 @@ from simharness.model.mutations import (
     AimedMutation,
     ClockDrift,
     ClockOffset,
+    ConnectionDrop,
+    ConnectionReset,
     DiskCrash,
     DiskFull,
+    DnsDelay,
+    DnsFailure,
     GiveCommand,
     Mutation,
     PeerKill,
@@ -514,6 +518,8 @@ class Engine(HostRuntime):
                 peer.set_clock(peer.clock.drifting(now_ns, drift_ppm))
             case DiskCrash() | DiskFull():
                 self._disk_faults(peer).add(mutation)
+            case ConnectionReset() | ConnectionDrop() | DnsFailure() | DnsDelay():
+                self._deliver_envelope(peer, mutation, (now_ns, 0, ENVELOPE, peer, peer.instance, mutation))
             case GiveCommand():
                 self._give_command(peer, mutation, index)
             case _:

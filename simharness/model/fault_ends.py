@@ -5,6 +5,7 @@ from typing import Final
 from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
+    ConnectionReset,
     GiveCommand,
     Heal,
     Mutation,
@@ -36,8 +37,8 @@ def over_ns(fault: Mutation) -> int:
 
 
 def is_fault(mutation: Mutation) -> bool:
-    """Tell whether a mutation lasts or has a duration. The others only end faults, or are commands."""
-    return isinstance(mutation, (*LASTING, Restart)) or hasattr(mutation, "duration_ns")
+    """Tell whether a mutation lasts, has a duration or resets a connection. The others only end faults, or are commands."""
+    return isinstance(mutation, (*LASTING, Restart, ConnectionReset)) or hasattr(mutation, "duration_ns")
 
 
 def is_end(mutation: Mutation, scenario: Scenario) -> bool:

@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple, NoReturn, Protocol
 import msgspec
 
 from simharness.model.disk import Disk
-from simharness.model.mutations import AIMED_KINDS
+from simharness.model.mutations import AIMED_KINDS, SocketFault
 from simharness.model.rng import HostRng
 from simharness.model.safe_repr import shown
 from simharness.model.scenario import PeerDecl
@@ -77,7 +77,15 @@ class Command(msgspec.Struct, frozen=True):
 
 
 HostMessage = (
-    Received | Command | TimerFired | SendFailed | WorkerExited | SlowedDown | ProcessExited | TerminationRequested
+    Received
+    | Command
+    | TimerFired
+    | SendFailed
+    | WorkerExited
+    | SlowedDown
+    | ProcessExited
+    | TerminationRequested
+    | SocketFault
 )
 
 

@@ -245,6 +245,42 @@ class MessageDelay(_Mutation, frozen=True, kw_only=True, tag="message_delay"):
     duration_ns: int
 
 
+class ConnectionReset(_Mutation, frozen=True, kw_only=True, tag="connection_reset"):
+    """Reset one TCP connection of a program at both ends, as a firewall does (ruling NW3)."""
+
+    peer: str
+    connection: int = 0
+    """Its index among the open connections to other peers, oldest first, modulo their number."""
+
+
+class ConnectionDrop(_Mutation, frozen=True, kw_only=True, tag="connection_drop"):
+    """Lose all packets of one TCP connection of a program in [at, at + duration). Other connections work (ruling NW3)."""
+
+    peer: str
+    duration_ns: int
+    connection: int = 0
+    """As in `ConnectionReset`."""
+
+
+class DnsFailure(_Mutation, frozen=True, kw_only=True, tag="dns_failure"):
+    """Let a program's lookups of other peers' names fail in [at, at + duration) (ruling NW3)."""
+
+    peer: str
+    duration_ns: int
+
+
+class DnsDelay(_Mutation, frozen=True, kw_only=True, tag="dns_delay"):
+    """Let a program's lookups of other peers' names take `delay_ns` in [at, at + duration) (ruling NW3)."""
+
+    peer: str
+    delay_ns: int
+    duration_ns: int
+
+
+SocketFault = ConnectionReset | ConnectionDrop | DnsFailure | DnsDelay
+"""A fault that the network stack of a machine applies. Its host receives it as a message."""
+
+
 class GiveCommand(_Mutation, frozen=True, kw_only=True, tag="command"):
     """Give a peer a command, as its user would. It is the workload, and no fault (ruling M12).
 
@@ -308,6 +344,7 @@ Mutation = (
     | DiskFull
     | MessageLoss
     | MessageDelay
+    | SocketFault
     | GiveCommand
 )
 
@@ -331,6 +368,7 @@ AimedMutation = (
     | ClockDrift
     | DiskCrash
     | DiskFull
+    | SocketFault
     | GiveCommand
 )
 """A mutation that is aimed at one peer."""
@@ -339,7 +377,7 @@ AIMED_KINDS: Final = tuple(
     [
         str(cls.__struct_config__.tag)
         for cls in get_args(AimedMutation)
-        if cls not in (ProcessExit, ProcessSignal, GiveCommand)
+        if cls not in (ProcessExit, ProcessSignal, GiveCommand, *get_args(SocketFault))
     ]
 )
 """The kinds of `AimedMutation`, without those that only some host kinds accept: `process_exit`, `process_signal`, `command`."""

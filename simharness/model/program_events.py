@@ -10,6 +10,8 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any, Final, NoReturn
 
+PROGRAM_SOCKET_FAULT: Final = "ProgramSocketFault"
+"""The event of a connection or a lookup that a fault has hit."""
 OBJECT_TAG: Final = "$object"
 _MICROSECOND: Final = timedelta(microseconds=1)
 
@@ -99,6 +101,8 @@ def program_output(event: Mapping[str, Any]) -> str | None:
             return f"(tolerated: {signature}) {error}"
         case {"kind": "ProgramWaiting", "places": list(places)}:
             return "\n".join(f"(waits at the end) {location}" for location in places)
+        case {"kind": "ProgramSocketFault", "fault": fault, "target": target}:
+            return f"({fault} hits {target})"
         case {"kind": "ProgramEnded", "status": status}:
             return f"(ended with status {status})"
         case {"kind": "ProgramEnded", "signal": signal}:

@@ -10,8 +10,12 @@ from simharness.model.links import NO_DELAY, Delay, LinkPolicy
 from simharness.model.mutations import (
     ClockDrift,
     ClockOffset,
+    ConnectionDrop,
+    ConnectionReset,
     DiskCrash,
     DiskFull,
+    DnsDelay,
+    DnsFailure,
     DuplicateBurst,
     GiveCommand,
     Heal,
@@ -361,6 +365,8 @@ class LinkNetwork:
                 pass  # handled by the engine only
             case ClockOffset() | ClockDrift() | DiskCrash() | DiskFull() | GiveCommand():
                 pass  # handled by the engine only
+            case ConnectionReset() | ConnectionDrop() | DnsFailure() | DnsDelay():
+                pass  # handled by the host only
             case _:
                 assert_never(mutation)
         return _NOTHING

@@ -35,6 +35,7 @@ from simharness.model.host import (
     TimerFired,
     Wire,
 )
+from simharness.model.mutations import SocketFault
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.records import ENGINE_EVENTS
 from simharness.programs.call_monitor import EscapeError
@@ -152,6 +153,8 @@ class ProgramHost:
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
         """Run the program, because a packet, a timer or a signal arrived."""
+        if isinstance(message, SocketFault):
+            return () if self._ended else self._run(now_ns, socket_fault=message)
         match message:
             case Received(message=Packet(source=source, data=data)):
                 return self._run(now_ns, packets=((self._addresses.peer_at[source], data),))
@@ -210,7 +213,13 @@ class ProgramHost:
         return [ScheduleTimer(self._wake_ns, self._timer)]
 
     def _run(
-        self, now_ns: int, *, packets: tuple[tuple[str, bytes], ...] = (), signal: int = 0, last: str = ""
+        self,
+        now_ns: int,
+        *,
+        packets: tuple[tuple[str, bytes], ...] = (),
+        signal: int = 0,
+        last: str = "",
+        socket_fault: SocketFault | None = None,
     ) -> Sequence[Action]:
         """Run the program until it waits again, and return its actions."""
         assert self._process is not None, "a closed host is never called"
@@ -218,7 +227,9 @@ class ProgramHost:
         self._now_ns = now_ns
         wall_ns = self._context.clock.wall_ns
         try:
-            self._process.channel.send(TurnStart(now_ns, wall_ns, packets, signal, self._factor_x100, last))
+            self._process.channel.send(
+                TurnStart(now_ns, wall_ns, packets, signal, self._factor_x100, last, socket_fault)
+            )
             waiting = self._receive(now_ns)
         except BlockingIOError:
             detail = _describe_stuck(self._template, self._process, self._context.config["turn_seconds"])

@@ -71,10 +71,12 @@ class ProgramKind(Kind):
         PROGRAM_ERROR_TOLERATED,
         PROGRAM_WAITING,
         "ProgramEnded",
+        "ProgramSocketFault",
     )
     records_other_events = True
     accepts = (
         *("peer_kill", "peer_resurrect", "peer_pause", "peer_slow", "process_exit", "process_signal"),
+        *("connection_reset", "connection_drop", "dns_failure", "dns_delay"),
         *("clock_offset", "clock_drift"),
     )
 

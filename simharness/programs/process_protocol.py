@@ -7,6 +7,8 @@ from typing import Any, Final
 
 import msgspec
 
+from simharness.model.mutations import SocketFault
+
 COMMAND: Final = struct.Struct(">4sI")
 """A command of the engine to a template: `fork`, with a descriptor, or `kill` or `dump`, with a process id.
 
@@ -101,6 +103,7 @@ class TurnStart(msgspec.Struct, array_like=True, gc=False):
     """Slowdown of the program's own work, in hundredths of its normal time."""
     last: str = ""
     """`kill` or `end` if a fault or the end of the run kills the process next. At `end`, it may run on alone (ruling PG7)."""
+    socket_fault: SocketFault | None = None
 
 
 class TurnEnd(msgspec.Struct, array_like=True, gc=False):

@@ -20,8 +20,12 @@ from simharness.model.mutations import (
     BandwidthDrop,
     ClockDrift,
     ClockOffset,
+    ConnectionDrop,
+    ConnectionReset,
     DiskCrash,
     DiskFull,
+    DnsDelay,
+    DnsFailure,
     DuplicateBurst,
     Heal,
     LatencySpike,
@@ -43,8 +47,11 @@ from simharness.model.mutations import (
     RelayKill,
     RelayPeerConnDown,
     Restart,
+    SocketFault,
     WorkerExit,
+    kind_of,
 )
+from simharness.model.program_events import PROGRAM_SOCKET_FAULT
 from simharness.model.units import NS_PER_MS, PPM
 from simharness.properties.effects import Effects
 from simharness.properties.fault_state import FaultState
@@ -76,6 +83,10 @@ DISK_CRASH: Final = "disk_crash"
 DISK_FULL: Final = "disk_full"
 MESSAGE_LOSS: Final = "message_loss"
 MESSAGE_DELAY: Final = "message_delay"
+CONNECTION_RESET: Final = "connection_reset"
+CONNECTION_DROP: Final = "connection_drop"
+DNS_FAILURE: Final = "dns_failure"
+DNS_DELAY: Final = "dns_delay"
 
 
 _MANY: Final = 4
@@ -114,6 +125,8 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     """Before which change of its disk a peer loses its power. 2 is often between a write and its sync, 6 between two `put`."""
     kept_ppm: Ints = favouring((0, PPM // 2, PPM))
     """The share of unsynced bytes that a loss of power keeps."""
+    connection: Ints = favouring((0, 1, 2, 3, 4, 5, 6, 7))
+    """The index of the connection that is reset or dropped."""
     events: tuple[str, ...] | None = ()
     """Kinds of events that may trigger faults; () for every kind that the hosts record, None for no such faults."""
 
@@ -163,6 +176,7 @@ class _FaultOptions(TypedDict, total=False):
     down_ms: Ints
     change: Ints
     kept_ppm: Ints
+    connection: Ints
     events: tuple[str, ...] | None
 
 
@@ -415,6 +429,23 @@ def _held(fault: PeerPause, seen: Effects) -> int:
     return sum(peer == fault.peer and fault.at_ns <= at_ns < end_ns for peer, at_ns in seen.held_calls)
 
 
+def _socket_fault(of: type[SocketFault], *, is_default: bool = False, **fields: str) -> FaultKind:
+    """Return the entry of a fault that needs a program with a link. The program records each connection or lookup that it hits."""
+
+    def hits(fault: SocketFault, seen: Effects) -> int:
+        since = (
+            item.event for item in seen.events if item.host_id == fault.peer and item.virtual_time_ns >= fault.at_ns
+        )
+        return sum(event["kind"] == PROGRAM_SOCKET_FAULT and event.get("fault") == kind_of(fault) for event in since)
+
+    return FaultKind(
+        is_default=is_default,
+        draws=_at_peer(of, **fields),
+        possible=lambda now: _has_links(now) and _has_target(of)(now),
+        effect=hits,
+    )
+
+
 FAULTS: Final[Mapping[str, FaultKind]] = {
     PARTITION: FaultKind(
         is_default=True,
@@ -581,5 +612,9 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         ),
         in_delays=True,
     ),
+    CONNECTION_RESET: _socket_fault(ConnectionReset, connection="connection"),
+    CONNECTION_DROP: _socket_fault(ConnectionDrop, is_default=True, duration_ns="duration_ms", connection="connection"),
+    DNS_FAILURE: _socket_fault(DnsFailure, duration_ns="duration_ms"),
+    DNS_DELAY: _socket_fault(DnsDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
 }
 """All fault kinds, in the order of `model.mutations`."""

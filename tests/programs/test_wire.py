@@ -3,8 +3,21 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.model.mutations import PeerKill, PeerResurrect
-from tests.programs.running import LINK, S, run
+from simharness.model.mutations import (
+    ConnectionDrop,
+    ConnectionReset,
+    DnsDelay,
+    DnsFailure,
+    PeerKill,
+    PeerResurrect,
+    SocketFault,
+    kind_of,
+)
+from simharness.model.records import EventRecord
+from simharness.properties.effects import Effects
+from simharness.properties.faults import FAULTS
+from simharness.run import simulate
+from tests.programs.running import LINK, S, run, scenario_of
 
 KILL = PeerKill(at_ns=S, peer="a")
 
@@ -33,3 +46,33 @@ def test_a_silent_connection_ends(args: list[str], mutations: tuple[PeerKill, ..
     assert (
         run("wire:silent_server", peers=("a", "b"), args=args, mutations=mutations, seconds=60).printed("b") == printed
     )
+
+
+HITS = [
+    (
+        "two_connections",
+        ConnectionReset(at_ns=S, peer="b", connection=3),
+        ["x ConnectionResetError", "x BrokenPipeError"],
+    ),
+    ("two_connections", ConnectionDrop(at_ns=S, peer="b", duration_ns=2 * S), ["TimeoutError x", "x x"]),
+    ("lookups", DnsFailure(at_ns=S, peer="b", duration_ns=2 * S), ["True 0", "resolved 0"]),
+    ("lookups", DnsDelay(at_ns=S, peer="b", delay_ns=3 * S, duration_ns=2 * S), ["resolved 3", "resolved 0"]),
+]
+
+
+@pytest.mark.parametrize(("program", "fault", "printed"), HITS)
+def test_a_fault_hits_one_connection_or_lookup(program: str, fault: SocketFault, printed: list[str]) -> None:
+    """NW3: the other connection, the machine's own names and later calls work."""
+    ran = run(f"wire:{program}", peers=("a", "b"), mutations=(fault,))
+    assert (ran.printed("b"), ran.failures()) == (printed, [])
+    assert ("reset" in ran.printed("a")) is isinstance(fault, ConnectionReset)
+
+
+@pytest.mark.parametrize(("program", "fault"), [hit[:2] for hit in HITS])
+def test_a_fault_counts_by_what_it_hits(program: str, fault: SocketFault) -> None:
+    """NW3: a program without connections and lookups does not notice it."""
+    for entry, count in ((f"wire:{program}", 1), ("waiting:forever", 0)):
+        records = simulate(scenario_of(entry, peers=("a", "b"), mutations=(fault,))).records
+        seen = Effects()
+        seen.complete([record for record in records if isinstance(record, EventRecord)], (fault,))
+        assert FAULTS[kind_of(fault)].effect(fault, seen) == count

@@ -126,6 +126,8 @@ ON_A_LIVE_PEER = {
 
 ALONE = ("peer_resurrect", "worker_exit", "process_exit", "process_signal", "disk_crash", "disk_full")
 """Kinds with a test of their own."""
+OF_SOCKETS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
+"""Kinds that tests/programs/test_wire.py counts."""
 
 
 def drawn(kind):
@@ -135,7 +137,7 @@ def drawn(kind):
     return echo, False, (find(drawn, lambda fault: fault.duration_ns >= S),)
 
 
-@pytest.mark.parametrize("kind", [kind for kind in FAULTS if kind not in (*ON_A_LIVE_PEER, *ALONE)])
+@pytest.mark.parametrize("kind", [kind for kind in FAULTS if kind not in (*ON_A_LIVE_PEER, *OF_SOCKETS, *ALONE)])
 def test_an_effect_is_counted_and_its_absence_is_not(kind):
     """The same mutation counts among peers that send, and counts nothing among peers that are silent."""
     base, via, mutations = WITH_EFFECT.get(kind) or drawn(kind)

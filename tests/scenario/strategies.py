@@ -6,7 +6,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.model.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.model.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange, in_file
+from simharness.model.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange, SocketFault, in_file
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.model.units import PPM, U64_MAX
 from tests.checks.registered import ASSERTION_TYPES
@@ -155,6 +155,8 @@ def value_of(
     match field.name:
         case "at_ns":
             return times
+        case "peer" if issubclass(of, SocketFault):
+            return st.just(peers[0])
         case "peer":
             return st.sampled_from(
                 peers[:1]

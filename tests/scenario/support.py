@@ -8,6 +8,8 @@ from simharness.model.host import Codec, ConfigError, Host, HostContext, Kind, P
 from simharness.model.mutations import AIMED_KINDS
 from simharness.scenario.loader import loads
 
+SOCKET_KINDS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
+
 
 class FakeKind(Kind):
     """Knows `rate` (an integer, default 7) and anything under `free`; accepts initial_state `up` only.
@@ -18,7 +20,7 @@ class FakeKind(Kind):
     def __init__(self, kind_tag: str, *, accepts_worker_exit: bool) -> None:
         self.kind_tag = kind_tag
         if accepts_worker_exit:
-            self.accepts = (*AIMED_KINDS, "process_exit", "process_signal", "command")
+            self.accepts = (*AIMED_KINDS, "process_exit", "process_signal", "command", *SOCKET_KINDS)
 
     @property
     def codec(self) -> Codec:

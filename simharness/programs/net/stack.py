@@ -34,6 +34,7 @@ class Stack:
         """Bytes of data in a segment to another machine."""
         self._now_ns = now_ns
         self._connections: dict[tuple[Endpoint, Endpoint], Connection] = {}
+        self._dropped_until_ns: dict[tuple[Endpoint, Endpoint], int] = {}
         self._listeners: dict[Endpoint, Listener] = {}
         self._datagram_ports: dict[Endpoint, list[DatagramPort]] = {}
         self._changed: dict[Connection, None] = {}
@@ -87,6 +88,30 @@ class Stack:
             connection.lose()
             self.update(connection)
         return bool(remote)
+
+    def remote_connections(self) -> list[Connection]:
+        """Return the connections to other machines that can still carry data, oldest first."""
+        return [
+            connection
+            for connection in self._connections.values()
+            if connection.state is TcpState.OPEN
+            and connection.expires_ns is None
+            and not self._is_local(connection.remote.address)
+        ]
+
+    def reset_both_ends(self, connection: Connection) -> None:
+        """Reset a connection here, and send a reset to the other side."""
+        connection.reset()
+        connection.lose()
+        self.update(connection)
+
+    def drop_packets(self, connection: Connection, until_ns: int) -> None:
+        """Lose the packets of a connection in both directions until a time, also after this end has closed."""
+        key = connection.local, connection.remote
+        self._dropped_until_ns[key] = max(until_ns, self._dropped_until_ns.get(key, 0))
+
+    def _is_dropped(self, local: Endpoint, remote: Endpoint) -> bool:
+        return self._now_ns < self._dropped_until_ns.get((local, remote), 0)
 
     def process_ended(self) -> None:
         """Close everything, as a kernel does when a process ends. Connections with unread data are reset.
@@ -211,7 +236,8 @@ class Stack:
 
     def _flush(self, connection: Connection) -> None:
         for segment in connection.take_segments(self._now_ns):
-            self._emit(connection.local.address, connection.remote.address, segment)
+            if not self._is_dropped(connection.local, connection.remote):
+                self._emit(connection.local.address, connection.remote.address, segment)
         if connection.state is TcpState.CLOSED:
             key = connection.local, connection.remote
             if self._connections.get(key) is connection:
@@ -234,7 +260,8 @@ class Stack:
     def _deliver(self, source: str, target: str, packet: Datagram | Segment) -> None:
         local, remote = Endpoint(target, packet.target_port), Endpoint(source, packet.source_port)
         if isinstance(packet, Segment):
-            self._receive_segment(local, remote, packet)
+            if not self._is_dropped(local, remote):
+                self._receive_segment(local, remote, packet)
             return
         if packet.to_all:
             for bound, sharing in self._datagram_ports.items():

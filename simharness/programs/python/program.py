@@ -41,6 +41,7 @@ from simharness.programs.python import (
 )
 from simharness.programs.python.failures import Failures
 from simharness.programs.python.scheduler import STEADY_START_NS, ThreadScheduler
+from simharness.programs.python.socket_faults import SOCKET_FAULTS
 from simharness.programs.python.turns import Turns
 
 _SIGNAL_STATUS: Final = 128
@@ -75,6 +76,7 @@ class Program:
         stack = Stack(start.peer, start.peers, self._scheduler.now_ns())
         stack.segment_size = (ETHERNET_DATA, ETHERNET_DATA, MIN_DATA)[start.seed % 3]
         networking.install(stack)
+        SOCKET_FAULTS.record = self.log.add
         self._turns = Turns(channel, stack, self.log, self._deliver_from_scenario)
         self._scheduler.time_source = self._turns
         machine.set_up(self._machine, start)

@@ -4,9 +4,10 @@ import _socket as real
 from collections.abc import Callable
 from typing import Any, Final
 
-from simharness.programs.net.names import ANY, BROADCAST, LOOPBACK
+from simharness.programs.net.names import ANY, BROADCAST, LOOPBACK, is_address
 from simharness.programs.net.stream import Endpoint
 from simharness.programs.python.kernel import KERNEL
+from simharness.programs.python.socket_faults import SOCKET_FAULTS
 
 _SERVICES: Final = {"ssh": 22, "smtp": 25, "domain": 53, "http": 80, "imap": 143, "https": 443}
 _PROTOCOLS: Final = {"icmp": 1, "tcp": 6, "udp": 17}
@@ -27,7 +28,7 @@ def address_of(host: str | bytes) -> str:
     """Return the IPv4 address of a peer id, `localhost` or an address.
 
     Raises:
-        socket.gaierror: If no machine has this name.
+        socket.gaierror: If no machine has this name, or if a fault hits the lookup.
     """
     name = host.decode() if isinstance(host, bytes | bytearray) else host
     if name == "<broadcast>":
@@ -35,6 +36,9 @@ def address_of(host: str | bytes) -> str:
     address = _IPV4_EQUIVALENTS.get(name) or KERNEL.stack.names.resolve(name.removeprefix(_MAPPED))
     if address is None:
         raise real.gaierror(real.EAI_NONAME, f"Name or service not known: {name!r} is neither a peer id nor an address")
+    # An address needs no lookup, and the machine's own names are in /etc/hosts.
+    if address not in {ANY, LOOPBACK, KERNEL.stack.address} and not is_address(name.removeprefix(_MAPPED)):
+        SOCKET_FAULTS.ask_name_server(name)
     return address
 
 

@@ -11,6 +11,7 @@ from simharness.programs.python import real
 from simharness.programs.python.file_times import FILE_TIMES
 from simharness.programs.python.output import EventLog
 from simharness.programs.python.scheduler import STEADY_START_NS, WALL_START_NS
+from simharness.programs.python.socket_faults import SOCKET_FAULTS
 
 _NORMAL_SPEED_X100: Final = 100
 _WORK_NS: Final = 10_000
@@ -78,6 +79,8 @@ class Turns:
         for source, packet in turn.packets:
             self._stack.receive(source, packet, self.now_ns)
         self._stack.advance(self.now_ns)
+        if turn.socket_fault is not None:
+            SOCKET_FAULTS.apply(turn.socket_fault, turn.now_ns - turn.socket_fault.at_ns)
         if turn.signal and not self._has_ended:
             self._deliver_signal(turn.signal)
 

@@ -41,3 +41,41 @@ def silent_server():
         sock.recv(1)
     except OSError as error:
         print(errno.errorcode[error.errno], round(time.monotonic() - start))
+
+
+def two_connections():
+    def echo(sock):
+        try:
+            while data := sock.recv(1):
+                sock.send(data)
+        except ConnectionResetError:
+            print("reset")
+
+    def ask(sock):
+        try:
+            sock.send(b"x")
+            return sock.recv(1).decode()
+        except OSError as error:
+            return type(error).__name__
+
+    if os.environ["PEER"] == "a":
+        serve(echo)
+    socks = [socket.create_connection(("a", 1), timeout=0.5) for _ in range(2)]
+    for _ in range(2):
+        time.sleep(2)
+        print(*map(ask, socks))
+    time.sleep(60)
+
+
+def lookups():
+    address = socket.gethostbyname("a")
+    for _ in range(2):
+        time.sleep(2)
+        start = time.monotonic()
+        for name in ("localhost", os.environ["PEER"], address):
+            socket.getaddrinfo(name, 1)
+        try:
+            socket.getaddrinfo("a", 1)
+            print("resolved", round(time.monotonic() - start))
+        except socket.gaierror as error:
+            print(error.errno == socket.EAI_AGAIN, round(time.monotonic() - start))
