@@ -114,6 +114,7 @@ if TYPE_CHECKING:
     from simharness.properties.faults import RELAY_KILL as RELAY_KILL
     from simharness.properties.faults import RELAY_PEER_CONN_DOWN as RELAY_PEER_CONN_DOWN
     from simharness.properties.faults import RESTART as RESTART
+    from simharness.properties.faults import STALL as STALL
     from simharness.properties.faults import WORKER_EXIT as WORKER_EXIT
     from simharness.properties.faults import after_events as after_events
     from simharness.properties.faults import faults as faults

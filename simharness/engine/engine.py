@@ -62,6 +62,7 @@ from simharness.model.mutations import (
     ProcessExit,
     ProcessSignal,
     Restart,
+    Stall,
     Triggered,
     WorkerExit,
     kind_of,
@@ -216,6 +217,8 @@ class Engine(HostRuntime):
             return
         if isinstance(item, AimedMutation) and item.peer not in self._peers:
             raise EngineAbort(rule="unknown-peer", detail=f"mutation names {item.peer!r}", at_ns=self._now_ns)
+        if isinstance(item, Stall):  # already now, because at time 0 hosts start before mutations apply
+            self._peers[item.peer].stalls.append(item)
         heappush(self._heap, (item.at_ns, next(self._mutation_seq), MUTATE, item, self._mutations))
         self._mutations += 1
 
@@ -491,7 +494,7 @@ class Engine(HostRuntime):
         if isinstance(mutation, ClockOffset) and self._now_ns + mutation.offset_ns < 0:
             self._abort("clock-before-zero", f"mutation {index} sets a clock to before 0", peer)
 
-    def _apply_to_peer(self, peer: PeerState, mutation: AimedMutation, index: int) -> None:  # noqa: C901  # one case for each kind
+    def _apply_to_peer(self, peer: PeerState, mutation: AimedMutation, index: int) -> None:  # noqa: C901, PLR0912  # one case for each kind
         """Apply a mutation to a peer."""
         now_ns = self._now_ns
         match mutation:
@@ -512,6 +515,8 @@ class Engine(HostRuntime):
                 peer.slow(now_ns + duration_ns, factor_x100)
                 self._notify_slowdown(peer)
                 heappush(self._heap, (now_ns + duration_ns, next(self._wake_seq), WAKE, peer))
+            case Stall():
+                peer.stalls += [mutation] if index < 0 else []  # `inject` has added the others
             case ClockOffset(offset_ns=offset_ns):
                 peer.set_clock(peer.clock.set_off(now_ns, offset_ns))
             case ClockDrift(drift_ppm=drift_ppm):

@@ -140,6 +140,23 @@ class PeerSlow(_Mutation, frozen=True, kw_only=True, tag="peer_slow"):
     duration_ns: int
 
 
+class Stall(_Mutation, frozen=True, kw_only=True, tag="stall"):
+    """Stop threads and event loops of a program in the middle of their code, in [at, at + duration) (ruling PG10).
+
+    Each point at which one can stop is a stall with `prob_ppm`, which lasts at most `delay_ns`. With `line` there is one stall
+    instead. It lasts exactly `delay_ns`.
+    """
+
+    peer: str
+    duration_ns: int
+    delay_ns: int
+    prob_ppm: int | None = None
+    line: str | None = None
+    """`file:line`, as the event `ProgramStalled` has it."""
+    nth: int | None = None
+    """Which point on that line is the stall, counted from `at_ns`. None for the first."""
+
+
 class ProcessExit(_Mutation, frozen=True, kw_only=True, tag="process_exit"):
     """End the process of a peer at once; its machine keeps running (ruling M8)."""
 
@@ -332,6 +349,7 @@ Mutation = (
     | RelayPeerConnDown
     | PeerPause
     | PeerSlow
+    | Stall
     | ProcessExit
     | ProcessSignal
     | ClockOffset
@@ -362,6 +380,7 @@ AimedMutation = (
     | WorkerExit
     | PeerPause
     | PeerSlow
+    | Stall
     | ProcessExit
     | ProcessSignal
     | ClockOffset
@@ -377,10 +396,10 @@ AIMED_KINDS: Final = tuple(
     [
         str(cls.__struct_config__.tag)
         for cls in get_args(AimedMutation)
-        if cls not in (ProcessExit, ProcessSignal, GiveCommand, *get_args(SocketFault))
+        if cls not in (Stall, ProcessExit, ProcessSignal, GiveCommand, *get_args(SocketFault))
     ]
 )
-"""The kinds of `AimedMutation`, without those that only some host kinds accept: `process_exit`, `process_signal`, `command`."""
+"""The kinds of `AimedMutation`, without those that only some host kinds accept, such as `stall` and `command`."""
 
 
 def kind_of(value: msgspec.Struct) -> str:

@@ -78,6 +78,9 @@ PROGRAM_ERROR_TOLERATED: Final = "ProgramErrorTolerated"
 """The same event for a failure that the setting `tolerate` names."""
 PROGRAM_WAITING: Final = "ProgramWaiting"
 """The event at the end of a run that says where the threads and tasks of a program wait."""
+PROGRAM_STALLED: Final = "ProgramStalled"
+"""The event of one stall of a thread or of an event loop."""
+_MAX_STALLS: Final = 8
 _MAX_FAILURES: Final = 3
 _MAX_TRACEBACK_LINES: Final = 30
 _MAX_WAITING_GROUPS: Final = 5
@@ -103,6 +106,8 @@ def program_output(event: Mapping[str, Any]) -> str | None:
             return "\n".join(f"(waits at the end) {location}" for location in places)
         case {"kind": "ProgramSocketFault", "fault": fault, "target": target}:
             return f"({fault} hits {target})"
+        case {"kind": "ProgramStalled", "thread": thread, "delay_ns": int(delay_ns), "code": code}:
+            return f"({thread} stalls for {delay_ns / 1e6:.3f} ms {code})"
         case {"kind": "ProgramEnded", "status": status}:
             return f"(ended with status {status})"
         case {"kind": "ProgramEnded", "signal": signal}:
@@ -111,15 +116,18 @@ def program_output(event: Mapping[str, Any]) -> str | None:
 
 
 def program_report(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> list[str]:
-    """Return the lines that explain a failed run of programs: the first failure of each signature, and where each program waits.
+    """Return the lines that explain a failed run of programs: the first failure of each signature, stalls, and where each waits.
 
     Args:
         events: The events of the run, each with its peer.
     """
     failures: dict[str, list[str]] = {}
     waiting: dict[tuple[str, ...], list[str]] = {}
+    stalls: list[str] = []
     for peer, event in events:
         match event:
+            case {"kind": "ProgramStalled"} if not failures:
+                stalls.append(f"  {peer}: {(program_output(event) or '')[1:-1]}")
             case {"kind": "ProgramFailed", "signature": str(signature)} if signature not in failures:
                 text = (program_output(event) or "").split("\n")
                 if len(text) > _MAX_TRACEBACK_LINES:
@@ -132,8 +140,14 @@ def program_report(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> li
     lines = [line for failure in [*failures.values()][:_MAX_FAILURES] for line in failure]
     if more := [*failures][_MAX_FAILURES:]:
         lines.append(f"other failures: {', '.join(more)}")
+    lines += _stall_lines(stalls)
     for lines_of_peers, peers in [*waiting.items()][:_MAX_WAITING_GROUPS]:
         lines += [f"waiting in {', '.join(peers)} at the end:", *[f"  {line}" for line in lines_of_peers]]
     if len(waiting) > _MAX_WAITING_GROUPS:
         lines.append(f"and others: the events {PROGRAM_WAITING} of the run have all")
     return lines
+
+
+def _stall_lines(stalls: list[str]) -> list[str]:
+    title = "stalls:" if len(stalls) <= _MAX_STALLS else f"the last {_MAX_STALLS} of {len(stalls)} stalls:"
+    return [title, *stalls[-_MAX_STALLS:]] if stalls else []

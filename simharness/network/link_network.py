@@ -36,6 +36,7 @@ from simharness.model.mutations import (
     RelayKill,
     RelayPeerConnDown,
     Restart,
+    Stall,
     WorkerExit,
 )
 from simharness.model.network import (
@@ -363,7 +364,7 @@ class LinkNetwork:
                 PeerResurrect() | WorkerExit() | PeerPause() | PeerSlow() | ProcessExit() | ProcessSignal() | Restart()
             ):
                 pass  # handled by the engine only
-            case ClockOffset() | ClockDrift() | DiskCrash() | DiskFull() | GiveCommand():
+            case Stall() | ClockOffset() | ClockDrift() | DiskCrash() | DiskFull() | GiveCommand():
                 pass  # handled by the engine only
             case ConnectionReset() | ConnectionDrop() | DnsFailure() | DnsDelay():
                 pass  # handled by the host only

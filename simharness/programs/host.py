@@ -35,7 +35,7 @@ from simharness.model.host import (
     TimerFired,
     Wire,
 )
-from simharness.model.mutations import SocketFault
+from simharness.model.mutations import SocketFault, Stall
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.records import ENGINE_EVENTS
 from simharness.programs.call_monitor import EscapeError
@@ -120,6 +120,8 @@ class ProgramHost:
         self._turns = 0
         self._ended = self._is_aborted = False
         self._now_ns = 0
+        self._known_stalls = 0
+        self._coming_stalls: list[Stall] = []
 
     def start(self, now_ns: int) -> Sequence[Action]:
         """Start the process, and run the program until it first waits."""
@@ -226,9 +228,10 @@ class ProgramHost:
         self._turns += 1
         self._now_ns = now_ns
         wall_ns = self._context.clock.wall_ns
+        stalls = self._begun_stalls(now_ns) if self._context.stalls else ()
         try:
             self._process.channel.send(
-                TurnStart(now_ns, wall_ns, packets, signal, self._factor_x100, last, socket_fault)
+                TurnStart(now_ns, wall_ns, packets, signal, self._factor_x100, last, socket_fault, stalls)
             )
             waiting = self._receive(now_ns)
         except BlockingIOError:
@@ -256,6 +259,16 @@ class ProgramHost:
             self._ended = True
             actions.append(Halt())
         return actions
+
+    def _begun_stalls(self, now_ns: int) -> tuple[Stall, ...]:
+        """Return the faults that have begun since the last turn. A single stall from before the start is not for this process."""
+        self._coming_stalls += self._context.stalls[self._known_stalls :]
+        self._known_stalls = len(self._context.stalls)
+        begun = [stall for stall in self._coming_stalls if stall.at_ns <= now_ns]
+        if begun:
+            self._coming_stalls = [stall for stall in self._coming_stalls if stall.at_ns > now_ns]
+        own = [stall for stall in begun if stall.line is None or self._turns > 1 or stall.at_ns == now_ns]
+        return tuple(sorted(own, key=lambda stall: stall.at_ns))
 
     def _record(self, event: dict[str, Any]) -> RecordEvent:
         if event["kind"] in ENGINE_EVENTS:  # assertions and reports could not tell the two apart

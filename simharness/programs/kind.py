@@ -13,7 +13,13 @@ import msgspec
 from simharness.model.disk import Disk  # noqa: TC001  # the types of a run are loaded anyway
 from simharness.model.errors import InputError
 from simharness.model.host import ConfigError, Host, HostContext, Kind, PeerFacts, Validated
-from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, PROGRAM_KIND, PROGRAM_WAITING
+from simharness.model.program_events import (
+    PROGRAM_ERROR_TOLERATED,
+    PROGRAM_FAILED,
+    PROGRAM_KIND,
+    PROGRAM_STALLED,
+    PROGRAM_WAITING,
+)
 from simharness.programs.host import Breakpoint, PeerFiles, ProgramHost
 from simharness.programs.module_search import missing_module, packages_imported_by, search_path
 from simharness.programs.packets import Addresses, PacketCodec
@@ -70,6 +76,7 @@ class ProgramKind(Kind):
         PROGRAM_FAILED,
         PROGRAM_ERROR_TOLERATED,
         PROGRAM_WAITING,
+        PROGRAM_STALLED,
         "ProgramEnded",
         "ProgramSocketFault",
     )
@@ -77,7 +84,7 @@ class ProgramKind(Kind):
     accepts = (
         *("peer_kill", "peer_resurrect", "peer_pause", "peer_slow", "process_exit", "process_signal"),
         *("connection_reset", "connection_drop", "dns_failure", "dns_delay"),
-        *("clock_offset", "clock_drift"),
+        *("stall", "clock_offset", "clock_drift"),
     )
 
     def __init__(self) -> None:

@@ -17,7 +17,9 @@ from simharness.model.mutations import (
     Partition,
     PeerPause,
     PeerSlow,
+    Stall,
 )
+from simharness.model.program_events import PROGRAM_STALLED
 from simharness.model.records import EventRecord
 
 
@@ -112,6 +114,12 @@ class Effects:
         return sum(
             record.event["reason"] == reason and fault.at_ns <= record.virtual_time_ns < end_ns for record in refused
         )
+
+    def stalled(self, fault: Stall) -> int:
+        """Return how often a program has stalled during a fault."""
+        own = (record for record in self.events if record.host_id == fault.peer)
+        times = [record.virtual_time_ns for record in own if record.event["kind"] == PROGRAM_STALLED]
+        return sum(fault.at_ns <= at_ns < fault.at_ns + fault.duration_ns for at_ns in times)
 
     def healed(self, at_ns: int) -> int:
         """Return how many messages were delivered, from `at_ns` on, between peers that were separated until then."""

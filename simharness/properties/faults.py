@@ -48,6 +48,7 @@ from simharness.model.mutations import (
     RelayPeerConnDown,
     Restart,
     SocketFault,
+    Stall,
     WorkerExit,
     kind_of,
 )
@@ -71,6 +72,7 @@ RELAY_CAPACITY_CHANGE: Final = "relay_capacity_change"
 RELAY_PEER_CONN_DOWN: Final = "relay_peer_conn_down"
 PEER_PAUSE: Final = "peer_pause"
 PEER_SLOW: Final = "peer_slow"
+STALL: Final = "stall"
 PROCESS_EXIT: Final = "process_exit"
 PROCESS_SIGNAL: Final = "process_signal"
 CLOCK_OFFSET: Final = "clock_offset"
@@ -127,6 +129,10 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     """The share of unsynced bytes that a loss of power keeps."""
     connection: Ints = favouring((0, 1, 2, 3, 4, 5, 6, 7))
     """The index of the connection that is reset or dropped."""
+    stall_ms: Ints = favouring((250, 1_000, 2_000))
+    """The longest stall. Most are much shorter."""
+    stall_ppm: Ints = favouring((30_000, 100_000, 10_000, 200_000, 1_000))
+    """The chance of a stall at each point of a program. With a low one, stalls reach all code of a busy program."""
     events: tuple[str, ...] | None = ()
     """Kinds of events that may trigger faults; () for every kind that the hosts record, None for no such faults."""
 
@@ -177,6 +183,8 @@ class _FaultOptions(TypedDict, total=False):
     change: Ints
     kept_ppm: Ints
     connection: Ints
+    stall_ms: Ints
+    stall_ppm: Ints
     events: tuple[str, ...] | None
 
 
@@ -358,6 +366,17 @@ def _refused_pairs(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at
     return RelayPeerConnDown(at_ns=at_ns, relay=relay, source=source, target=target, duration_ns=duration_ns)
 
 
+@st.composite
+def stalls_from_start(draw: st.DrawFn, allowed: Faults, start: FaultState, last_ns: int) -> tuple[Stall, ...]:
+    """No fault, or one for each program from the start until after `last_ns`. A program may do all its work at time 0."""
+    peers = [peer for peer in start.peers if start.takes(STALL, peer)]
+    if not peers or not draw(st.sampled_from((False, True, True))):
+        return ()
+    numbers = _numbers(draw, allowed, {"duration_ns": "duration_ms", "delay_ns": "stall_ms", "prob_ppm": "stall_ppm"})
+    numbers["duration_ns"] += last_ns
+    return tuple([Stall(at_ns=0, peer=peer, **numbers) for peer in peers])
+
+
 # --- the table -------------------------------------------------------------------------------------------------------
 
 
@@ -535,6 +554,12 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         possible=_has_target(PeerSlow),
         effect=lambda fault, seen: _records_at_fault(fault, seen) + seen.late_receipts(fault),
         in_delays=True,
+    ),
+    STALL: FaultKind(
+        is_default=True,
+        draws=_at_peer(Stall, duration_ns="duration_ms", delay_ns="stall_ms", prob_ppm="stall_ppm"),
+        possible=_has_target(Stall),
+        effect=lambda fault, seen: seen.stalled(fault),
     ),
     PROCESS_EXIT: FaultKind(draws=_at_peer(ProcessExit), possible=_has_target(ProcessExit), effect=_records_at_fault),
     PROCESS_SIGNAL: FaultKind(

@@ -41,7 +41,7 @@ from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, failure_error, of_verdicts
 from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import FAULTS, Faults
+from simharness.properties.faults import FAULTS, STALL, Faults, stalls_from_start
 from simharness.properties.faults_after_events import aimable, triggered
 from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example, run_example
 from simharness.properties.read_only import Hosts
@@ -444,6 +444,9 @@ class SimulationMachine(RuleBasedStateMachine):
         self._spacing_ns = self._last_ns // spacing
         self._only_aimed = only_aimed and any(aimable(kind, self.run.fault_state) for kind in self._enabled)
         self._next_fault_ns = 0 if self._only_aimed else self._spacing_ns
+        if STALL in self._enabled:
+            for stall in draws(stalls_from_start(self.faults, self.run.fault_state, self._last_ns)):
+                self.run.inject(stall)
 
     @precondition(lambda self: self.now_ns < self._last_ns)
     @rule(ms=_own(lambda machine: machine._steps_of_time()))  # noqa: SLF001  # its own class

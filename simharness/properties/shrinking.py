@@ -27,6 +27,7 @@ from simharness.model.mutations import (
     PeerKill,
     RelayCapacityChange,
     Restart,
+    Stall,
     Triggered,
     kind_of,
     mutation_of,
@@ -59,6 +60,12 @@ _NUMBERS: Final = {
     "drift_ppm": "drift_ppm",
 }
 """The fields of faults that may become smaller, each with the strategy of `Faults` that draws it."""
+_OWN_NUMBERS: Final[dict[tuple[type, str], str]] = {
+    (DuplicateBurst, "prob_ppm"): "duplicate_ppm",
+    (Stall, "prob_ppm"): "stall_ppm",
+    (Stall, "delay_ns"): "stall_ms",
+}
+"""The faults that draw such a field with another strategy."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -297,11 +304,11 @@ class MachineOrigin(Origin):
         if isinstance(fault, Restart):
             yield from (structs.replace(fault, peers=(peer,), gap_ns=0) for peer in fault.peers)
         for field in filter(fault.__struct_fields__.__contains__, _NUMBERS):
-            name = "duplicate_ppm" if (type(fault), field) == (DuplicateBurst, "prob_ppm") else _NUMBERS[field]
+            name = _OWN_NUMBERS.get((type(fault), field), _NUMBERS[field])
             values = [
                 value * (NS_PER_MS if name.endswith("_ms") else 1) for value in _values(getattr(self.faults, name))
             ]
-            smaller = [value for value in values if abs(value) < abs(getattr(fault, field))]
+            smaller = [value for value in values if abs(value) < abs(getattr(fault, field) or 0)]
             for value in dict.fromkeys(smaller and (smaller[0], smaller[len(smaller) // 2], smaller[-1])):
                 yield structs.replace(fault, **{field: value})
 

@@ -16,6 +16,7 @@ from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.fault_ends import end_of, ends, is_end, over_ns
 from simharness.model.host import Answer, Host, KindRegistry
 from simharness.model.mutations import After, Mutation, Triggered, resolve_targets
+from simharness.model.program_events import PROGRAM_STALLED
 from simharness.model.records import EventRecord, MutationRecord, Record
 from simharness.model.scenario import Scenario, SnapshotDecl
 from simharness.model.units import NS_PER_S
@@ -141,9 +142,9 @@ class Simulation:
 
     @property
     def event_counts(self) -> Mapping[str, int]:
-        """How often the peers that faults may hit have recorded each kind of event."""
+        """How often the peers that faults may hit have recorded each kind of event, apart from stalls, which are faults."""
         counts, peers = self._engine.event_counts, self.fault_state.recorders
-        numbers = {kind: counts.number(kind, peers) for kind in counts.kinds()}
+        numbers = {kind: counts.number(kind, peers) for kind in counts.kinds() if kind != PROGRAM_STALLED}
         return {kind: number for kind, number in numbers.items() if number}
 
     def since(self, event: str) -> int:

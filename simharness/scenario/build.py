@@ -23,6 +23,7 @@ from simharness.model.mutations import (
     Partition,
     RelayCapacityChange,
     RelayPeerConnDown,
+    Stall,
     Triggered,
     resolve_targets,
 )
@@ -330,8 +331,8 @@ def _mutations(
         _check_aim(str(cls.__struct_config__.tag), values, kind_of, complain)
         if cls is ClockOffset and after is None:
             _check_clock(values, complain)
-        elif cls is RelayCapacityChange and valid:
-            _check_change(values, complain)
+        elif cls in (Stall, RelayCapacityChange) and valid:
+            (_check_stall if cls is Stall else _check_change)(values, complain)
         elif cls is RelayPeerConnDown and valid and declared:
             routes.check_through(values["relay"], values["source"], values["target"], complain)
         elif declared and "links" in values:
@@ -471,6 +472,13 @@ def _check_partition(values: dict[str, Any], complain: Complain) -> None:
     for index, name in enumerate(values.get("peers_b", ())):
         if name in side:
             complain(f"peers_b[{index}]", f"peer {quote_text(name)} is in both groups")
+
+
+def _check_stall(values: dict[str, Any], complain: Complain) -> None:
+    if ("prob_ppm" in values) == ("line" in values):
+        complain("prob_ppm", "give either `prob_ppm` for random stalls, or `line` for a single one")
+    elif "nth" in values and "line" not in values:
+        complain("nth", "counts the points on a line; give `line` in place of `prob_ppm`, or remove it")
 
 
 def _check_clock(values: dict[str, Any], complain: Complain) -> None:

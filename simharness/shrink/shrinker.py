@@ -25,7 +25,7 @@ from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.run import kinds_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.shrink import passes
+from simharness.shrink import passes, stalls
 from simharness.shrink.origin import Candidate, Choices, Origin
 from simharness.shrink.signature import (
     FailureSignature,
@@ -60,6 +60,7 @@ def measure(candidate: Candidate) -> tuple[Any, ...]:
     injected = faults_of(scenario)
     return (
         len(scenario.peers),
+        stalls.count_drawn(scenario),
         len(injected),
         len(candidate.origin.steps),
         candidate.origin.rule_steps,
@@ -158,6 +159,7 @@ class Shrinker:
             lambda: self.best.origin.with_fewer_steps(self.best.scenario),
             self._edits(passes.without_series),
             self._edits(passes.without_faults),
+            self._edits(lambda scenario: stalls.with_single_stalls(scenario, self.failure.stalls)),
             self._edits(passes.without_peers),
             self._with_fewer_peers,
         ]
@@ -206,7 +208,7 @@ class Shrinker:
             if not self._runs_left:
                 raise _NoRunsLeftError
             self._count(candidate)
-            is_larger = measure(candidate)[:2] > measure(self.best)[:2]
+            is_larger = measure(candidate)[:3] > measure(self.best)[:3]
             return not is_larger and self._accept(candidate, candidate.origin.assertions(candidate.scenario))
 
         with suppress(_NoRunsLeftError):

@@ -14,7 +14,7 @@ from simharness.model.errors import EngineAbort
 from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.host import KindRegistry
 from simharness.model.mutations import Triggered, as_table, kind_of
-from simharness.model.program_events import PROGRAM_FAILED
+from simharness.model.program_events import PROGRAM_FAILED, PROGRAM_STALLED
 from simharness.model.records import EventRecord, Record, SnapshotRecord
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
@@ -57,6 +57,8 @@ class Reproduction(NamedTuple):
     """The host at which the run was aborted."""
     applied: tuple[Triggered, ...] | None = None
     """The faults that followed their event before the failure; None if that is not known."""
+    stalls: tuple[EventRecord, ...] = ()
+    """The stalls of programs until the failure."""
     identity: Identity | None = None
     """That of the assertion that failed."""
 
@@ -101,11 +103,14 @@ def first_failure(
     judge, engine = _Judge(scenario), None
     try:
         wanted = judge.evaluator.wanted_events()  # hosts need not build the others (ruling H7)
+        wanted = None if wanted is None else wanted | {PROGRAM_STALLED}
         engine = engine_for(scenario, kinds, judge, evaluator=judge, root=root, limits=limits, wanted_events=wanted)
         end = drive(engine)
     except EngineAbort as abort:
         at_ns = 0 if engine is None else engine.now_ns  # the time in the error is that of the host's clock
-        return Reproduction(_abort_signature(abort, scenario), at_ns, decided_ns=at_ns, host=abort.host_id)
+        return Reproduction(
+            _abort_signature(abort, scenario), at_ns, decided_ns=at_ns, host=abort.host_id, stalls=tuple(judge.stalls)
+        )
     judge.all_final(end.at_ns)
     verdicts = judge.evaluator.close(end.at_ns, cut=end.reason == "early")
     failing = [index for index, verdict in enumerate(verdicts) if verdict.outcome == "Fail"]
@@ -123,6 +128,7 @@ def first_failure(
         assertion,
         decided_ns=decided_ns,
         applied=engine.applied_triggers(),
+        stalls=tuple(judge.stalls),
         identity=identity_of(assertion, scenario),
     )
 
@@ -140,15 +146,18 @@ class _Judge:
         self.evaluator = StreamingEvaluator(scenario)
         self.observe = self.evaluator.observe
         self.first_failed: int | None = None
+        self.stalls: list[EventRecord] = []
         self.errors: dict[str, str] = {}
         """The signature of each failure of a program, by the reference that evidence has for its event."""
 
     def write_record(self, record: Record) -> None:
-        """Store no record, but note the failures of programs."""
+        """Store no record, but note the failures and the stalls of programs."""
         if type(record) is SnapshotRecord:
             snapshot_object(record)  # aborts as a bundle does, even if no assertion reads the snapshot
         elif type(record) is EventRecord and record.event.get("kind") == PROGRAM_FAILED:
             self.errors[f"record:{record.sequence}"] = str(record.event.get("signature"))
+        elif type(record) is EventRecord and record.event.get("kind") == PROGRAM_STALLED:
+            self.stalls.append(record)
 
     def all_final(self, now_ns: int) -> bool:
         """Tell whether an assertion has failed. A run in which all have passed continues, because it may still abort."""

@@ -124,7 +124,7 @@ ON_A_LIVE_PEER = {
 }
 """A mutation that changes calls of its peer, and one of the same kind that changes none."""
 
-ALONE = ("peer_resurrect", "worker_exit", "process_exit", "process_signal", "disk_crash", "disk_full")
+ALONE = ("peer_resurrect", "worker_exit", "process_exit", "process_signal", "stall", "disk_crash", "disk_full")
 """Kinds with a test of their own."""
 OF_SOCKETS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
 """Kinds that tests/programs/test_wire.py counts."""

@@ -6,7 +6,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.model.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.model.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange, SocketFault, in_file
+from simharness.model.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange, SocketFault, Stall, in_file
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.model.units import PPM, U64_MAX
 from tests.checks.registered import ASSERTION_TYPES
@@ -138,6 +138,10 @@ def entries(draw: st.DrawFn, of: type[Any], peers: tuple[str, ...], network: dic
             values[field.name] = draw(value_of(field, of, peers, relays, legs, times))
     if of is ClockOffset:
         values["offset_ns"] = max(values["offset_ns"], -values["at_ns"])
+    if of is Stall and "line" in values:
+        values.pop("prob_ppm", None)
+    elif of is Stall:
+        values |= {"prob_ppm": draw(number("prob_ppm")), "nth": None}
     if of is RelayCapacityChange:
         values["queue_depth_bytes"] = draw(U64)
     return of(**values)
@@ -160,7 +164,7 @@ def value_of(
         case "peer":
             return st.sampled_from(
                 peers[:1]
-                if of.__name__ in ("WorkerExit", "PeerSlow", "ProcessExit", "ProcessSignal", "GiveCommand")
+                if of.__name__ in ("WorkerExit", "PeerSlow", "Stall", "ProcessExit", "ProcessSignal", "GiveCommand")
                 else peers
             )
         case "peers" | "observers":
@@ -177,7 +181,7 @@ def value_of(
             return st.text(min_size=1, max_size=8)
     if bool in (field.type, *get_args(field.type)):
         return st.booleans()
-    return TEXT if field.type is str else number(field.name)
+    return TEXT if str in (field.type, *get_args(field.type)) else number(field.name)
 
 
 @st.composite

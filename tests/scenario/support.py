@@ -20,7 +20,7 @@ class FakeKind(Kind):
     def __init__(self, kind_tag: str, *, accepts_worker_exit: bool) -> None:
         self.kind_tag = kind_tag
         if accepts_worker_exit:
-            self.accepts = (*AIMED_KINDS, "process_exit", "process_signal", "command", *SOCKET_KINDS)
+            self.accepts = (*AIMED_KINDS, "stall", "process_exit", "process_signal", "command", *SOCKET_KINDS)
 
     @property
     def codec(self) -> Codec:

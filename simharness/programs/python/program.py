@@ -42,6 +42,7 @@ from simharness.programs.python import (
 from simharness.programs.python.failures import Failures
 from simharness.programs.python.scheduler import STEADY_START_NS, ThreadScheduler
 from simharness.programs.python.socket_faults import SOCKET_FAULTS
+from simharness.programs.python.stalls import Stalls
 from simharness.programs.python.turns import Turns
 
 _SIGNAL_STATUS: Final = 128
@@ -95,6 +96,7 @@ class Program:
         self._failures.tolerate = start.tolerate
         unhandled.install(self._failures)
         deadlocks.install()
+        self._turns.add_stalls = Stalls(self._scheduler, self.log, start.seed).add
         self._turns.at_last_turn = self._inspect
         self._turns.after_running_alone = lambda: unhandled.add_unread_errors(
             self._failures, unhandled.all_futures(), is_killed=False
@@ -109,6 +111,7 @@ class Program:
             channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error)))
             raise DisconnectedError from error
         self._scheduler.stop_if_due()
+        self._scheduler.resumed()
         self._end(self._run_to_end(main))
 
     def _debug(self) -> None:

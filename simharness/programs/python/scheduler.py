@@ -59,6 +59,10 @@ def _always() -> bool:
     return True
 
 
+def _never() -> bool:
+    return False
+
+
 class SimThread:
     """One thread of the program. The real thread is created when it first runs."""
 
@@ -114,6 +118,8 @@ class ThreadScheduler:
         """A steady time, and a function to call in the first thread that runs at that time or later."""
         self.interrupts: deque[Callable[[], object]] = deque()
         """Signal handlers that the main thread must run before it continues."""
+        self.on_resume: Callable[[], None] | None = None
+        """Called in a thread when it starts, when it has started another, and when time may have passed."""
         self.main = self.current = SimThread(1, None)
         self._last_ident = 1
         self._waiting: list[SimThread] = []
@@ -159,6 +165,7 @@ class ThreadScheduler:
             self._rounds_cost_ns = min(2 * self._rounds_cost_ns, MAX_ROUNDS_COST_NS) if goes_on else ROUNDS_COST_NS
             self.work(self._rounds_cost_ns)
             self._busy_until_ns = self.time_source.now_ns
+            self.resumed()
         return is_busy
 
     def work(self, duration_ns: int) -> None:
@@ -184,6 +191,15 @@ class ThreadScheduler:
             if ready() or (deadline_ns is not None and deadline_ns <= self.time_source.now_ns):
                 return ready()
 
+    def stall(self, until_ns: int) -> None:
+        """Stop the running thread until a steady time. It runs no signal handlers meanwhile."""
+        self._suspend(self.current, _never, until_ns)
+
+    def resumed(self) -> None:
+        """Call `on_resume`, if there is one."""
+        if self.on_resume is not None:
+            self.on_resume()
+
     def run_interrupts(self) -> None:
         """Run the signal handlers that are due, if this is the main thread."""
         while self.interrupts and self.current is self.main:
@@ -194,6 +210,7 @@ class ThreadScheduler:
         self._waiting.append(thread)
         self._hand_over(thread)
         self.stop_if_due()
+        self.resumed()
         return thread.outcome
 
     def stop_if_due(self) -> None:
@@ -207,6 +224,7 @@ class ThreadScheduler:
         self._last_ident += 1
         thread = SimThread(self._last_ident, run, end)
         self._waiting.append(thread)
+        self.resumed()
         return thread
 
     def _hand_over(self, thread: SimThread | None) -> None:
@@ -228,7 +246,12 @@ class ThreadScheduler:
         Python finalizes the thread-local objects and context variables of a real thread after its function has returned. That runs
         code of the program, so no other thread may run yet.
         """
-        _run_and_join(thread.start)
+
+        def start() -> None:
+            self.resumed()
+            thread.start()
+
+        _run_and_join(start)
         thread.end()
         self._hand_over(None)
 

@@ -1,10 +1,11 @@
 """The turns of a process. The program runs until all its threads wait; then the engine sends the next input."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NoReturn
 
 import msgspec
 
+from simharness.model.mutations import Stall  # noqa: TC001  # the protocol loads it anyway
 from simharness.programs.net.stack import Stack
 from simharness.programs.process_protocol import Channel, DisconnectedError, TurnEnd, TurnStart
 from simharness.programs.python import real
@@ -46,6 +47,8 @@ class Turns:
         self.at_last_turn: Callable[[str], bool] = lambda _: False
         """Called with `TurnStart.last` if the program has not ended. Returns whether the program must run on alone."""
         self.after_running_alone: Callable[[], None] = lambda: None
+        self.add_stalls: Callable[[Sequence[Stall], int], None] = lambda _faults, _origin_ns: None
+        """Called with the `stall` faults that begin, and with the steady time at the start of the run."""
         self._turns_alone: Iterator[tuple[int, bool]] | None = None
 
     def wait(self, until_ns: int | None) -> None:
@@ -76,6 +79,8 @@ class Turns:
         self.turns += 1
         self.now_ns, self.wall_ns = turn.now_ns + STEADY_START_NS, turn.wall_ns + WALL_START_NS
         self.pending_work_ns = (turn.factor_x100 - _NORMAL_SPEED_X100) * _WORK_NS
+        if turn.stalls:
+            self.add_stalls(turn.stalls, self.now_ns - turn.now_ns)
         for source, packet in turn.packets:
             self._stack.receive(source, packet, self.now_ns)
         self._stack.advance(self.now_ns)

@@ -85,17 +85,17 @@ def tasks_of(futures: Iterable[object]) -> list[Waiter]:
     for task in futures:
         if isinstance(task, asyncio.Task) and not task.done() and not task.get_loop().is_closed():
             awaited = task._fut_waiter  # type: ignore[attr-defined]  # private, so it has no stub
-            if stack := _await_chain(task.get_coro()):
+            if stack := await_chain(task.get_coro()):
                 is_blocked = awaited is not None and not awaited.done()
                 waiters.append(Waiter(task, name_of("task", task.get_name()), stack, is_blocked=is_blocked))
     return sorted(waiters, key=lambda waiter: (len(waiter.name), waiter.name, waiter.line))
 
 
-def _await_chain(awaitable: Any) -> list[FrameType]:
+def await_chain(awaitable: Any) -> list[FrameType]:
     """Return the frames of a coroutine and of those that it awaits."""
     for prefix, awaited in (("cr", "cr_await"), ("gi", "gi_yieldfrom")):
         if (frame := getattr(awaitable, f"{prefix}_frame", None)) is not None:
-            return [frame, *_await_chain(getattr(awaitable, awaited, None))]
+            return [frame, *await_chain(getattr(awaitable, awaited, None))]
     return []
 
 

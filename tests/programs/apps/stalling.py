@@ -1,0 +1,102 @@
+"""Programs with races that only stalls show, and correct ones that stalls must not break."""
+
+import asyncio
+import collections
+import contextlib
+import inspect
+import logging
+import queue
+import random
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+
+def with_interest(amount):
+    return amount + 1
+
+
+def _in_threads(work):
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(work, range(4)))
+
+
+def lost_update():
+    """Add to a balance in four threads. The arguments may be `locked`, and `at once` for no pauses."""
+    account = {"balance": 0}
+    lock = threading.Lock() if "locked" in sys.argv else contextlib.nullcontext()
+
+    def pay(_):
+        for _ in range(10):
+            if "at once" not in sys.argv:
+                time.sleep(random.uniform(0, 0.2))
+            with lock:
+                account["balance"] = with_interest(account["balance"])
+
+    _in_threads(pay)
+    assert account["balance"] == 40, account
+    print("done")
+
+
+def atomic_operations():
+    """Rely on operations that are one step in CPython, although the simulator runs Python code in them."""
+    locks, queues = collections.defaultdict(threading.Lock), collections.defaultdict(queue.SimpleQueue)
+    keys, first, seen = [object() for _ in range(10)], {}, []
+
+    def work(number):
+        for key in keys:
+            seen.append((key, locks[key], queues[key], first.setdefault(key, number)))
+            logging.warning("%d keys", len(set(first)))
+
+    _in_threads(work)
+    assert len(set(seen)) == len(keys)
+    print("done")
+
+
+def shared_variable():
+    """Count under a lock in a variable of a frame whose locals have been read, as a debugging tool does."""
+    count, lock = 0, threading.Lock()
+
+    def work(_):
+        nonlocal count
+        for _ in range(10):
+            assert "count" in inspect.getargvalues(sys._getframe()).locals
+            with lock:
+                count += 1
+
+    _in_threads(work)
+    assert count == 40, count
+    print("done")
+
+
+async def timeout_after_the_result():
+    """Lose an item if a timeout ends together with the wait for it. Else the item always comes long before."""
+    loop = asyncio.get_running_loop()
+    for item in range(20):
+        result = loop.create_future()
+        loop.call_later(0.01, result.set_result, item)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(0.1):
+                await asyncio.shield(result)
+                continue
+        assert not result.done(), "the item is lost"
+    print("done")
+
+
+async def order_of_callbacks():
+    loop, calls, timers = asyncio.get_running_loop(), [], []
+    start = loop.time()
+    for number in range(30):
+        loop.call_soon(calls.append, number)
+        loop.call_at(start + number / 100, timers.append, number)
+    loop.call_later(float("inf"), print)
+    await asyncio.sleep(1)
+    assert calls == timers == list(range(30))
+    print("done")
+
+
+def profile_function():
+    for _ in range(3):
+        print(sys.getprofile() is not None)
+        time.sleep(1)

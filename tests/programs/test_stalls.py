@@ -1,0 +1,98 @@
+"""Stalls stop threads and event loops in the middle of their code (rulings PG10, PG11)."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.model.mutations import Restart, Stall
+from simharness.registry import Kinds
+from simharness.scenario.emit import emit
+from simharness.scenario.loader import loads
+from tests.programs.running import MS, S, run, run_scenario, scenario_of
+from tests.properties.running import explore
+
+OFTEN = Stall(at_ns=0, peer="a", duration_ns=3 * S, delay_ns=250 * MS, prob_ppm=200_000)
+INTEREST = "stalling.py:16"
+
+
+def machine(entry: str, *args: str, **attributes: Any) -> type[sim.SimulationMachine]:
+    """Return the property that one program without a network raises no error."""
+    config = {"entry": f"tests.programs.apps.stalling:{entry}", "args": list(args)}
+    defaults = {
+        "scenarios": sim.meshes("program", peers=1, config=config),
+        "faults": sim.faults(sim.STALL),
+        "assertions": (sim.EventCount(event_kind="ProgramFailed", max=0),),
+        "max_duration_ms": 2_000,
+        "quiet_ms": 3_000,
+    }
+    return type("Works", (sim.SimulationMachine,), defaults | attributes)
+
+
+@pytest.mark.parametrize("entry", ["lost_update", "timeout_after_the_result"])
+def test_only_stalls_show_the_race(entry: str) -> None:
+    """PG10: a thread is interrupted between a read and a write, and a timeout ends together with a result."""
+    assert run(f"stalling:{entry}").printed() == ["done"]
+    (failure,) = run(f"stalling:{entry}", mutations=(OFTEN,)).failures()
+    assert "AssertionError" in failure
+
+
+@pytest.mark.parametrize("entry", ["lost_update", "atomic_operations", "shared_variable", "order_of_callbacks"])
+def test_stalls_do_not_break_correct_code(entry: str) -> None:
+    """PG10: locks, the atomic operations of CPython, and the order of asyncio's callbacks all hold."""
+    for seed in range(3):
+        ran = run(f"stalling:{entry}", args=["locked"], mutations=(OFTEN,), seed=seed)
+        assert (ran.failures(), ran.printed()) == ([], ["done"])
+        assert ran.of("a", "ProgramStalled")
+
+
+@pytest.mark.parametrize("entry", ["lost_update", "timeout_after_the_result"])
+def test_single_stalls_repeat_drawn_ones(entry: str) -> None:
+    """PG11: the events of stalls are enough to repeat the run, through a scenario file and in another process."""
+    drawn = run(f"stalling:{entry}", mutations=(OFTEN,))
+    singles = [
+        Stall(at_ns=at_ns, peer="a", duration_ns=S, delay_ns=event["delay_ns"], line=event["line"], nth=event["nth"])
+        for at_ns, _, event in drawn.events
+        if event["kind"] == "ProgramStalled"
+    ]
+    scenario = scenario_of(f"stalling:{entry}", mutations=tuple(singles))
+    assert run_scenario(loads(emit(scenario), Kinds())).events == drawn.events
+    assert run(f"stalling:{entry}", mutations=(OFTEN,)).digest == drawn.digest
+
+
+def test_a_single_stall_comes_once() -> None:
+    """It names thread and line. A restarted program does not repeat it, but it has the drawn stalls that still last."""
+    single = replace(OFTEN, prob_ppm=None, line=INTEREST, nth=2)
+    restart = Restart(at_ns=S, peers=("a",), down_ns=MS)
+    (event,) = run("stalling:lost_update", mutations=(single, restart)).of("a", "ProgramStalled")
+    assert (event["line"], event["delay_ns"]) == (INTEREST, 250 * MS)
+    assert event["thread"].startswith("thread ThreadPoolExecutor-0_")
+    events = run("stalling:lost_update", mutations=(OFTEN, restart)).events
+    assert S < max(at_ns for at_ns, _, event in events if event["kind"] == "ProgramStalled") < 3 * S
+
+
+def test_threads_are_watched_only_during_the_fault() -> None:
+    """So a run without stalls pays nothing."""
+    never = replace(OFTEN, at_ns=S // 2, duration_ns=S, prob_ppm=0)
+    assert run("stalling:profile_function", mutations=(never,)).printed() == ["False", "True", "False"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("args", [(), ("at once",)])
+def test_a_property_shrinks_a_race_to_one_stall(args: tuple[str, ...]) -> None:
+    """PG11: the report names its thread, file and line. That also holds for a program that does all its work at time 0."""
+    _, error = explore(machine("lost_update", *args))
+    assert error is not None
+    assert len(error.failure.scenario.mutations) == 1
+    (line,) = [line for line in str(error).splitlines() if " stalls for " in line]
+    assert "a: thread ThreadPoolExecutor-0_" in line
+    assert f"at {INTEREST} in with_interest" in line
+
+
+@pytest.mark.slow
+def test_a_stall_counts_as_an_effect() -> None:
+    """A correct program passes, and the file of each example gives the same events."""
+    stats, error = explore(machine("lost_update", "locked", max_examples=8), twice=True)
+    assert error is None
+    assert stats.counters["stall"] > 0
