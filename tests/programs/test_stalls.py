@@ -30,9 +30,9 @@ def machine(entry: str, *args: str, **attributes: Any) -> type[sim.SimulationMac
     return type("Works", (sim.SimulationMachine,), defaults | attributes)
 
 
-@pytest.mark.parametrize("entry", ["lost_update", "timeout_after_the_result"])
+@pytest.mark.parametrize("entry", ["lost_update", "lease", "timeout_after_the_result"])
 def test_only_stalls_show_the_race(entry: str) -> None:
-    """PG10: a thread is interrupted between a read and a write, and a timeout ends together with a result."""
+    """PG10: a thread stops between a read and a write, or after a check; a timeout ends together with a result."""
     assert run(f"stalling:{entry}").printed() == ["done"]
     (failure,) = run(f"stalling:{entry}", mutations=(OFTEN,)).failures()
     assert "AssertionError" in failure
@@ -47,7 +47,7 @@ def test_stalls_do_not_break_correct_code(entry: str) -> None:
         assert ran.of("a", "ProgramStalled")
 
 
-@pytest.mark.parametrize("entry", ["lost_update", "timeout_after_the_result"])
+@pytest.mark.parametrize("entry", ["lost_update", "lease", "timeout_after_the_result"])
 def test_single_stalls_repeat_drawn_ones(entry: str) -> None:
     """PG11: the events of stalls are enough to repeat the run, through a scenario file and in another process."""
     drawn = run(f"stalling:{entry}", mutations=(OFTEN,))

@@ -108,7 +108,10 @@ class _Profiler:
 
     def __init__(self, stalls: "Stalls", innermost: FrameType) -> None:
         self._stalls = stalls
-        self._step = next(filter(_is_one_step, frames.frames_of(innermost)), None)
+        stack = frames.frames_of(innermost)
+        # The main thread also has the frames of the template that has forked it.
+        first = next((index for index, frame in enumerate(stack) if frame.f_code.co_qualname in _CALLERS), 0)
+        self._step = next(filter(_is_one_step, stack[first:]), None)
         """The outermost running frame that is one step. Nothing stalls until it returns."""
         self._in_c: FrameType | None = None
         """The frame of the program that has called a function of C last, until that returns."""

@@ -96,6 +96,15 @@ async def order_of_callbacks():
     print("done")
 
 
+def lease():
+    """Check a lease and then use it, in the only thread."""
+    for _ in range(20):
+        end = time.monotonic() + 0.001
+        with_interest(0)
+        assert time.monotonic() < end, "the lease is over"
+    print("done")
+
+
 def profile_function():
     for _ in range(3):
         print(sys.getprofile() is not None)
