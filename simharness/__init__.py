@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from simharness.model.checks import unique_per_key as unique_per_key
     from simharness.model.client import Client as Client
     from simharness.model.disk import DiskFullError as DiskFullError
+    from simharness.model.disk import SyncFailedError as SyncFailedError
     from simharness.model.disk import append as append
     from simharness.model.disk import write_atomically as write_atomically
     from simharness.model.errors import EngineAbort as EngineAbort
@@ -92,6 +93,7 @@ if TYPE_CHECKING:
     from simharness.properties.faults import CONNECTION_RESET as CONNECTION_RESET
     from simharness.properties.faults import DISK_CRASH as DISK_CRASH
     from simharness.properties.faults import DISK_FULL as DISK_FULL
+    from simharness.properties.faults import DISK_SYNC_FAILURE as DISK_SYNC_FAILURE
     from simharness.properties.faults import DNS_DELAY as DNS_DELAY
     from simharness.properties.faults import DNS_FAILURE as DNS_FAILURE
     from simharness.properties.faults import DUPLICATE_BURST as DUPLICATE_BURST

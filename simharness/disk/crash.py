@@ -2,28 +2,47 @@
 
 from collections.abc import Callable
 
-from simharness.model.disk import NameTakenError, NoSuchNameError, check_name
+from simharness.model.disk import PAGE_BYTES, NameTakenError, NoSuchNameError, SyncFailedError, allow_change, check_name
 from simharness.model.units import PPM
 
 
 class _File:
     """The current content of a file, and the content at its last sync, which is empty before the first one."""
 
-    __slots__ = ("data", "durable")
+    __slots__ = ("data", "dropped", "durable")
 
     def __init__(self) -> None:
         self.data = self.durable = b""
+        self.dropped: tuple[int, int] | None = None
+        """The range of bytes of a failed sync. Linux marks their pages as clean, so only a new write can make them durable."""
+
+    def write(self, data: bytes, *, append: bool) -> None:
+        """Replace the content, or add to it."""
+        if self.dropped is not None:
+            start, end = self.dropped
+            end = min(end, len(self.data) - len(self.data) % PAGE_BYTES)
+            self.dropped = (start, end) if append and start < end else None
+        self.data = self.data + data if append else bytes(data)
+
+    def fail_sync(self) -> None:
+        """Drop the unsynced bytes."""
+        start = len(self.durable) if self.data.startswith(self.durable) else 0
+        self.dropped = start if self.dropped is None else self.dropped[0], len(self.data)
+
+    def written_back(self) -> bytes:
+        """Return the content that a sync makes durable: dropped bytes are zeros."""
+        if self.dropped is None:
+            return self.data
+        start, end = self.dropped
+        return self.data[:start] + bytes(end - start) + self.data[end:]
 
     def lose_power(self, kept_ppm: int) -> None:
         """Go back to the durable content, but keep a share of the bytes that were written since."""
+        self.data, self.dropped = self.written_back(), None
         if kept_ppm and self.data != self.durable:
             start = len(self.durable) if self.data.startswith(self.durable) else 0
             self.durable = self.data[: start + (len(self.data) - start) * kept_ppm // PPM]
         self.data = self.durable
-
-
-def _allow(change: str) -> None:
-    """Let every change happen."""
 
 
 class CrashDisk:
@@ -35,7 +54,7 @@ class CrashDisk:
     __slots__ = ("__weakref__", "_durable", "_epoch", "_names", "before_change")
 
     def __init__(self) -> None:
-        self.before_change: Callable[[str], None] = _allow
+        self.before_change: Callable[[str], None] = allow_change
         self._names: dict[str, _File] = {}
         self._durable: dict[str, _File] = {}
         self._epoch = 0
@@ -65,13 +84,17 @@ class CrashDisk:
         if file is None:
             check_name(name)
             file = self._names[name] = _File()
-        file.data = file.data + data if append else bytes(data)
+        file.write(data, append=append)
 
     def sync(self, name: str) -> None:
         """Make the content of a file durable."""
-        self.before_change("sync")
+        try:
+            self.before_change("sync")
+        except SyncFailedError:
+            self._file(name).fail_sync()
+            raise
         file = self._file(name)
-        file.durable = file.data
+        file.durable = file.written_back()
 
     def sync_dir(self) -> None:
         """Make every name durable."""

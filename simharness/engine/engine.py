@@ -31,7 +31,7 @@ from simharness.engine.queue import (
     mutations_in,
     start_entry,
 )
-from simharness.model.disk import CrashableDisk, DiskFullError, PowerLostError
+from simharness.model.disk import DISK_FAULT_ERRORS, CrashableDisk
 from simharness.model.errors import EngineAbort, SimharnessError
 from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
 from simharness.model.host import (
@@ -51,6 +51,7 @@ from simharness.model.mutations import (
     ConnectionReset,
     DiskCrash,
     DiskFull,
+    DiskSyncFailure,
     DnsDelay,
     DnsFailure,
     GiveCommand,
@@ -68,6 +69,7 @@ from simharness.model.mutations import (
     kind_of,
 )
 from simharness.model.process import rare_collections, side_effects_limited
+from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.records import CALL_INTERRUPTED, MutationRecord, SnapshotRecord
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario, SnapshotDecl
@@ -319,12 +321,13 @@ class Engine(HostRuntime):
         """Run the loop. Kill a peer that a fault of its disk crashes, and return False: the loop has to go on."""
         try:
             self._loop(before_ns)
-        except (PowerLostError, DiskFullError):
+        except DISK_FAULT_ERRORS:
             peer = self._current
             assert peer is not None, "only hosts change disks"
             assert peer.disk_faults is not None, "without a fault no change is refused"
             self._engine_event(peer.id, {"kind": CALL_INTERRUPTED})
-            self.interrupted_calls.append((peer.id, self._now_ns))
+            if peer.tag != PROGRAM_KIND:  # a program loses none of its earlier events
+                self.interrupted_calls.append((peer.id, self._now_ns))
             self._mutate(PeerKill(at_ns=self._now_ns, peer=peer.id), -1)
             self._mutate_later(PeerResurrect(at_ns=peer.disk_faults.restart_ns, peer=peer.id))
             return False
@@ -521,7 +524,7 @@ class Engine(HostRuntime):
                 peer.set_clock(peer.clock.set_off(now_ns, offset_ns))
             case ClockDrift(drift_ppm=drift_ppm):
                 peer.set_clock(peer.clock.drifting(now_ns, drift_ppm))
-            case DiskCrash() | DiskFull():
+            case DiskCrash() | DiskFull() | DiskSyncFailure():
                 self._disk_faults(peer).add(mutation)
             case ConnectionReset() | ConnectionDrop() | DnsFailure() | DnsDelay():
                 self._deliver_envelope(peer, mutation, (now_ns, 0, ENVELOPE, peer, peer.instance, mutation))

@@ -4,12 +4,12 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from simharness.engine.clocks import TRUE, WallClock, WallClockHost
-from simharness.model.disk import CrashableDisk, DiskFullError, PowerLostError
+from simharness.model.disk import CrashableDisk, DiskFullError, PowerLostError, SyncFailedError
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import DeliveryObserver
 from simharness.model.host import Clock, Host, HostContext, Kind, accepted_mutations, describe_invalid_host
 from simharness.model.idle_ticks import IdleTicks
-from simharness.model.mutations import DiskCrash, DiskFull, Stall
+from simharness.model.mutations import DiskCrash, DiskFull, DiskSyncFailure, Stall
 from simharness.model.records import records_sizes
 from simharness.model.rng import Root
 from simharness.model.scenario import PeerDecl, Scenario
@@ -27,16 +27,18 @@ class DiskFaults:
         self._read_now, self._report = read_now, report
         self._crash: DiskCrash | None = None
         self._changes = 0
-        self._full_until_ns = 0
+        self._full_until_ns = self._syncs_fail_until_ns = 0
         self.restart_ns = 0
         """When the peer restarts, if the last refusal has crashed it."""
         self.kept_ppm = 0
         """The share of unsynced bytes that the next loss of power keeps."""
 
-    def add(self, fault: DiskCrash | DiskFull) -> None:
+    def add(self, fault: DiskCrash | DiskFull | DiskSyncFailure) -> None:
         """Begin a fault."""
         if isinstance(fault, DiskFull):
             self._full_until_ns = max(self._full_until_ns, fault.at_ns + fault.duration_ns)
+        elif isinstance(fault, DiskSyncFailure):
+            self._syncs_fail_until_ns = max(self._syncs_fail_until_ns, fault.at_ns + fault.duration_ns)
         else:
             self._crash, self._changes = fault, 0
 
@@ -51,6 +53,7 @@ class DiskFaults:
         Raises:
             PowerLostError: If the machine loses its power now.
             DiskFullError: If it is a write, and the disk is full.
+            SyncFailedError: If it is a sync, and syncs fail.
         """
         now_ns, crash = self._read_now(), self._crash
         if crash is not None and now_ns < crash.at_ns + crash.duration_ns:
@@ -59,11 +62,15 @@ class DiskFaults:
                 self.restart_ns, self.kept_ppm = crash.at_ns + crash.duration_ns, crash.kept_ppm
                 if self._changes == crash.nth:
                     self._report(change, "power_lost")
-                raise PowerLostError
+                raise PowerLostError(crash.kept_ppm)
         if change == "write" and now_ns < self._full_until_ns:
             self.restart_ns = self._full_until_ns
             self._report(change, "full")
             raise DiskFullError
+        if change in {"sync", "sync_dir"} and now_ns < self._syncs_fail_until_ns:
+            self.restart_ns = self._syncs_fail_until_ns
+            self._report(change, "sync_failed")
+            raise SyncFailedError
 
 
 NEVER: Final = 1 << 80

@@ -4,15 +4,20 @@ Changes are visible at once and durable later: the content of a file after `sync
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from errno import ENOSPC
-from typing import Final, Protocol
+from errno import EIO, ENOSPC
+from typing import Final, Protocol, TypeVar
 
 from simharness.model.units import NS_PER_MS
 
+_Action = TypeVar("_Action")
+
 NAME_RULE: Final = "a file name is 1 to 128 characters of A-Z a-z 0-9 . _ - and does not start with a dot"
 _NAME: Final = re.compile(r"(?!\.)[A-Za-z0-9._-]{1,128}")
+
+PAGE_BYTES: Final = 4096
+"""The unit in which a failed sync drops data."""
 
 TEMPORARY_SUFFIX: Final = ".tmp"
 """The suffix of the temporary file that `write_atomically` writes first. A loss of power may leave such a file behind."""
@@ -37,8 +42,33 @@ class DiskFullError(DiskError):
         super().__init__(ENOSPC, "No space left on device")
 
 
+class SyncFailedError(DiskError):
+    """A sync has failed (`disk_sync_failure`). The unsynced data stays readable, but only a new write can make it durable."""
+
+    def __init__(self) -> None:
+        super().__init__(EIO, "Input/output error")
+
+
 class PowerLostError(BaseException):
     """The machine loses its power during a change of its disk (`disk_crash`). Code of a host must not catch it."""
+
+    def __init__(self, kept_ppm: int = 0) -> None:
+        super().__init__()
+        self.kept_ppm = kept_ppm
+
+
+DISK_FAULT_ERRORS: Final = (PowerLostError, DiskFullError, SyncFailedError)
+"""A host that does not catch one of these crashes, and restarts when the fault ends."""
+
+
+def allow_change(change: str) -> None:
+    """Let every change happen. This is `before_change` of a disk without faults."""
+
+
+def raise_after(actions: Iterable[_Action], crash: BaseException) -> Iterator[_Action]:
+    """Yield the actions that a host has taken before a fault of its disk, and then crash."""
+    yield from actions
+    raise crash
 
 
 class Disk(Protocol):

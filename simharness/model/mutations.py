@@ -247,6 +247,16 @@ class DiskFull(_Mutation, frozen=True, kw_only=True, tag="disk_full"):
     duration_ns: int
 
 
+class DiskSyncFailure(_Mutation, frozen=True, kw_only=True, tag="disk_sync_failure"):
+    """Let every sync of a peer's disk fail in [at, at + duration). As on Linux, a later sync does not save the data either.
+
+    A host that does not handle the error crashes, and restarts at the end of that time.
+    """
+
+    peer: str
+    duration_ns: int
+
+
 class MessageLoss(_Mutation, frozen=True, kw_only=True, tag="message_loss"):
     """Lose every message of one kind that is sent in [at, at + duration)."""
 
@@ -360,6 +370,7 @@ Mutation = (
     | Restart
     | DiskCrash
     | DiskFull
+    | DiskSyncFailure
     | MessageLoss
     | MessageDelay
     | SocketFault
@@ -387,6 +398,7 @@ AimedMutation = (
     | ClockDrift
     | DiskCrash
     | DiskFull
+    | DiskSyncFailure
     | SocketFault
     | GiveCommand
 )

@@ -1,10 +1,10 @@
 """`Node`: an optional base class for hosts, with handlers in place of `recv` and methods in place of actions (ruling H9)."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from inspect import isawaitable, isgenerator
 from typing import Any, Final, Literal, cast
 
-from simharness.model.disk import DiskFullError, PowerLostError
+from simharness.model.disk import DISK_FAULT_ERRORS, raise_after
 from simharness.model.host import (
     Action,
     Answer,
@@ -55,8 +55,8 @@ class _Runtime:
         self.now_ns = now_ns
         try:
             function(*arguments)
-        except (PowerLostError, DiskFullError) as crash:
-            return cast("Sequence[Action]", _raise_after(self._take_actions(), crash))
+        except DISK_FAULT_ERRORS as crash:
+            return cast("Sequence[Action]", raise_after(self._take_actions(), crash))
         return self._take_actions()
 
     def _take_actions(self) -> list[Action]:
@@ -277,12 +277,6 @@ def _refuse_result(function: Callable[..., object], result: object) -> None:
     name = getattr(function, "__qualname__", "a handler")
     rule = "write a plain `def` that calls `self.send`, `self.record` or `self.answer`"
     raise TypeError(f"{name} returns a value of type {type(result).__name__}, which nothing uses; {rule}")
-
-
-def _raise_after(actions: Sequence[Action], crash: BaseException) -> Iterator[Action]:
-    """Yield the actions before a crash, so that they take effect (ruling M11)."""
-    yield from actions
-    raise crash
 
 
 def _with_kind(kind: str, fields: dict[str, Any]) -> dict[str, Any]:

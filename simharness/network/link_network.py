@@ -14,6 +14,7 @@ from simharness.model.mutations import (
     ConnectionReset,
     DiskCrash,
     DiskFull,
+    DiskSyncFailure,
     DnsDelay,
     DnsFailure,
     DuplicateBurst,
@@ -364,7 +365,7 @@ class LinkNetwork:
                 PeerResurrect() | WorkerExit() | PeerPause() | PeerSlow() | ProcessExit() | ProcessSignal() | Restart()
             ):
                 pass  # handled by the engine only
-            case Stall() | ClockOffset() | ClockDrift() | DiskCrash() | DiskFull() | GiveCommand():
+            case Stall() | ClockOffset() | ClockDrift() | DiskCrash() | DiskFull() | DiskSyncFailure() | GiveCommand():
                 pass  # handled by the engine only
             case ConnectionReset() | ConnectionDrop() | DnsFailure() | DnsDelay():
                 pass  # handled by the host only

@@ -14,10 +14,12 @@ import time
 import weakref
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from simharness.programs.process_protocol import DUMP_SIGNAL
-from simharness.programs.system_calls import Effect, PathArgument, SystemCall, calls_by_number
+from simharness.model.disk import DiskError, PowerLostError
+from simharness.programs.disk_calls import ProgramDisk
+from simharness.programs.process_protocol import DUMP_SIGNAL, POWER_SIGNAL
+from simharness.programs.system_calls import MAX_PATH, Caller, Effect, SystemCall, calls_by_number
 from simharness.programs.write_access import MACHINE_REMEDY, NETWORK_REMEDY, PROCESS_REMEDY, Change, WriteAccess
 
 _RECEIVE: Final = 0xC0502100
@@ -25,10 +27,10 @@ _SEND: Final = 0xC0182101
 _NOTIFICATION: Final = struct.Struct("=QIIiIQ6Q")
 _RESPONSE: Final = struct.Struct("=QqiI")
 _CONTINUE: Final = 1
-_AT_FDCWD: Final = -100
+_DONE: Final = -1
+"""In place of an error: the call succeeds, but the kernel does not run it."""
 _AT_SYMLINK_NOFOLLOW: Final = 0x100
 _AF_NETLINK: Final = 16
-_MAX_PATH: Final = 4096
 _USER_DATABASES: Final = ("/var/run/nscd/", "/run/nscd/", "/run/systemd/userdb/", "/var/lib/sss/", "/run/nslcd/")
 """The C library asks these servers about users and groups. If they are missing, it reads `/etc/passwd`."""
 _MAX_SETTLE_SECONDS: Final = 0.2
@@ -40,34 +42,6 @@ class EscapeError(Exception):
     def __init__(self, call: str, objection: str) -> None:
         super().__init__(call, objection)
         self.call, self.objection = call, objection
-
-
-class _Caller(NamedTuple):
-    """A thread that waits in a system call."""
-
-    pid: int
-    thread: int
-    arguments: tuple[int, ...]
-
-    def integer(self, index: int) -> int:
-        """Return an argument of the C type `int`."""
-        return (self.arguments[index] + 2**31) % 2**32 - 2**31
-
-    def read(self, address: int, size: int) -> bytes:
-        """Return up to `size` bytes of the caller's memory."""
-        descriptor = os.open(f"/proc/{self.thread}/mem", os.O_RDONLY)
-        try:
-            return os.pread(descriptor, size, address)
-        finally:
-            os.close(descriptor)
-
-    def path(self, argument: PathArgument) -> tuple[str, str]:
-        """Return a path as it was given, and as an absolute path."""
-        address = 0 if argument.path is None else self.arguments[argument.path]
-        raw_path = os.fsdecode(self.read(address, _MAX_PATH).partition(b"\0")[0]) if address else ""
-        descriptor = _AT_FDCWD if argument.directory is None else self.integer(argument.directory)
-        start = "cwd" if descriptor == _AT_FDCWD else f"fd/{descriptor}"
-        return raw_path, raw_path if raw_path.startswith("/") else f"/proc/{self.pid}/{start}/{raw_path}"
 
 
 class CallMonitor:
@@ -84,18 +58,24 @@ class CallMonitor:
         self.is_active = listener is not None
         self.template_may_fork = False
         self._access: dict[int, WriteAccess] = {}
+        self._disks: dict[int, ProgramDisk] = {}
         self._escapes: dict[int, EscapeError] = {}
+        self.power_losses: dict[int, PowerLostError] = {}
+        """The processes that have lost their power in a call. They have been told to end their turn."""
         if listener is not None:
             self._calls = calls_by_number(os.uname().machine)
             weakref.finalize(self, os.close, listener).atexit = False
 
-    def allow(self, pid: int, paths: tuple[str, ...]) -> None:
-        """Let a process change these paths."""
+    def allow(self, pid: int, paths: tuple[str, ...], disk: ProgramDisk) -> None:
+        """Let a process change these paths. `disk` learns of each change."""
+        self._disks[pid] = disk
         self._access[pid] = WriteAccess(pid, paths)
 
     def forget(self, pid: int) -> None:
         """Forget a process that has ended."""
         self._access.pop(pid, None)
+        self._disks.pop(pid, None)
+        self.power_losses.pop(pid, None)
         self._escapes.pop(pid, None)
 
     def wait(self, pid: int, descriptor: int, seconds: int | None = None) -> None:
@@ -146,23 +126,32 @@ class CallMonitor:
         with suppress(FileNotFoundError, ProcessLookupError):  # a signal has interrupted the call, or killed the caller
             fcntl.ioctl(listener, _RECEIVE, notification)
             cookie, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
-            caller = _Caller(thread if thread in self._access else _process_of(thread), thread, tuple(arguments))
+            caller = Caller(thread if thread in self._access else _process_of(thread), thread, tuple(arguments))
             try:
                 error = self._decide(self._calls[number], caller)
             except EscapeError as escape:
                 error = errno.EPERM
                 if self._escapes.setdefault(caller.pid, escape) is escape:
                     os.kill(caller.pid, DUMP_SIGNAL)
+            except PowerLostError as lost:
+                if self.power_losses.setdefault(caller.pid, lost) is lost:
+                    os.kill(thread, POWER_SIGNAL)  # it interrupts the call, which needs no answer then
+                return
+            except DiskError as refusal:
+                error = refusal.errno or errno.EIO
             except (OSError, OverflowError):  # an argument points to no readable memory
                 error = errno.EFAULT
-            fcntl.ioctl(listener, _SEND, _RESPONSE.pack(cookie, 0, -error, 0 if error else _CONTINUE))
+            fcntl.ioctl(listener, _SEND, _RESPONSE.pack(cookie, 0, -max(error, 0), 0 if error else _CONTINUE))
 
-    def _decide(self, call: SystemCall, caller: _Caller) -> int:
-        """Return 0 if the call may run, or the error with which it fails without a report.
+    def _decide(self, call: SystemCall, caller: Caller) -> int:
+        """Return 0 if the call may run, `_DONE`, or the error with which it fails without a report.
 
         Raises:
             EscapeError: If it is forbidden.
         """
+        if call.effect is Effect.DISK:
+            disk = self._disks.get(caller.pid)
+            return _DONE if disk is not None and disk.before_descriptor_call(call, caller) else 0
         if call.effect is Effect.FILE:
             self._check_files(call, caller)
             return 0
@@ -175,16 +164,20 @@ class CallMonitor:
         remedy = PROCESS_REMEDY if call.effect is Effect.NEW_PROCESS else MACHINE_REMEDY
         raise EscapeError(f"the system call {call.name}", remedy)
 
-    def _check_files(self, call: SystemCall, caller: _Caller) -> None:
+    def _check_files(self, call: SystemCall, caller: Caller) -> None:
         access = self._access.get(caller.pid) or WriteAccess(caller.pid, self._template_paths)
+        targets = []
         for argument in call.paths:
             raw_path, path = caller.path(argument)
             is_link = argument.flags is not None and caller.arguments[argument.flags] & _AT_SYMLINK_NOFOLLOW
             if objection := access.objection(path, Change.LINK if is_link and raw_path else argument.change):
                 raise EscapeError(f"the system call {call.name}" + (f"({raw_path!r})" if raw_path else ""), objection)
+            targets.append(access.resolve(path, follow=argument.change is Change.CONTENT))
+        if (disk := self._disks.get(caller.pid)) is not None:
+            disk.before_path_call(call, caller, targets)
 
 
-def _check_network(call: SystemCall, caller: _Caller) -> int:
+def _check_network(call: SystemCall, caller: Caller) -> int:
     """Decide about a call on a real socket, as `CallMonitor._decide` does."""
     if call.target is None:
         raise EscapeError(f"the system call {call.name}", NETWORK_REMEDY)
@@ -193,7 +186,7 @@ def _check_network(call: SystemCall, caller: _Caller) -> int:
         pointer, size = struct.unpack("=QI", caller.read(pointer, 12))
     if not pointer:  # no socket is connected, except for a pair inside the process
         return 0
-    address = caller.read(pointer, min(size, _MAX_PATH)).ljust(24, b"\0")
+    address = caller.read(pointer, min(size, MAX_PATH)).ljust(24, b"\0")
     (family,) = struct.unpack_from("=H", address)
     if family == _AF_NETLINK:  # the C library asks the kernel for the network interfaces
         return 0

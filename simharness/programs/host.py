@@ -10,15 +10,15 @@ import shutil
 import sys
 import tempfile
 import weakref
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgspec
 
 from simharness.model import canonical_json
-from simharness.model.disk import Disk
+from simharness.model.disk import CrashableDisk, Disk, allow_change, raise_after
 from simharness.model.errors import EngineAbort, InputError
 from simharness.model.host import (
     Action,
@@ -38,9 +38,10 @@ from simharness.model.host import (
 from simharness.model.mutations import SocketFault, Stall
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.records import ENGINE_EVENTS
+from simharness.model.units import PPM
 from simharness.programs.call_monitor import EscapeError
+from simharness.programs.disk_calls import ProgramDisk
 from simharness.programs.packets import TAG_LENGTH, Addresses, Packet
-from simharness.programs.power_loss import lose_power
 from simharness.programs.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
 from simharness.programs.template_process import ProgramProcess, TemplateProcess
 from simharness.programs.write_access import TERMINAL, describe_escape
@@ -58,7 +59,7 @@ _SIMULATOR_PATH: Final = "simharness/programs/"
 
 
 class PeerFiles:
-    """A real directory for the program, one for copies of its synced files, and one for its coverage data.
+    """A real directory for the program, and one for its coverage data.
 
     They are kept when its process ends, and deleted at the end of the run.
 
@@ -71,21 +72,28 @@ class PeerFiles:
         self._template = template  # keeps the template alive as long as this object
         root = Path(tempfile.mkdtemp(prefix="peer-", dir=template.directory))
         weakref.finalize(disk, shutil.rmtree, root, ignore_errors=True)
-        self.directory, self.copies, self.coverage = root / "files", root / "synced", root / "coverage"
-        self.paths = str(self.directory), str(self.copies), str(self.coverage)
-        for directory in map(Path, self.paths):
+        self.directory, scratch, self.coverage = root / "files", root / "scratch", root / "coverage"
+        self.paths = str(self.directory), str(self.coverage)
+        for directory in (self.directory, scratch, self.coverage):
             directory.mkdir()
             directory.chmod(0o755)  # whatever the umask of the shell is
+        self.disk = ProgramDisk(self.directory, scratch)
+        self.kept_ppm: int | None = None
+        """That of the `disk_crash` which has ended the last process."""
         self._epoch = disk.epoch
 
-    def boot(self, epoch: int, *, loses_power: bool) -> None:
-        """Restore the synced content of the files if the machine lost power since the last boot.
-
-        A kill is a power loss only if `loses_power` is true.
-        """
-        was_killed, self._epoch = epoch != self._epoch, epoch
-        if was_killed and loses_power:
-            lose_power(self.directory, self.copies)
+    def boot(self, context: HostContext) -> None:
+        """Undo unsynced changes if the machine lost power since the last boot. A kill counts only with `power_loss`."""
+        was_killed, self._epoch = context.disk.epoch != self._epoch, context.disk.epoch
+        kept_ppm, self.kept_ppm = self.kept_ppm, None
+        if not was_killed:
+            return
+        if kept_ppm is not None or context.config["power_loss"]:
+            rng = context.rng.substream(f"disk {context.instance}")
+            if kept_ppm is None:
+                kept_ppm = rng.u64() % PPM if rng.u64() % 2 else 0
+            self.disk.log.lose_power(kept_ppm, lambda bound: rng.u64() % bound)
+        self.disk.log.restart()
 
 
 class Breakpoint(msgspec.Struct):
@@ -110,7 +118,7 @@ class ProgramHost:
     ) -> None:
         self.id = context.host_id
         self._context, self._template, self._files, self._addresses = context, template, files, addresses
-        files.boot(context.disk.epoch, loses_power=context.config["power_loss"])
+        files.boot(context)
         self._breakpoint = breakpoint
         self._process: ProgramProcess | None = None
         self._factor_x100 = _NORMAL_SPEED_X100
@@ -128,7 +136,7 @@ class ProgramHost:
         config, context = self._context.config, self._context
         self._process = self._template.fork(config["turn_seconds"])
         writable = (*self._files.paths, *self._template.paths, *(() if self._breakpoint is None else (TERMINAL,)))
-        self._template.monitor.allow(self._process.pid, writable)
+        self._template.monitor.allow(self._process.pid, writable, self._files.disk)
         start = ProgramStart(
             peer=self.id,
             peers=tuple(peer.id for peer in context.peers),
@@ -136,7 +144,6 @@ class ProgramHost:
             args=tuple(config["args"]),
             env=config["env"],
             directory=str(self._files.directory),
-            copies=str(self._files.copies) if config["power_loss"] else "",
             seed=context.rng.substream(f"program {context.instance}").u64(),
             thread_order=config["thread_order"],
             tolerate=tuple(config["tolerate"]),
@@ -229,6 +236,8 @@ class ProgramHost:
         self._now_ns = now_ns
         wall_ns = self._context.clock.wall_ns
         stalls = self._begun_stalls(now_ns) if self._context.stalls else ()
+        before_change = self._disk_faults()
+        self._files.disk.before_change = allow_change if last else before_change
         try:
             self._process.channel.send(
                 TurnStart(now_ns, wall_ns, packets, signal, self._factor_x100, last, socket_fault, stalls)
@@ -243,6 +252,8 @@ class ProgramHost:
         except DisconnectedError:
             detail = "its process has crashed; a C extension may have failed. Its last output is on standard error"
             raise self._abort("program-crashed", detail, now_ns) from None
+        finally:
+            self._files.disk.before_change = allow_change  # threads of C libraries run between turns, in real time
         if waiting.escaped:
             raise self._abort(_ESCAPED, waiting.escaped, now_ns)
         if waiting.refused and not self._context.instance:
@@ -253,6 +264,9 @@ class ProgramHost:
         actions += [Send(target, None, self._wire(data)) for target, data in waiting.packets]
         if waiting.debugged and self._breakpoint is not None:
             self._breakpoint.reached = True
+        if (crash := self._template.monitor.power_losses.get(self._process.pid)) is not None:
+            self._ended, self._files.kept_ppm = True, crash.kept_ppm
+            return cast("Sequence[Action]", raise_after(actions, crash))
         self._wake_ns = None if waiting.wake_ns is None else max(waiting.wake_ns, now_ns)
         actions += self._arm()
         if waiting.ended and not self._ended:
@@ -269,6 +283,20 @@ class ProgramHost:
             self._coming_stalls = [stall for stall in self._coming_stalls if stall.at_ns > now_ns]
         own = [stall for stall in begun if stall.line is None or self._turns > 1 or stall.at_ns == now_ns]
         return tuple(sorted(own, key=lambda stall: stall.at_ns))
+
+    def _disk_faults(self) -> Callable[[str], None]:
+        """Return `before_change` of the machine's disk. Refuse what needs the system calls of a program if they are not seen."""
+        before_change = cast("CrashableDisk", self._context.disk).before_change
+        if self._template.monitor.is_active:
+            return before_change
+        config = self._context.config
+        # The default faults include `disk_crash`, which means nothing to a program without files.
+        if config["power_loss"] or (before_change is not allow_change and sorted(self._files.directory.iterdir())):
+            rule = "needs the seccomp notifications of Linux, which are missing here. Use a Linux virtual machine, or leave it out"
+            raise InputError(
+                file=config["entry"], field="power_loss" if config["power_loss"] else "(disk fault)", rule=rule
+            )
+        return before_change
 
     def _record(self, event: dict[str, Any]) -> RecordEvent:
         if event["kind"] in ENGINE_EVENTS:  # assertions and reports could not tell the two apart

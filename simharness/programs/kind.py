@@ -49,7 +49,7 @@ class ProgramConfig(msgspec.Struct):
     thread_order: Literal["first", "drawn"] = "first"
     """Which thread runs next: the one that has waited longest, or a random one."""
     power_loss: bool = False
-    """Whether a kill loses file content that was not synced."""
+    """Whether a kill is a loss of power, which takes content and names that were not synced."""
     decoder: str = ""
     """`module:function` that describes data of the program in the picture of a run. It returns None for data of another format."""
     tolerate: list[str] = []
@@ -85,6 +85,7 @@ class ProgramKind(Kind):
         *("peer_kill", "peer_resurrect", "peer_pause", "peer_slow", "process_exit", "process_signal"),
         *("connection_reset", "connection_drop", "dns_failure", "dns_delay"),
         *("stall", "clock_offset", "clock_drift"),
+        *(("disk_crash", "disk_full", "disk_sync_failure") if sys.platform == "linux" else ()),
     )
 
     def __init__(self) -> None:

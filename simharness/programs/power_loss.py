@@ -1,71 +1,299 @@
-"""Simulates power loss for real files. Each `fsync` copies the file, and a power loss restores the copy.
+"""What a loss of power takes from the real directory of a program (ruling PD1).
 
-File names are durable immediately, as on a journalling file system. SQLite syncs its files in C code, where this module cannot see
-it, so its files lose nothing.
+Changes reach the real files at once. An undo log holds the old pages of each file and the old entries of each directory, until a
+sync makes the change durable. This module must learn of each change just before it happens.
 """
 
 import os
-import sys
+import shutil
+import stat
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-_SQLITE: Final = b"SQLite format 3\0"
-_SQLITE_SUFFIXES: Final = ("-journal", "-wal", "-shm")
-_ALWAYS: Final = ".always"
-_CHUNK: Final = 1 << 20
-_MAC_GETPATH: Final = 50
-_open, _close, _read, _write, _link, _fstat = os.open, os.close, os.read, os.write, os.link, os.fstat
+from simharness.model.disk import PAGE_BYTES
+from simharness.model.units import PPM
+
+_SECTOR_BYTES: Final = 512
+MAX_MAPPED_BYTES: Final = 16 << 20
+"""Each sync copies a mapped file, because stores to memory are not seen. In a larger file they are durable at once."""
 
 
-def keep_synced(descriptor: int, copies: str) -> None:
-    """Copy the content of an open file to the directory `copies`.
+class Inode:
+    """A file, directory or symbolic link, and the undo log of its content."""
 
-    The copy is named after the file's inode number, so it is still found after the file is renamed. A hard link to the file
-    prevents the system from reusing the number.
-    """
-    inode = _fstat(descriptor).st_ino
-    path = path_of(descriptor)
-    if not path.startswith(f"{copies.rpartition('/')[0]}/"):  # a real file loses nothing
-        return
-    if not os.path.lexists(f"{copies}/{inode}.file"):
-        _link(path, f"{copies}/{inode}.file")
-    source = _open(path, os.O_RDONLY)
-    target = _open(f"{copies}/{inode}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    def __init__(self, status: os.stat_result) -> None:
+        self.number, self.mode = status.st_ino, status.st_mode
+        self.is_mapped = False
+        self.remains = b""
+        """The content when its last name was removed."""
+        self._old_pages: dict[int, bytes] = {}
+        self._dropped: set[int] = set()
+        """Pages of a failed sync. Linux marks them as clean, so only a new write to them can make them durable."""
+        self._durable_size: int | None = None
+        """None if the file has not changed since its last sync."""
+        self._min_size = self._start = self._end = 0
+
+    def before_write(self, path: Path, start: int, end: int) -> None:
+        """Save the pages with the bytes [start, end)."""
+        if self._durable_size is None:
+            self._durable_size = self._min_size = self._start = path.stat().st_size
+            self._end = 0
+        self._start, self._end = min(self._start, start), max(self._end, end)
+        for page in range(start // PAGE_BYTES, -(-end // PAGE_BYTES)):
+            self._dropped.discard(page)
+            if page not in self._old_pages:
+                offset = page * PAGE_BYTES
+                self._old_pages[page] = _read(path, offset, PAGE_BYTES) if offset < self._durable_size else b""
+
+    def before_resize(self, path: Path, size: int) -> None:
+        """Save the pages that a new size cuts off."""
+        old_size = path.stat().st_size
+        self.before_write(path, min(size, old_size), old_size)
+        self._min_size = min(self._min_size, size)
+
+    def before_map(self, path: Path) -> None:
+        """Save all pages, because the program can change them without a call."""
+        self.is_mapped = True
+        if (size := path.stat().st_size) <= MAX_MAPPED_BYTES:
+            self.before_write(path, 0, size)
+
+    def before_removal(self, path: Path) -> None:
+        """Save the content, because the name may come back."""
+        self.mode = path.lstat().st_mode
+        if stat.S_ISLNK(self.mode):
+            self.remains = bytes(path.readlink())
+        elif stat.S_ISREG(self.mode) and self._durable_size != 0:
+            self.remains = _read(path)
+
+    def sync(self, path: Path | None) -> None:
+        """Make the content durable. Without `path`, stores to a mapped file are durable at once until its next sync."""
+        self._old_pages = {page: self._old_pages[page] for page in sorted(self._dropped)}
+        self._durable_size = None
+        if self.is_mapped and path is not None:
+            self.before_map(path)
+
+    def fail_sync(self) -> None:
+        """Drop the unsynced pages. Those of a mapped file stay, because a new store to them would not be seen."""
+        if not self.is_mapped:
+            self._dropped.update(self._old_pages)
+
+    def lose_power(self, path: Path, kept_ppm: int) -> None:
+        """Go back to the durable content, but keep a share of the unsynced bytes, from their start."""
+        if self._durable_size is None and not self._old_pages:
+            return
+        status = path.stat()
+        size = status.st_size
+        if self._durable_size is None or kept_ppm == PPM:
+            kept_end = size
+        elif kept_ppm:
+            start, end = min(self._start, size), size if size > self._min_size else min(self._end, size)
+            kept_end = start + (end - start) * kept_ppm // PPM
+            if kept_end < self._min_size:  # a disk overwrites a sector atomically
+                kept_end -= kept_end % _SECTOR_BYTES
+            size = max(kept_end, self._min_size)
+        else:
+            kept_end, size = 0, self._durable_size
+        path.chmod(0o600)
+        with path.open("r+b") as file:
+            for page, old in self._old_pages.items():
+                offset = page * PAGE_BYTES
+                kept = 0 if page in self._dropped else max(kept_end - offset, 0)
+                if offset + kept < size:
+                    file.seek(offset + kept)
+                    file.write(old.ljust(PAGE_BYTES, b"\0")[kept:])
+            file.truncate(size)
+        path.chmod(status.st_mode)
+        os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+
+
+def _read(path: Path, offset: int = 0, size: int = -1) -> bytes:
+    """Return bytes of a file, even if its mode forbids that."""
     try:
-        while data := _read(source, _CHUNK):
-            _write(target, data)
-    finally:
-        _close(source)
-        _close(target)
+        with path.open("rb") as file:
+            file.seek(offset)
+            return file.read(size)
+    except PermissionError:
+        if (mode := path.stat().st_mode) & stat.S_IRUSR:
+            raise
+    path.chmod(mode | stat.S_IRUSR)
+    data = _read(path, offset, size)
+    path.chmod(mode)
+    return data
 
 
-def keep_always(descriptor: int, copies: str) -> None:
-    """Let a file lose nothing from now on, because each write to it is synced (`O_SYNC`)."""
-    keep_synced(descriptor, copies)
-    _close(_open(f"{copies}/{_fstat(descriptor).st_ino}{_ALWAYS}", os.O_CREAT, 0o600))
+class _EntryChange(NamedTuple):
+    """One name in a directory, and the file that it meant before and after a call."""
+
+    directory: Inode
+    name: str
+    old: Inode | None
+    new: Inode | None
 
 
-def path_of(descriptor: int) -> str:
-    """Return the path of an open file."""
-    if sys.platform == "darwin":
-        import fcntl  # noqa: PLC0415  # Linux has no use for it
+class UndoLog:
+    """The unsynced changes below a directory.
 
-        return fcntl.fcntl(descriptor, _MAC_GETPATH, bytes(1024)).rstrip(b"\0").decode()
-    return os.readlink(f"/proc/self/fd/{descriptor}")  # noqa: PTH115  # the path stays a text
+    Args:
+        directory: It is empty.
+        scratch: Another empty directory on the same file system.
+    """
+
+    def __init__(self, directory: Path, scratch: Path) -> None:
+        self._directory, self._scratch = directory, scratch
+        self._inodes: dict[int, Inode] = {}
+        self._root = self._inode(directory.stat())
+        self._entries: dict[Inode, dict[str, Inode]] = {}
+        self._unsynced: list[list[_EntryChange]] = []
+        """The changes of each call that has changed names. They survive together, so a rename is atomic."""
+        self._announced: tuple[Path, ...] = ()
+        self._last_names: list[Inode] = []
+
+    def inode(self, status: os.stat_result) -> Inode:
+        """Return the file with this status."""
+        self._note_result()
+        return self._inode(status)
+
+    def before_naming(self, *paths: Path) -> None:
+        """Announce a call that may add, remove or replace these names."""
+        self._note_result()
+        self._announced = paths
+        if (status := _status(paths[-1])) is not None and (status.st_nlink == 1 or stat.S_ISDIR(status.st_mode)):
+            self._last_names = [self._inode(status)]
+            self._last_names[0].before_removal(paths[-1])
+
+    def sync_names(self, synced: Inode) -> None:
+        """Make the names of a file durable, or the entries of a directory, and all earlier changes that they depend on.
+
+        POSIX does not promise that a sync of a new file also saves its name. But ext4, XFS and Btrfs do, and programs rely on it.
+        """
+        self._note_result()
+        files, directories, names = {synced}, {synced}, set[tuple[Inode, str]]()
+        left = []
+        for call in reversed(self._unsynced):
+            if any(
+                change.directory in directories or change[:2] in names or not files.isdisjoint(change[2:])
+                for change in call
+            ):
+                moved = [inode for change in call for inode in (change.old, change.new) if inode is not None]
+                directories.update(moved)
+                files.update(moved, [change.directory for change in call])
+                names.update((change.directory, change.name) for change in call)
+            else:
+                left.append(call)
+        self._unsynced = left[::-1]
+
+    def sync_all(self) -> None:
+        """Make all changes durable."""
+        self._note_result()
+        self._unsynced = []
+        for inode in self._inodes.values():
+            inode.sync(None)
+
+    def lose_power(self, kept_ppm: int, below: Callable[[int], int]) -> None:
+        """Undo unsynced changes. No process may use the directory, and this log is of no use afterwards.
+
+        Args:
+            kept_ppm: The share of the unsynced bytes of each file that is kept. With 0, no unsynced name is kept either.
+            below: Draws a number below its argument. So many of the unsynced calls that changed names survive, the oldest first.
+        """
+        self._note_result()
+        for call in reversed(self._unsynced[below(len(self._unsynced) + 1) if kept_ppm else 0 :]):
+            for change in call:
+                self._set_entry(change.directory, change.name, change.old)
+        present: dict[Inode, Path] = {}
+        self._empty(self._directory, present, kept_ppm)
+        self._fill(self._directory, self._root, present)
+        shutil.rmtree(self._scratch / "old")
+
+    def restart(self) -> None:
+        """Take all that is in the directory as durable."""
+        self._inodes, self._entries, self._unsynced, self._announced, self._last_names = {}, {}, [], (), []
+        self._root = self._inode(self._directory.stat())
+        for path in _walk(self._directory):
+            self._set_entry(self._inode(path.parent.stat()), path.name, self._inode(path.lstat()))
+
+    def _inode(self, status: os.stat_result) -> Inode:
+        return self._inodes.get(status.st_ino) or self._inodes.setdefault(status.st_ino, Inode(status))
+
+    def _set_entry(self, directory: Inode, name: str, inode: Inode | None) -> None:
+        entries = self._entries.setdefault(directory, {})
+        if inode is None:
+            entries.pop(name, None)
+        else:
+            entries[name] = inode
+
+    def _note_result(self) -> None:
+        """Log what the announced call has done. It may have failed."""
+        paths, self._announced = self._announced, ()
+        removed, self._last_names = self._last_names, []
+        call = []
+        for path in paths:
+            if (parent := _status(path.parent)) is not None:
+                directory, status = self._inode(parent), _status(path)
+                old, new = self._entries.get(directory, {}).get(path.name), status and self._inode(status)
+                if old is not new:
+                    call.append(_EntryChange(directory, path.name, old, new or None))
+                    self._set_entry(directory, path.name, new or None)
+        if call:
+            self._unsynced.append(call)
+        for inode in removed:
+            if call and all(change.new is not inode for change in call):
+                del self._inodes[inode.number]  # the system may give its number to a new file
+            else:
+                inode.remains = b""
+        # SQLite commits by deleting its journal, and syncs the directory only with `synchronous=extra`.
+        for change in call:
+            if change.old is not None and change.new is None and change.name.endswith("-journal"):
+                self.sync_names(change.old)
+
+    def _empty(self, directory: Path, present: dict[Inode, Path], kept_ppm: int) -> None:
+        """Restore the content of all files, and move them out of the directory."""
+        old = self._scratch / "old"
+        old.mkdir(exist_ok=True)
+        for path in sorted(directory.iterdir()):
+            status = path.lstat()
+            inode = self._inode(status)
+            inode.mode = status.st_mode
+            if stat.S_ISDIR(inode.mode):
+                path.chmod(0o700)
+                self._empty(path, present, kept_ppm)
+                path.rmdir()
+            elif inode in present:
+                path.unlink()
+            else:
+                present[inode] = path.rename(old / str(len(present)))
+                inode.lose_power(present[inode], kept_ppm)
+
+    def _fill(self, path: Path, directory: Inode, present: dict[Inode, Path]) -> None:
+        """Create the entries of a directory."""
+        for name, inode in sorted(self._entries.pop(directory, {}).items()):
+            target = path / name
+            if stat.S_ISDIR(inode.mode):
+                target.mkdir()
+                self._fill(target, inode, present)
+                target.chmod(inode.mode)
+            elif inode in present:
+                os.link(present[inode], target, follow_symlinks=False)
+            elif stat.S_ISLNK(inode.mode):
+                target.symlink_to(os.fsdecode(inode.remains))
+            elif stat.S_ISREG(inode.mode):
+                target.write_bytes(inode.remains)
+                inode.lose_power(target, 0)
+                target.chmod(inode.mode)
+                present[inode] = target
 
 
-def lose_power(directory: Path, copies: Path) -> None:
-    """Restore each file below `directory` to its last `fsync`. A file that was never synced becomes empty."""
-    for path in sorted(directory.rglob("*")):
-        if path.is_file() and not path.is_symlink() and not _is_sqlite(path):
-            status = path.stat()
-            copy = copies / str(status.st_ino)
-            if copy.with_suffix(_ALWAYS).exists():
-                continue
-            path.write_bytes(copy.read_bytes() if copy.exists() else b"")
-            os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+def _status(path: Path) -> os.stat_result | None:
+    with suppress(OSError):
+        return path.lstat()
+    return None
 
 
-def _is_sqlite(path: Path) -> bool:
-    with path.open("rb") as file:
-        return path.name.endswith(_SQLITE_SUFFIXES) or file.read(len(_SQLITE)) == _SQLITE
+def _walk(directory: Path) -> Iterator[Path]:
+    with suppress(PermissionError):
+        for path in sorted(directory.iterdir()):
+            yield path
+            if path.is_dir() and not path.is_symlink():
+                yield from _walk(path)

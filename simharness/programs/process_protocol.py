@@ -16,6 +16,8 @@ The template answers in the same format, with the process id.
 """
 DUMP_SIGNAL: Final = 12
 """SIGUSR2 on Linux. The process of a program then writes its stack traces to the engine."""
+POWER_SIGNAL: Final = 40
+"""A real-time signal of Linux. The power has failed during a system call: the process ends its turn, and exits."""
 BASE_ENVIRONMENT: Final = MappingProxyType(
     {
         "LANG": "C.UTF-8",
@@ -79,8 +81,6 @@ class ProgramStart(msgspec.Struct, array_like=True, gc=False):
     seed: int
     thread_order: str
     instance: int
-    copies: str
-    """Directory for copies of synced files. Empty if the peer never loses power."""
     tolerate: tuple[str, ...]
     writable: tuple[str, ...]
     """All files and directories that the process may change."""

@@ -11,6 +11,9 @@ from simharness.programs.write_access import Change
 
 ARCHITECTURES: Final = ("x86_64", "aarch64")
 WRITE_FLAGS: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
+MAX_PATH: Final = 4096
+_AT_FDCWD: Final = -100
+_MAP_SHARED, _MS_SYNC = 1, 4
 _CLONE_THREAD: Final = 0x10000
 _ANY_BIT: Final = 0xFFFF_FFFF
 
@@ -19,6 +22,8 @@ class Effect(enum.Enum):
     """The kind of resource that a call affects."""
 
     FILE = enum.auto()
+    DISK = enum.auto()
+    """Writes or syncs a file that is already open. It is never forbidden, but the simulated disk must know."""
     NETWORK = enum.auto()
     NEW_PROCESS = enum.auto()
     SIGNAL = enum.auto()
@@ -56,6 +61,34 @@ class SystemCall(NamedTuple):
     target: int | None = None
     """The index of the argument with the address or the process id."""
     condition: Condition | None = None
+
+
+class Caller(NamedTuple):
+    """A thread that waits in a system call."""
+
+    pid: int
+    thread: int
+    arguments: tuple[int, ...]
+
+    def integer(self, index: int) -> int:
+        """Return an argument of the C type `int`."""
+        return (self.arguments[index] + 2**31) % 2**32 - 2**31
+
+    def read(self, address: int, size: int) -> bytes:
+        """Return up to `size` bytes of the caller's memory."""
+        descriptor = os.open(f"/proc/{self.thread}/mem", os.O_RDONLY)
+        try:
+            return os.pread(descriptor, size, address)
+        finally:
+            os.close(descriptor)
+
+    def path(self, argument: PathArgument) -> tuple[str, str]:
+        """Return a path as it was given, and as an absolute path."""
+        address = 0 if argument.path is None else self.arguments[argument.path]
+        raw_path = os.fsdecode(self.read(address, MAX_PATH).partition(b"\0")[0]) if address else ""
+        descriptor = _AT_FDCWD if argument.directory is None else self.integer(argument.directory)
+        start = "cwd" if descriptor == _AT_FDCWD else f"fd/{descriptor}"
+        return raw_path, raw_path if raw_path.startswith("/") else f"/proc/{self.pid}/{start}/{raw_path}"
 
 
 def _file(name: str, x86: int, arm: int | None, *paths: PathArgument, when: Condition | None = None) -> SystemCall:
@@ -110,6 +143,22 @@ SYSTEM_CALLS: Final = (
     _file("removexattr", 197, 14, _path(0)),
     _file("lremovexattr", 198, 15, _path(0, Change.LINK)),
     _file("fremovexattr", 199, 16, _DESCRIPTOR),
+    SystemCall("write", (1, 64), Effect.DISK),
+    SystemCall("pwrite64", (18, 68), Effect.DISK),
+    SystemCall("writev", (20, 66), Effect.DISK),
+    SystemCall("pwritev", (296, 70), Effect.DISK),
+    SystemCall("pwritev2", (328, 287), Effect.DISK),
+    SystemCall("sendfile", (40, 71), Effect.DISK),
+    SystemCall("copy_file_range", (326, 285), Effect.DISK),
+    SystemCall("splice", (275, 76), Effect.DISK),
+    SystemCall("fallocate", (285, 47), Effect.DISK),
+    SystemCall("ftruncate", (77, 46), Effect.DISK),
+    SystemCall("fsync", (74, 82), Effect.DISK),
+    SystemCall("fdatasync", (75, 83), Effect.DISK),
+    SystemCall("sync", (162, 81), Effect.DISK),
+    SystemCall("syncfs", (306, 267), Effect.DISK),
+    SystemCall("mmap", (9, 222), Effect.DISK, condition=Condition(3, _MAP_SHARED)),
+    SystemCall("msync", (26, 227), Effect.DISK, condition=Condition(2, _MS_SYNC)),
     # `socket` itself is harmless. Libraries call it to find out whether the machine has IPv6.
     SystemCall("connect", (42, 203), Effect.NETWORK, target=1),
     SystemCall("bind", (49, 200), Effect.NETWORK, target=1),

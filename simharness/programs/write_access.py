@@ -5,6 +5,7 @@ The audit hook in the process of a program and the monitor of system calls in th
 
 import enum
 import re
+import sys
 from os import readlink  # programs get replacements for most functions of `os`, but not for this one
 from posix import lstat
 from typing import Final
@@ -25,6 +26,7 @@ _FILE_REMEDY: Final = (
     "it would change {path}, which is outside the peer's directory. Use a relative path, HOME or TMPDIR, "
     "or name the real file or directory in the setting `writable`"
 )
+_MAC_GETPATH: Final = 50
 _MAX_LINKS: Final = 40
 _OWN_PROCESS: Final = ("/proc/self", "/proc/thread-self")
 _PEER_DIRECTORY: Final = re.compile(r"/[^ '\"]*/simharness-\w+/peer-\w+(/files)?")
@@ -57,13 +59,13 @@ class WriteAccess:
 
     def objection(self, path: str, change: Change) -> str:
         """Return why a change of an absolute path is not allowed, or an empty text."""
-        target = self._resolve(path, follow=change is Change.CONTENT)
+        target = self.resolve(path, follow=change is Change.CONTENT)
         changed = target if change in {Change.CONTENT, Change.LINK} else target.rpartition("/")[0]
         if f"{changed}/".startswith(self._prefixes) or (change is Change.NEW_DIRECTORY and _exists(target)):
             return ""
         return _FILE_REMEDY.format(path=target)
 
-    def _resolve(self, path: str, *, follow: bool) -> str:
+    def resolve(self, path: str, *, follow: bool) -> str:
         """Return a path without symbolic links. Unlike `os.path.realpath`, this works for `/proc/self` of another process."""
         pending, resolved, links = path.rstrip("/").split("/")[::-1], "", 0
         while pending:
@@ -81,6 +83,15 @@ class WriteAccess:
                     resolved = "" if target.startswith("/") else parent
                     pending += target.split("/")[::-1]
         return resolved or "/"
+
+
+def path_of(descriptor: int) -> str:
+    """Return the path of an open file."""
+    if sys.platform == "darwin":
+        import fcntl  # noqa: PLC0415  # Linux has no use for it
+
+        return fcntl.fcntl(descriptor, _MAC_GETPATH, bytes(1024)).rstrip(b"\0").decode()
+    return readlink(f"/proc/self/fd/{descriptor}")  # noqa: PTH115  # the path stays a text
 
 
 def _link_target(path: str) -> str:

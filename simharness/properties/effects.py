@@ -11,6 +11,7 @@ from simharness.model.links import Delay, LinkRef
 from simharness.model.mutations import (
     DiskCrash,
     DiskFull,
+    DiskSyncFailure,
     Heal,
     Mutation,
     OneWayCut,
@@ -105,7 +106,7 @@ class Effects:
         ]
         return len(exchanged) + sum(acted_ns > at_ns for acted_ns in self.acted(peer))
 
-    def disk_refused(self, fault: DiskCrash | DiskFull, reason: str) -> int:
+    def disk_refused(self, fault: DiskCrash | DiskFull | DiskSyncFailure, reason: str) -> int:
         """Return how many changes of its disk a peer was refused during a fault."""
         refused = [
             record for record in self.events if record.host_id == fault.peer and record.event["kind"] == "DiskFault"

@@ -24,6 +24,7 @@ from simharness.model.mutations import (
     ConnectionReset,
     DiskCrash,
     DiskFull,
+    DiskSyncFailure,
     DnsDelay,
     DnsFailure,
     DuplicateBurst,
@@ -83,6 +84,7 @@ ONE_WAY_CUT: Final = "one_way_cut"
 RESTART: Final = "restart"
 DISK_CRASH: Final = "disk_crash"
 DISK_FULL: Final = "disk_full"
+DISK_SYNC_FAILURE: Final = "disk_sync_failure"
 MESSAGE_LOSS: Final = "message_loss"
 MESSAGE_DELAY: Final = "message_delay"
 CONNECTION_RESET: Final = "connection_reset"
@@ -616,6 +618,11 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         draws=_at_peer(DiskFull, duration_ns="duration_ms"),
         possible=_has_target(DiskFull),
         effect=lambda fault, seen: seen.disk_refused(fault, "full"),
+    ),
+    DISK_SYNC_FAILURE: FaultKind(
+        draws=_at_peer(DiskSyncFailure, duration_ns="duration_ms"),
+        possible=_has_target(DiskSyncFailure),
+        effect=lambda fault, seen: seen.disk_refused(fault, "sync_failed"),
     ),
     MESSAGE_LOSS: FaultKind(
         is_default=True,

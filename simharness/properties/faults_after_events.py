@@ -30,6 +30,7 @@ from simharness.properties.faults import (
     CLOCK_OFFSET,
     DISK_CRASH,
     DISK_FULL,
+    DISK_SYNC_FAILURE,
     FAULTS,
     LATENCY_SPIKE,
     LOSS_BURST,
@@ -57,7 +58,8 @@ def aimable(kind: str, now: FaultState) -> bool:
 
 
 _AIMABLE_AT_PEERS: Final = (
-    *(PEER_KILL, PEER_PAUSE, PEER_SLOW, PROCESS_EXIT, CLOCK_OFFSET, CLOCK_DRIFT, RESTART, DISK_CRASH, DISK_FULL),
+    *(PEER_KILL, PEER_PAUSE, PEER_SLOW, PROCESS_EXIT, CLOCK_OFFSET, CLOCK_DRIFT, RESTART),
+    *(DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE),
 )
 
 

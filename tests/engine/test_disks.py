@@ -7,10 +7,10 @@ import pytest
 
 from simharness.disk.crash import CrashDisk
 from simharness.engine.engine import Engine
-from simharness.model.disk import DiskFullError, append, write_atomically
+from simharness.model.disk import PAGE_BYTES, DiskFullError, SyncFailedError, append, write_atomically
 from simharness.model.errors import EngineAbort
 from simharness.model.host import Action, RecordEvent
-from simharness.model.mutations import DiskCrash, DiskFull, Mutation, PeerKill, PeerResurrect
+from simharness.model.mutations import DiskCrash, DiskFull, DiskSyncFailure, Mutation, PeerKill, PeerResurrect
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, scenario
 
 
@@ -141,3 +141,40 @@ def test_a_full_disk_refuses_writes_and_crashes_a_careless_host() -> None:
     assert disks["a"].epoch == 0
     assert {event["text"] for _, event in log.of_kind("full")} == {"[Errno 28] No space left on device"}
     assert all(25 * MS <= at_ns < 45 * MS for at_ns, _ in log.of_kind("full"))
+
+
+@pytest.mark.parametrize(
+    ("then", "durable"),
+    [
+        (lambda disk: None, b"old" + bytes(PAGE_BYTES)),
+        (lambda disk: append(disk, "f", b"!"), b"old" + bytes(PAGE_BYTES - 3) + b"xxx!"),
+        (lambda disk: disk.write("f", b"new"), b"new"),
+    ],
+    ids=["retry", "append", "rewrite"],
+)
+def test_a_failed_sync_drops_pages_until_they_are_written_again(then: Any, durable: bytes) -> None:
+    """M11: the data stays readable, and the next sync succeeds, as on Linux."""
+
+    def tick(host: Any, now_ns: int) -> Sequence[Action]:
+        if host.ticks == 1:
+            write_atomically(host.disk, "f", b"old")
+        elif host.ticks == 3:
+            append(host.disk, "f", b"x" * PAGE_BYTES)
+            with pytest.raises(SyncFailedError):
+                host.disk.sync("f")
+            assert host.disk.read("f") == b"old" + b"x" * PAGE_BYTES
+        elif host.ticks == 5:
+            then(host.disk)
+            host.disk.sync("f")
+        return ()
+
+    failure = DiskSyncFailure(at_ns=15 * MS, peer="a", duration_ns=20 * MS)
+    _, disks = run(failure, PeerKill(at_ns=70 * MS, peer="a"), ids="a", tick=tick)
+    assert disks["a"].read("f") == durable
+
+
+def test_a_failed_sync_crashes_a_careless_host() -> None:
+    """M11: it restarts when the fault ends."""
+    log, _ = run(DiskSyncFailure(at_ns=25 * MS, peer="a", duration_ns=20 * MS))
+    assert [event["reason"] for _, event in log.of_kind("DiskFault")] == ["sync_failed"]
+    assert log.of_kind("Mutation")[-1][0] == 45 * MS

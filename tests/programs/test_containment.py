@@ -56,13 +56,6 @@ def attempt(name: str) -> str:
     return outcome[1]
 
 
-@pytest.fixture
-def monitored() -> None:
-    """Skip the test if this kernel cannot pass system calls to the engine."""
-    if not warm_template(TemplateKey((), (), (), (), ())).monitor.is_active:
-        pytest.skip("needs the notifications of seccomp")
-
-
 @pytest.mark.parametrize("name", IN_PYTHON)
 def test_python_code_is_stopped_and_reported(name: str) -> None:
     """The audit hook names the line (ruling Z1)."""
@@ -104,11 +97,10 @@ def test_a_refused_child_process_is_a_failure_even_if_it_is_caught() -> None:
     assert run("escaping:hides_a_child_process", tolerate=["OSError"]).failures() != []
 
 
-@pytest.mark.parametrize("power_loss", [False, True])
-def test_harmless_calls_are_no_alarm(power_loss: bool) -> None:
+def test_harmless_calls_are_no_alarm() -> None:
     """Libraries probe the machine, write to devices and create locks (ruling Z3)."""
     with unchanged_world() as real:
-        ran = run("escaping:harmless", args=[real], power_loss=power_loss)
+        ran = run("escaping:harmless", args=[real])
     assert ran.failures() == []
     assert ran.printed() == ["through the device", "True", "True [1, 2]"]
 

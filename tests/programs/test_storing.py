@@ -14,12 +14,14 @@ def test_files_outlive_a_kill() -> None:
     assert ran.printed() == ["{}", "(1,)", files, "(2,)"], ran.failures()
 
 
+@pytest.mark.usefixtures("monitored")
 def test_a_loss_of_power_leaves_what_was_synced() -> None:
     ran = run("storing:stores", mutations=RESTART, power_loss=True)
     files = "{'lazy.txt': '', 'mapped.txt': 'ab..', 'renamed.txt': 'new', 'synced.txt': '1'}"
     assert ran.printed() == ["{}", "(1,)", files, "(2,)"], ran.failures()
 
 
+@pytest.mark.usefixtures("monitored")
 def test_file_times_are_virtual() -> None:
     """They survive a restart and a loss of power."""
     restart = (PeerKill(at_ns=50 * S, peer="a"), PeerResurrect(at_ns=60 * S, peer="a"))
@@ -88,10 +90,6 @@ def test_what_is_written_to_a_standard_descriptor_is_recorded() -> None:
 
 def test_subinterpreters_are_refused() -> None:
     assert "subinterpreters are not simulated" in run("storing:needs_subinterpreters").failures()[0]
-
-
-def test_synchronous_writes_outlive_a_loss_of_power() -> None:
-    assert run("storing:writes_synchronously", mutations=RESTART, power_loss=True).printed() == ["[]", "['x', 'x', '']"]
 
 
 def test_a_lock_of_sqlite_is_awaited_in_virtual_time() -> None:

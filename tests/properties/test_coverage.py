@@ -13,6 +13,7 @@ from simharness.model.mutations import (
     ClockOffset,
     DiskCrash,
     DiskFull,
+    DiskSyncFailure,
     DuplicateBurst,
     Heal,
     LatencySpike,
@@ -124,7 +125,16 @@ ON_A_LIVE_PEER = {
 }
 """A mutation that changes calls of its peer, and one of the same kind that changes none."""
 
-ALONE = ("peer_resurrect", "worker_exit", "process_exit", "process_signal", "stall", "disk_crash", "disk_full")
+ALONE = (
+    "peer_resurrect",
+    "worker_exit",
+    "process_exit",
+    "process_signal",
+    "stall",
+    "disk_crash",
+    "disk_full",
+    "disk_sync_failure",
+)
 """Kinds with a test of their own."""
 OF_SOCKETS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
 """Kinds that tests/programs/test_wire.py counts."""
@@ -155,7 +165,12 @@ def test_a_resurrection_counts_by_what_the_peer_does_afterwards():
 
 
 @pytest.mark.parametrize(
-    "fault", [DiskCrash(at_ns=S, peer="b", nth=3, duration_ns=S), DiskFull(at_ns=S, peer="b", duration_ns=S)]
+    "fault",
+    [
+        DiskCrash(at_ns=S, peer="b", nth=3, duration_ns=S),
+        DiskFull(at_ns=S, peer="b", duration_ns=S),
+        DiskSyncFailure(at_ns=S, peer="b", duration_ns=S),
+    ],
 )
 def test_a_fault_of_a_disk_counts_by_what_it_refuses(fault):
     """A host that changes nothing on its disk does not notice the fault."""

@@ -14,13 +14,12 @@ import sys
 from collections.abc import Callable
 from typing import Any, Final
 
-from simharness.programs.power_loss import path_of
 from simharness.programs.python.file_times import FILE_TIMES
-from simharness.programs.python.files import FILES
 from simharness.programs.python.kernel import KERNEL, READABLE, WRITABLE, OpenFile, Pipe, PipeEnd, failure
 from simharness.programs.python.socket_files import InternetSocket
 from simharness.programs.python.system_files import simulated_content
 from simharness.programs.system_calls import WRITE_FLAGS
+from simharness.programs.write_access import path_of
 
 _CHUNK: Final = 65_536
 _FIONREAD: Final = 0x541B
@@ -84,6 +83,12 @@ def fstat(fd: int) -> os.stat_result:
     """Return the file type of a descriptor."""
     kind = stat.S_IFSOCK if isinstance(KERNEL.find(fd), InternetSocket) else stat.S_IFIFO
     return os.stat_result((kind | 0o600, fd, 0, 1, 0, 0, 0, 0, 0, 0))
+
+
+def fsync(fd: Any) -> None:
+    """Fail: only a file on a disk can be synced."""
+    KERNEL.find(fd if isinstance(fd, int) else fd.fileno())
+    raise failure(errno.EINVAL)
 
 
 def isatty(fd: int, /) -> bool:
@@ -287,6 +292,13 @@ _BY_DESCRIPTOR: Final = (
 
 
 _SYSTEM_WRITE: Final = posix.write
+_SYSTEM_SYNC: Final = posix.fsync
+
+
+def _sync_outside(fd: Any) -> None:
+    """Sync a file of the system. The result for a standard stream would depend on how the simulator was started."""
+    if (fd if isinstance(fd, int) else fd.fileno()) not in {0, 1, 2}:
+        _SYSTEM_SYNC(fd)
 
 
 def _write_outside(fd: int, data: Any, /) -> int:
@@ -300,6 +312,7 @@ def install() -> None:  # noqa: C901  # it counts the branches of the inner func
     replaced = {function.__name__: _choose(function, getattr(posix, function.__name__)) for function in _BY_DESCRIPTOR}
     replaced["write"] = _choose(write, _write_outside)
     replaced |= {"pipe": pipe, "pipe2": pipe2}
+    replaced["fsync"] = replaced["fdatasync"] = _choose(fsync, _sync_outside)
     for module in (os, posix):
         vars(module).update(replaced)
     fcntl.fcntl = _choose(control, fcntl.fcntl)
@@ -314,7 +327,6 @@ def install() -> None:  # noqa: C901  # it counts the branches of the inner func
         if dir_fd is not None and flags & WRITE_FLAGS:  # the audit event of this call lacks `dir_fd`
             path = os.path.join(path_of(dir_fd), os.fsdecode(path))  # noqa: PTH118  # the path stays a text
         descriptor = system_open_descriptor(path, flags, mode, dir_fd=dir_fd)
-        FILES.opened(descriptor, flags)
         if flags & (os.O_WRONLY | os.O_RDWR):
             FILE_TIMES.opened(descriptor, path, dir_fd)
         return descriptor

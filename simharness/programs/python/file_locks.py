@@ -11,10 +11,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from simharness.programs.power_loss import path_of
 from simharness.programs.python.blocking import block, count_poll
 from simharness.programs.python.kernel import KERNEL
 from simharness.programs.python.refusals import GUARD
+from simharness.programs.write_access import path_of
 
 _OFD_SET, _OFD_SET_WAITING = getattr(fcntl, "F_OFD_SETLK", None), getattr(fcntl, "F_OFD_SETLKW", None)
 _LOCK_COMMANDS: Final = (fcntl.F_SETLK, fcntl.F_SETLKW, fcntl.F_GETLK, _OFD_SET, _OFD_SET_WAITING)

@@ -3,6 +3,7 @@
 - Compiled modules are written to a temporary directory, not beside their source.
 - The locks and values of `multiprocessing` need no file in `/dev/shm`. Thread pools and progress bars create such locks.
 - `ctypes.util.find_library` does not start `ldconfig`.
+- `tempfile` does not try the real `/tmp` when the peer's disk is full.
 """
 
 import errno
@@ -17,6 +18,7 @@ from typing import Any, Final
 from simharness.programs.python.blocking import block, now_ns, wake
 
 _RECURSIVE: Final = 0
+_REAL_TEMPORARY: Final = ("/tmp", "/var/tmp", "/usr/tmp")  # noqa: S108  # these are left out
 _NS: Final = 1_000_000_000
 
 
@@ -129,10 +131,13 @@ def install() -> None:
     import _multiprocessing  # type: ignore[import-not-found]  # noqa: PLC0415  # it has no stub
     import _thread  # noqa: PLC0415  # after its parts are replaced
     import ctypes.util  # noqa: PLC0415  # it imports `threading`, whose parts must be replaced before
+    import tempfile  # noqa: PLC0415  # as above
 
     SemLock.current_thread = _thread.get_ident
     vars(_multiprocessing)["SemLock"] = SemLock
     sys.meta_path.insert(0, SharedValueFinder())
+    candidates = vars(tempfile)["_candidate_tempdir_list"]
+    vars(tempfile)["_candidate_tempdir_list"] = lambda: [path for path in candidates() if path not in _REAL_TEMPORARY]
     if sys.platform == "linux":
         ctypes.util.find_library = _find_in_linker_cache
         ctypes.CDLL.__getitem__ = _without_thread_names(ctypes.CDLL.__getitem__)

@@ -27,7 +27,6 @@ from simharness.programs.python import (
     deadlocks,
     file_locks,
     file_times,
-    files,
     frames,
     machine,
     networking,
@@ -35,6 +34,7 @@ from simharness.programs.python import (
     output,
     randomness,
     refusals,
+    sandbox,
     signals,
     unhandled,
     waiters,
@@ -82,7 +82,7 @@ class Program:
         self._scheduler.time_source = self._turns
         machine.set_up(self._machine, start)
         self._signals.pid = self._machine.pid
-        files.FILES.copies = start.copies
+        sandbox.POWER_FAILURE.action = self._turns.end_by_power_loss
         file_locks.allow(start.directory)
         file_times.FILE_TIMES.start(start.directory, lambda: self._turns.wall_ns)
         self.randomness.reseed(start.seed)

@@ -14,7 +14,6 @@ from posix import getcwd
 from types import ModuleType
 from typing import Any, Final, NoReturn
 
-from simharness.programs.power_loss import path_of
 from simharness.programs.process_protocol import Channel, DisconnectedError, TurnEnd
 from simharness.programs.python import frames, real, sandbox
 from simharness.programs.system_calls import WRITE_FLAGS
@@ -25,6 +24,7 @@ from simharness.programs.write_access import (
     Change,
     WriteAccess,
     describe_escape,
+    path_of,
 )
 
 _FILE_EVENTS: Final[dict[str, tuple[tuple[int, int | None, Change], ...]]] = {

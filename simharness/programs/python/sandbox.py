@@ -10,11 +10,12 @@ import os
 import stat
 import struct
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from simharness.programs.process_protocol import POWER_SIGNAL
 from simharness.programs.python import real
 from simharness.programs.system_calls import (
     ARCHITECTURES,
@@ -72,6 +73,22 @@ def end_with_parent() -> None:
         _prctl(_PR_SET_PDEATHSIG, _SIGKILL)
 
 
+class PowerFailure:
+    """Handles `POWER_SIGNAL` at once, in the thread that waits in a system call.
+
+    A handler of Python would run too late: after the C code has seen an error, and only in the main thread.
+    """
+
+    def __init__(self) -> None:
+        self.action: Callable[[], object] = lambda: None
+        if IS_SUPPORTED:
+            self._handler = ctypes.CFUNCTYPE(None, ctypes.c_int)(lambda _: self.action())
+            _LIBC.signal(POWER_SIGNAL, self._handler)
+
+
+POWER_FAILURE: Final = PowerFailure()
+
+
 def landlock_version() -> int:
     """Return the version of Landlock's interface, or 0."""
     return max(_system_call(_CREATE_RULESET, None, 0, 1), 0) if IS_SUPPORTED else 0
@@ -105,20 +122,25 @@ def restrict_writes(paths: tuple[str, ...]) -> None:
 def pass_calls_to_engine(control: int) -> int | None:
     """Install the filter, and return the descriptor on which the engine receives the calls. None if that is not possible.
 
-    `sendmsg` stays free on the descriptor `control`, because it must deliver the result.
+    `sendmsg` stays free on the descriptor `control`, because it must deliver the result. `write` stays free on the next
+    descriptor, which is the channel of each program.
     """
     if not IS_SUPPORTED or not _engine_can_read_memory():
         return None
     calls = calls_by_number(real.ARCHITECTURE)
-    sendmsg = next(number for number, call in calls.items() if call.name == "sendmsg")
-    exception = [
-        (_JUMP_IF_EQUAL, 0, 4, sendmsg),
-        (_LOAD, 0, 0, _ARGUMENTS_AT),
-        (_JUMP_IF_EQUAL, 0, 1, control),
-        (_RETURN, 0, 0, _ALLOW),
-        (_LOAD, 0, 0, _NUMBER_AT),
+    numbers = {call.name: number for number, call in calls.items()}
+    exceptions = [
+        instruction
+        for name, descriptor in (("sendmsg", control), ("write", control + 1))
+        for instruction in (
+            (_JUMP_IF_EQUAL, 0, 4, numbers[name]),
+            (_LOAD, 0, 0, _ARGUMENTS_AT),
+            (_JUMP_IF_EQUAL, 0, 1, descriptor),
+            (_RETURN, 0, 0, _ALLOW),
+            (_LOAD, 0, 0, _NUMBER_AT),
+        )
     ]
-    listener = _install_filter([*exception, *_rules(calls, _NOTIFY)], _LISTENER_FLAGS)
+    listener = _install_filter([*exceptions, *_rules(calls, _NOTIFY)], _LISTENER_FLAGS)
     return listener if listener >= 0 else None
 
 

@@ -65,6 +65,13 @@ class Turns:
         self._channel.send(TurnEnd(packets, self._log.take(), wake_ns, ended=self._has_ended, debugged=self.debugged))
         self.begin_turn()
 
+    def end_by_power_loss(self) -> NoReturn:
+        """End the turn in the middle of a system call, with the packets and events up to that call."""
+        try:
+            self._channel.send(TurnEnd(self._stack.take_outgoing(), self._log.take(), None, debugged=self.debugged))
+        finally:
+            real.exit_process(0)
+
     def begin_turn(self) -> None:
         """Wait for the engine, and process its input."""
         try:

@@ -397,6 +397,44 @@ def allocations_start_the_garbage_collector():
     return reference() is None, gc.isenabled()
 
 
+@probe
+def appends_of_two_descriptors():
+    first, second = (os.open("f", os.O_WRONLY | os.O_CREAT | os.O_APPEND) for _ in range(2))
+    os.write(first, b"1"), os.write(second, b"2"), os.write(first, b"3")
+    return os.read(os.open("f", os.O_RDONLY), 9)
+
+
+@probe
+def sync_of_what_is_no_file():
+    return outcome(os.fsync, os.pipe()[1]), outcome(os.fdatasync, socket.socket()), outcome(os.fsync, 777)
+
+
+@probe
+def errors_of_file_calls():
+    """The simulated disk looks at each of these calls first."""
+    os.mkdir("d")
+    reading = os.open("f", os.O_RDONLY | os.O_CREAT)
+    return [
+        *(outcome(os.open, name, os.O_CREAT | os.O_TRUNC) for name in ("d", "f/x", "no/x", "x" * 300)),
+        *(outcome(os.rename, "f", "d"), outcome(os.rmdir, "f"), outcome(os.link, "f", "d"), outcome(os.remove, "no")),
+        *(outcome(os.write, reading, b"x"), outcome(os.truncate, "f", -1), outcome(os.truncate, "d", 0)),
+    ]
+
+
+@probe
+def a_removed_file_has_no_link():
+    descriptor = os.open("f", os.O_RDWR | os.O_CREAT | os.O_SYNC)
+    os.write(descriptor, b"1"), os.remove("f"), os.write(descriptor, b"2"), os.fsync(descriptor)
+    return os.fstat(descriptor).st_nlink, os.pread(descriptor, 9, 0)
+
+
+@limit("`shutil.rmtree.avoids_symlink_attacks` is false")
+def a_tree_is_removed_by_descriptors():
+    import shutil
+
+    return shutil.rmtree.avoids_symlink_attacks
+
+
 def main():
     print(repr(PROBES[sys.argv[1]]()), flush=True)
 

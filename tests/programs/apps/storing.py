@@ -29,6 +29,7 @@ def stores():
         file.flush()
         os.fsync(file.fileno())
     new.rename("renamed.txt")
+    os.fsync(os.open(".", os.O_RDONLY))
     Path("mapped.txt").write_bytes(b"....")
     with open("mapped.txt", "r+b") as file, mmap.mmap(file.fileno(), 4) as view:
         view[0:2] = b"ab"
@@ -51,6 +52,7 @@ def reads_file_times():
         print("after the restart", age("lock"))
         return
     Path("lock").write_text("mine")
+    os.sync()
     log = open("log", "w")
     time.sleep(2)
     log.write("late")
@@ -151,12 +153,6 @@ def asks_a_fork_server():
 
 def needs_subinterpreters():
     import _interpreters
-
-
-def writes_synchronously():
-    print([path.read_text() for path in sorted(Path().iterdir())])
-    for name, flag in ("a", os.O_SYNC), ("b", os.O_DSYNC), ("c", 0):
-        os.write(os.open(name, os.O_CREAT | os.O_WRONLY | flag), b"x")
 
 
 def waits_for_a_database():

@@ -1,0 +1,162 @@
+"""Faults of a program's disk: correct ways to store data survive them, and each missing step is found (rulings PD1, PD2)."""
+
+from ast import literal_eval
+
+import pytest
+
+import simharness as sim
+from simharness.model.errors import InputError
+from simharness.model.mutations import DiskCrash, DiskFull, DiskSyncFailure, Restart
+from simharness.model.units import PPM
+from simharness.programs.template_process import TemplateKey, warm_template
+from simharness.properties.session_options import Profile
+from tests.programs.running import MS, S, run
+from tests.properties.running import explore
+
+pytestmark = pytest.mark.usefixtures("monitored")
+
+
+def files_after_crash(script, *faults, kept_ppm=0, seed=1):
+    crash = DiskCrash(at_ns=900 * MS, peer="a", nth=1, duration_ns=S, kept_ppm=kept_ppm)
+    ran = run("durable:follow_script", args=[script], mutations=(*faults, crash), seed=seed)
+    assert ran.failures() == []
+    return literal_eval(ran.printed()[-1])
+
+
+OLD = "write('f', 'old', synced=True); "
+
+
+@pytest.mark.parametrize(
+    ("script", "files"),
+    [
+        ("write('f', 'x')", {}),
+        ("write('f', 'x'); sync_directory()", {"f": ""}),
+        ("write('f', 'x'); os.sync()", {"f": "x"}),
+        ("write('f', 'x', flags=os.O_DSYNC)", {"f": "x"}),
+        (
+            "os.makedirs('a/b'); write('a/b/f', 'x', synced=True); write('g', '')",
+            {"a": None, "a/b": None, "a/b/f": "x"},
+        ),
+        ("write('f', 'x', flags=os.O_SYNC)", {"f": "x"}),
+        ("map_and_store()", {"f": "ab.."}),
+        (OLD + "write('f', 'longer')", {"f": "old"}),
+        (OLD + "os.remove('f'); write('g', 'takes the inode')", {"f": "old"}),
+        (OLD + "os.remove('f'); sync_directory()", {}),
+        (OLD + "write('t', 'new', synced=True); os.replace('t', 'f')", {"f": "old", "t": "new"}),
+        (OLD + "write('t', 'new'); os.replace('t', 'f'); sync_directory()", {"f": ""}),
+        (OLD + "shutil.copyfile('f', 'g'); sync_directory()", {"f": "old", "g": ""}),
+        (OLD + "os.link('f', 'g'); os.symlink('f', 's'); os.sync(); os.remove('s')", dict.fromkeys("fgs", "old")),
+        (OLD + "os.mkdir('d'); os.rename('f', 'd/f'); sync_directory()", {"d": None, "d/f": "old"}),
+        ("os.mkdir('d'); write('d/f', 'x', synced=True); shutil.rmtree('d')", {"d": None, "d/f": "x"}),
+        ("os.mkdir('d'); write('d/f', 'x'); sync_directory()", {"d": None}),
+    ],
+)
+def test_a_crash_keeps_what_was_synced(script, files):
+    assert files_after_crash(script) == files
+
+
+@pytest.mark.parametrize(
+    ("script", "content"),
+    [
+        (OLD + "write('f', '1234', flags=os.O_APPEND)", "old12"),
+        (OLD + "write('f', '1234')", "12"),
+        ("write('f', 'o' * 2000, synced=True); write('f', 'n' * 1500, flags=0)", "n" * 512 + "o" * 1488),
+    ],
+    ids=["append", "replace", "overwrite"],
+)
+def test_a_torn_write(script, content):
+    """An overwritten sector is old or new."""
+    assert files_after_crash(script, kept_ppm=PPM // 2) == {"f": content}
+
+
+def test_a_kill_with_power_loss_draws_what_is_kept():
+    restart = (Restart(at_ns=S // 2, peers=("a",), down_ns=S),)
+    script = OLD + "write('f', '12345678', flags=os.O_APPEND)"
+    runs = [run("durable:follow_script", args=[script], mutations=restart, power_loss=True, seed=n) for n in range(8)]
+    contents = {literal_eval(ran.printed()[-1])["f"] for ran in runs}
+    assert contents > {"old"}
+    assert all("old12345678".startswith(content) for content in contents)
+
+
+def test_a_second_sync_does_not_save_what_the_first_has_dropped():
+    failure = DiskSyncFailure(at_ns=0, peer="a", duration_ns=100 * MS)
+    script = "time.sleep(0.01); sys.argv.append('give_up'); write('f', 'abc'); sync(os.open('f', 0))"
+    assert files_after_crash(script, failure) == {"f": "\0\0\0"}
+    assert files_after_crash(f"{script}; write('f', 'd', synced=True, flags=os.O_APPEND)", failure) == {"f": "abcd"}
+
+
+@pytest.mark.parametrize(
+    ("script", "error"),
+    [
+        ("Path('f').write_text('x')", "OSError: [Errno 28] No space left on device"),
+        ("tempfile.mkstemp()", "FileNotFoundError: [Errno 2] No usable temporary directory"),
+        ("sqlite3.connect('d').execute('create table t (x)')", "OperationalError: database or disk is full"),
+        ("os.fsync(os.pipe()[1])", "OSError: [Errno 22] Invalid argument"),
+    ],
+)
+def test_errors_on_a_full_disk(script, error):
+    full = DiskFull(at_ns=0, peer="a", duration_ns=S)
+    ran = run("durable:follow_script", args=[f"time.sleep(0.1); {script}"], mutations=(full,))
+    assert error in ran.of("a", "ProgramFailed")[0]["error"]
+
+
+def test_what_a_program_did_before_the_crash_has_happened():
+    """It has printed and sent in the same turn. No code runs after the crash, not even a `finally`."""
+    crash = DiskCrash(at_ns=0, peer="a", nth=3, duration_ns=9 * S)
+    ran = run("durable:answers_in_a_thread", peers=("a", "b"), mutations=(crash,), seconds=2)
+    assert (ran.printed("a"), ran.printed("b")) == (["before"], ["b'stored'"])
+    assert ran.of("a", "DiskFault") == [{"kind": "DiskFault", "change": "sync", "reason": "power_lost"}]
+
+
+def test_faults_are_refused_where_calls_are_not_seen(monkeypatch):
+    monkeypatch.setattr("simharness.programs.kind._template_key", lambda _: TemplateKey((), (), (), (), ()))
+    monkeypatch.setattr(warm_template(TemplateKey((), (), (), (), ())).monitor, "is_active", False)
+    for options in {"power_loss": True}, {"mutations": (DiskFull(at_ns=0, peer="a", duration_ns=S),)}:
+        with pytest.raises(InputError, match="needs the seccomp notifications"):
+            run("durable:follow_script", args=[OLD], **options)
+
+
+@sim.check
+def nothing_stored_is_lost(run):
+    """A restart finds the last number that was stored, or a later one."""
+    stored, restarts, lost = 0, 0, []
+    for event in run.events:
+        if event.kind == "Stored":
+            stored = event.event["number"]
+        elif event.kind == "Recovered":
+            restarts += 1
+            lost += [event] * (event.event["number"] < stored)
+    return sim.CheckResult(restarts, lost)
+
+
+def search(*arguments, examples):
+    config = {"entry": "tests.programs.apps.durable:count", "args": list(arguments)}
+
+    class Durable(sim.SimulationMachine):
+        scenarios = sim.meshes("program", peers=1, config=config)
+        faults = sim.faults(sim.DISK_CRASH, sim.DISK_FULL, sim.DISK_SYNC_FAILURE)
+        assertions = (nothing_stored_is_lost,)
+        max_duration_ms, quiet_ms, max_examples = 2_000, 500, examples
+
+    return explore(Durable, profile=Profile(name="unshrunk", limit=examples, derandomize=True, shrinks=False))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("store", ["Replaced", "Appended", "Database", "Database journal_mode=wal"])
+def test_a_correct_program_survives_all_faults(store):
+    stats, error = search(*store.split(), examples=25)
+    assert error is None
+    assert all(stats.counters[kind] for kind in (sim.DISK_CRASH, sim.DISK_FULL, sim.DISK_SYNC_FAILURE))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        *("Replaced temporary", "Replaced sync", "Replaced sync_directory", "Replaced give_up"),
+        *("Appended sync", "Appended checksum", "Appended give_up", "Database sync"),
+    ],
+)
+def test_a_property_finds_each_missing_step(mistake):
+    _, error = search(*mistake.split(), examples=150)
+    assert "nothing_stored_is_lost" in str(error) or "ValueError" in str(error), error
