@@ -17,7 +17,7 @@ from simharness.model.fault_ends import end_of, ends, is_end, over_ns
 from simharness.model.host import Answer, Host, KindRegistry
 from simharness.model.mutations import After, Mutation, Triggered, resolve_targets
 from simharness.model.program_events import PROGRAM_STALLED
-from simharness.model.records import EventRecord, MutationRecord, Record
+from simharness.model.records import OPERATION, EventRecord, MutationRecord, Record
 from simharness.model.scenario import Scenario, SnapshotDecl
 from simharness.model.units import NS_PER_S
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns, with_named_checks
@@ -146,6 +146,11 @@ class Simulation:
         counts, peers = self._engine.event_counts, self.fault_state.recorders
         numbers = {kind: counts.number(kind, peers) for kind in counts.kinds() if kind != PROGRAM_STALLED}
         return {kind: number for kind, number in numbers.items() if number}
+
+    @property
+    def clients(self) -> tuple[str, ...]:
+        """The peers that have recorded an `Operation`."""
+        return tuple([peer for peer in self.fault_state.peers if self._engine.event_counts.number(OPERATION, (peer,))])
 
     def since(self, event: str) -> int:
         """Return the nanoseconds since the latest event of a kind, at the peers that faults may hit."""
