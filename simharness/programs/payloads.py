@@ -8,7 +8,7 @@ import pickletools
 import re
 import struct
 import zlib
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from codecs import getincrementaldecoder
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
@@ -20,8 +20,9 @@ import msgspec
 from simharness.model.call_trace import Message, Reading
 from simharness.model.safe_repr import shown
 from simharness.programs.net.names import ADDRESS_LENGTH
-from simharness.programs.net.segments import FIN, RST, SYN, Segment
+from simharness.programs.net.segments import FIN, PSH, RST, SYN, Segment
 from simharness.programs.net.segments import decode as decode_packet
+from simharness.programs.net.stream import ETHERNET_DATA
 
 Decoder = Callable[[bytes], str | None]
 """Returns the text of a payload, or None if it has another format."""
@@ -256,6 +257,7 @@ class _Stream:
         self._decoders = decoders
         self._data = bytearray()
         self._first_size = 0
+        self._write_ends = [0]
 
     def add(self, segment: Segment) -> tuple[int, bool]:
         """Add the data of a segment. Return the index of its first byte, and whether all of it was sent before."""
@@ -264,6 +266,8 @@ class _Stream:
         is_repeated = end <= len(self._data)
         self._data[start:end] = segment.data
         self._first_size = self._first_size or end
+        if end > self._write_ends[-1] and (segment.flags & PSH or len(segment.data) > ETHERNET_DATA):
+            self._write_ends.append(end)
         return start, is_repeated
 
     @cached_property
@@ -281,9 +285,19 @@ class _Stream:
         first = bisect_right(self._frames, start, key=lambda frame: frame.end)
         inside = list(takewhile(lambda frame: frame.start < end, self._frames[first:]))
         if not inside:
-            return describe_payload(data, self._decoders), False
+            return self._describe_write(start, data)
         complete = [frame.text for frame in inside if frame.end <= end]
         return "; ".join(complete) or f"part of {inside[0].text}", end < inside[0].end <= len(self._data)
+
+    def _describe_write(self, start: int, data: bytes) -> tuple[str, bool]:
+        """Describe a segment of a stream without frames, together with the other small segments of the same write."""
+        end = start + len(data)
+        index = bisect_left(self._write_ends, end)
+        if index == len(self._write_ends):
+            return describe_payload(data, self._decoders), False
+        first, last = min(start, self._write_ends[index - 1]), self._write_ends[index]
+        text = describe_payload(bytes(self._data[first:last]), self._decoders)
+        return (text, False) if end == last else (f"part of {text}", True)
 
 
 def read_packets(messages: Iterable[Message], decoders_of: Mapping[str, Sequence[Decoder]]) -> None:

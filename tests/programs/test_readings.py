@@ -107,6 +107,13 @@ def test_a_message_in_several_segments(length: str) -> None:
     assert "missing" in rest.text
 
 
+def test_a_write_in_several_segments() -> None:
+    """Without frames, the flag PSH ends a message."""
+    parts = segment(1, b'{"number"', ACK), segment(10, b": 1}", ACK | PSH), segment(14, b'{"number": 2}', ACK | PSH)
+    readings = [(one.text, one.is_minor) for one in read(tcp(segment(0, flags=SYN), *parts))[1:] if one]
+    assert readings == [("part of number=1", True), ("number=1", False), ("number=2", False)]
+
+
 def test_segments_without_data() -> None:
     """Only a reset is of interest."""
     flags = (SYN, ACK, FIN | ACK, RST)
