@@ -311,7 +311,10 @@ class Connection:
         segments = []
         if self._resend:
             self._resend = False
-            segments.append(self._data_segment(self._unacknowledged, min(MAX_DATA, len(self._outgoing))))
+            # An acknowledgement beyond `_highest` is ignored, so this segment must not end there.
+            size = min(MAX_DATA, len(self._outgoing), self._highest - self._unacknowledged)
+            segments.append(self._data_segment(self._unacknowledged, size))
+            self._highest = max(self._highest, self._unacknowledged + size + bool(segments[-1].flags & FIN))
         end = self._end_of_data()
         edge = self._unacknowledged + max(min(self._congestion_window, self._peer_window), int(self._probe))
         self._probe = False

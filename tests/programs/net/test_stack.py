@@ -11,14 +11,16 @@ from simharness.programs.net.names import ANY, HostNames
 from simharness.programs.net.segments import TCP, Segment, decode, encode
 from simharness.programs.net.stack import Stack
 from simharness.programs.net.stream import BUFFER, Connection, Endpoint, TcpState
+from simharness.programs.net.tcp_options import TcpOptions
 from tests.programs.net.links import MILLISECOND, SECOND, Link, Sender, drain
 
 PERCENT = st.integers(0, 30)
 
 
-def exchange(link: Link, there: bytes, back: bytes) -> tuple[bytes, bytes]:
+def exchange(link: Link, there: bytes, back: bytes, options: TcpOptions | None = None) -> tuple[bytes, bytes]:
     """Send one text each way over one connection, both at once; return what arrived."""
     client, server = link.join()
+    client.options = server.options = options or TcpOptions()
     stacks = link.stacks
     senders = [Sender(stacks["a"], client, there), Sender(stacks["b"], server, back)]
     arrived, returned = bytearray(), bytearray()
@@ -28,6 +30,7 @@ def exchange(link: Link, there: bytes, back: bytes) -> tuple[bytes, bytes]:
         drain(stacks["b"], server, arrived)
         drain(stacks["a"], client, returned)
         assert link.step()
+        assert link.carried < 50_000, "no progress"
         assert (client.error, server.error) == (0, 0)
     return bytes(arrived), bytes(returned)
 
@@ -46,16 +49,36 @@ def test_three_megabytes_arrive_over_a_bad_link() -> None:
     duplication=PERCENT,
     there=st.integers(0, 400_000),
     back=st.integers(0, 400_000),
+    options=st.builds(
+        TcpOptions,
+        send_buffer=st.sampled_from((0, 4_608)),
+        receive_buffer=st.sampled_from((0, 2_304, 20_000)),
+        max_segment=st.sampled_from((0, 536)),
+        keeps_alive=st.booleans(),
+        keepalive_idle_ns=st.just(SECOND),
+        keepalive_probes=st.just(127),
+        keepalive_interval_ns=st.just(SECOND),
+        user_timeout_ns=st.just(0),
+    ),
 )
 @settings(max_examples=40)
+@pytest.mark.slow
 def test_each_byte_arrives_in_its_place(
-    seed: int, loss: int, reordering: int, duplication: int, there: int, back: int
+    seed: int, loss: int, reordering: int, duplication: int, there: int, back: int, options: TcpOptions
 ) -> None:
-    """Both directions of a connection, whatever the link does."""
+    """Both directions of a connection, whatever the link does and the options say."""
     texts = Random(seed).randbytes(there), Random(seed + 1).randbytes(back)  # noqa: S311 - test data
     assert (
-        exchange(Link("a", "b", seed=seed, loss=loss, reordering=reordering, duplication=duplication), *texts) == texts
+        exchange(Link("a", "b", seed=seed, loss=loss, reordering=reordering, duplication=duplication), *texts, options)
+        == texts
     )
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_fast_retransmit_stays_within_a_small_window(seed: int) -> None:
+    """If it had data that was never sent, the acknowledgement would be ignored for ever."""
+    link, options = Link("a", "b", seed=seed, reordering=30, duplication=30), TcpOptions(4_608, 2_304, 536)
+    assert exchange(link, bytes(60_000), b"", options) == (bytes(60_000), b"")
 
 
 def test_the_same_link_gives_the_same_packets() -> None:
