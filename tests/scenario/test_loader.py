@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from collections.abc import Mapping
+from datetime import date
 from pathlib import Path
 from typing import Any
 
@@ -142,5 +143,5 @@ def test_wording() -> None:
     assert (key_shown("a-B_9"), key_shown("a b")) == ("a-B_9", "'a b'")
     assert first_line("a\u2028b\nc") == r"a\u2028b"
     assert unknown("field", "x", ()) == "unknown field"
-    words = [type_word(value) for value in (True, 1, 1.5, "", [], {}, None)]
+    words = [type_word(value) for value in (True, 1, 1.5, "", [], {}, date(2026, 1, 1))]
     assert words == ["a boolean", "an integer", "a float", "a string", "an array", "a table", "a date or time"]

@@ -9,7 +9,7 @@ from tests.documents import ROOT
 
 
 def test_rare_records_come_before_periodic_ones() -> None:
-    """An election and an append that goes back are followed by 40 heartbeats, and named before the last but one of them."""
+    """An election and an append that goes back are followed by 40 heartbeats, and named before all of them."""
     events = [{"kind": "Append", "index": index} for index in (1, 2, 3, 4, 2)]
     events += [
         {"kind": "ElectionStarted", "term": 2},
@@ -27,6 +27,6 @@ def test_rare_records_come_before_periodic_ones() -> None:
         replay="",
     )
     ranked = rank_influences(view, (), lines)
-    assert [each.record.at_ns for each in ranked[:6]] == [46, 4, 45, 5, 3, 44]
-    assert [each.went_back for each in ranked[:5]] == [(), ("index fell from 4 to 2",), (), (), ()]
+    assert [each.record.at_ns for each in ranked[:6]] == [46, 5, 4, 45, 3, 44]
+    assert [each.went_back for each in ranked[:5]] == [(), (), ("index fell from 4 to 2",), (), ()]
     assert len(ranked) == len(lines)
