@@ -97,7 +97,10 @@ class MeshUnderFaults(sim.SimulationMachine):
     one example in one process must give the same bytes.
     """
 
-    scenarios = swim_meshes(peers=sim.ints(3, 6), latency_ms=sim.ints(10, 150), loss_ppm=sim.ints(0, 30_000))
+    # A link that carries one message at a time would still be congested long after a spike of latency has ended.
+    scenarios = swim_meshes(
+        peers=sim.ints(3, 6), latency_ms=sim.ints(10, 150), loss_ppm=sim.ints(0, 30_000), occupancy="wire"
+    )
     faults = sim.faults(
         sim.PARTITION, sim.HEAL, sim.LOSS_BURST, sim.LATENCY_SPIKE, sim.PEER_KILL, sim.PEER_RESURRECT, events=None
     )
