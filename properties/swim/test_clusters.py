@@ -97,7 +97,7 @@ class MeshUnderFaults(sim.SimulationMachine):
     one example in one process must give the same bytes.
     """
 
-    # A link that carries one message at a time would still be congested long after a spike of latency has ended.
+    # On links that carry one message at a time SWIM does not always recover: tests/systems/swim/test_lasting_congestion.py.
     scenarios = swim_meshes(
         peers=sim.ints(3, 6), latency_ms=sim.ints(10, 150), loss_ppm=sim.ints(0, 30_000), occupancy="wire"
     )
