@@ -141,9 +141,8 @@ class MachineOrigin(Origin):
         end_ns, mutations = scenario.duration_ns, scenario.mutations
         facts = Facts(scenario=self.base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=mutations)
         result = self.replayed
-        if (
-            result is not None and result.error is not None
-        ):  # the run is cut short there, so other assertions say nothing
+        if result is not None and result.error is not None:
+            # The run is cut short there, so other assertions say nothing.
             return (RulesHold.of(reference_to(self.factory), result.steps, result.injected, result.error),)
         return bound(self.declared, facts)
 
@@ -167,6 +166,11 @@ class MachineOrigin(Origin):
             claims = scenario.assertions if result.error is None else origin.assertions(scenario)
             yield Candidate(structs.replace(result.scenario, assertions=claims), origin)
 
+    def replayed_in(self, scenario: Scenario) -> Replayed | None:
+        """Run the steps in a scenario, for a report. None if there are none, or if they cannot run there."""
+        origins: list[Any] = [origin for _, origin in self.completed(scenario)]
+        return origins[0].replayed if origins else None
+
     def with_fewer_steps(self, scenario: Scenario) -> Iterator[Candidate]:
         """Yield the scenario without some successive steps."""
         optional = tuple([index for index, step in enumerate(self.steps) if step.rule not in self.initial])
@@ -180,9 +184,8 @@ class MachineOrigin(Origin):
 
     def with_earlier_steps(self, scenario: Scenario) -> Iterator[Candidate]:
         """Yield the scenario with all steps without pauses, or with one step earlier."""
-        movable = [
-            index for index, step in enumerate(self.steps) if step.rule != TEARDOWN
-        ]  # it follows the quiet phase
+        # `teardown` follows the quiet phase, so it stays.
+        movable = [index for index, step in enumerate(self.steps) if step.rule != TEARDOWN]
         moves = [dict.fromkeys(movable, 0)]
         for index in movable:
             free_ns = self.steps[index - 1].end_ns if index else 0
@@ -365,8 +368,7 @@ def shrink_failure(
         session.observer.shrinking(best, progress.percent)
 
     if not shrinks:
-        origins: list[Any] = [completed for _, completed in origin.completed(failure.scenario)]
-        return structs.replace(failure, replayed=origins[0].replayed if origins else None)
+        return structs.replace(failure, replayed=origin.replayed_in(failure.scenario))
     try:
         shrinker = Shrinker(
             failure.scenario,
@@ -387,10 +389,10 @@ def shrink_failure(
     small, last = _failure_of(shrunk.scenario, best, kinds, limits), shrinker.best
     assert isinstance(last.origin, MachineOrigin)
     # Once more, outside Hypothesis' shrinker, which drops the notes.
-    origins = [completed for _, completed in last.origin.completed(last.scenario)]
+    replayed = last.origin.replayed_in(last.scenario)
     return structs.replace(
         small,
-        replayed=origins[0].replayed if origins else None,
+        replayed=replayed,
         machine=failure.machine,
         blob=failure.blob,
         can_shrink_more=small.shown_by_file and not shrunk.complete,
