@@ -25,10 +25,10 @@ _IN_WHEEL: Final = f"{_PACKAGE}/_library"
 LIBRARY: Final = _IN_WHEEL if os.path.isdir(_IN_WHEEL) else f"{os.path.dirname(_PACKAGE)}/properties"
 """The folder `properties/` of the repository. A wheel has a copy, for `simharness sweep` and `simharness bugs`."""
 
-_OUR_MODULES: Final = ("simharness.systems.", "simharness.programs.")
+_OUR_MODULES: Final = ("simharness.systems.", "simharness.processes.")
 _OWN_KINDS: Final = {
-    PROGRAM_KIND: "simharness.programs.kind:KIND",
-    EXECUTABLE_KIND: "simharness.programs.executables.kind:KIND",
+    PROGRAM_KIND: "simharness.processes.patched.kind:KIND",
+    EXECUTABLE_KIND: "simharness.processes.traced.kind:KIND",
 }
 _NAMED_CHECK: Final = "simharness.checks.named_check:NamedCheck"
 GENERIC_ASSERTIONS: Final = {

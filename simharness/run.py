@@ -256,7 +256,7 @@ def engine_for(
         engine = partial(CallTracingEngine if call_trace.max_messages is None else MessageTracingEngine, call_trace)
     by_name, orchestrator = kinds_of(scenario, kinds), None
     if is_service_test(scenario):
-        from simharness.programs.orchestrator import Orchestrator  # noqa: PLC0415  # other scenarios load no programs
+        from simharness.processes.host.orchestrator import Orchestrator  # noqa: PLC0415  # other scenarios load no programs
 
         orchestrator = Orchestrator(scenario)
         by_name = {name: orchestrator.wrap(kind) for name, kind in by_name.items()}

@@ -28,7 +28,7 @@ class Edge(NamedTuple):
     target: str
 
 
-TRACER = "simharness.programs.executables."
+TRACER = "simharness.processes.traced."
 
 
 def edges(files: Mapping[str, str]) -> Iterator[Edge]:

@@ -35,7 +35,7 @@ from simharness.run import BundleResult, run_to_bundle
 from simharness.scenario.loader import Loaded, Source, load, loads
 
 if TYPE_CHECKING:
-    from simharness.programs.host import Breakpoint
+    from simharness.processes.patched.host import Breakpoint
 
 _RUNS: Final = Path(".simharness", "runs")
 _PROGRAMS: Final = Path(".simharness", "programs")
@@ -144,7 +144,7 @@ def _program_file(args: argparse.Namespace) -> dict[Path, str]:
         if not args.files:
             raise UsageError("FILE", "name a scenario file, use --program MODULE:FUNCTION, or put a command after --")
         return {}
-    from simharness.programs.new_scenario import scenario_text  # noqa: PLC0415  # few runs have programs
+    from simharness.processes.host.new_scenario import scenario_text  # noqa: PLC0415  # few runs have programs
 
     name = flat_name((f"{(args.program or Path(args.files[0]).name).replace(':', '-')}.toml",))
     path = _PROGRAMS / f"{name}.toml"
@@ -161,8 +161,8 @@ def _set_breakpoint(args: argparse.Namespace, loaded: list[Loaded]) -> "Breakpoi
         if args.at is not None:
             raise UsageError("--at", "needs --debug")
         return None
-    from simharness.programs.host import Breakpoint  # noqa: PLC0415  # slow to import, and few runs have programs
-    from simharness.programs.kind import KIND  # noqa: PLC0415  # as above
+    from simharness.processes.patched.host import Breakpoint  # noqa: PLC0415  # slow to import, and few runs have programs
+    from simharness.processes.patched.kind import KIND  # noqa: PLC0415  # as above
 
     programs = [peer.id for item in loaded for peer in item.scenario.peers if peer.kind == KIND.kind_tag]
     if args.debug not in programs:
@@ -176,7 +176,7 @@ def _set_call_trace(args: argparse.Namespace, loaded: list[Loaded]) -> None:
     """Let the tracer write the system calls of one peer."""
     if args.trace_calls is None:
         return
-    from simharness.programs.executables.kind import KIND  # noqa: PLC0415  # slow to import
+    from simharness.processes.traced.kind import KIND  # noqa: PLC0415  # slow to import
 
     known = [peer.id for item in loaded for peer in item.scenario.peers if peer.kind == KIND.kind_tag]
     if args.trace_calls not in known:

@@ -17,7 +17,7 @@ from typing import Any, Final, Literal
 from simharness.model.errors import InputError
 from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.service_test import TEST_PEER
-from simharness.programs.net.names import service_of
+from simharness.processes.net.names import service_of
 
 CommandLine = str | Sequence[str]
 """A line for a shell, or the words of a command."""

@@ -17,9 +17,9 @@ from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.model.service_test import RUNNER, TEST_PEER
 from simharness.model.units import NS_PER_S
-from simharness.programs import module_search
-from simharness.programs.executables.command import find_program
-from simharness.programs.net.names import service_of
+from simharness.processes.host import module_search
+from simharness.processes.net.names import service_of
+from simharness.processes.traced.command import find_program
 from simharness.properties._hypothesis import python_source
 from simharness.properties.strategies import declare_peers, ints, links, seeds
 from simharness.services.arguments import evaluate

@@ -19,7 +19,7 @@ from simharness.model.records import EventRecord
 from simharness.model.scenario import Scenario
 from simharness.model.service_test import FAULTS_BEGAN, SENDS, TEST_PEER, TEST_REJECTED
 from simharness.model.units import NS_PER_MS
-from simharness.programs.net.names import service_of
+from simharness.processes.net.names import service_of
 from simharness.properties import _hypothesis
 from simharness.properties._hypothesis import Draws
 from simharness.properties.allowed_faults import Faults

@@ -6,9 +6,9 @@ from hypothesis.stateful import run_state_machine_as_test
 import simharness as sim
 from tests.benchmarks.measuring import Row, Scale, Spread, ratio
 from tests.benchmarks.searches import processor_seconds
-from tests.programs.running import run
+from tests.processes.running import run
 
-_ENTRY = "tests.programs.apps.talking:echo"
+_ENTRY = "tests.processes.apps.talking:echo"
 _SECONDS = 5
 
 

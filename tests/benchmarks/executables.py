@@ -16,8 +16,8 @@ from properties.real.postgresql import postgres
 from properties.real.servers import REDIS, SENTINEL_GROUP
 from simharness.model.mutations import Heal, Mutation, Partition, PeerResurrect, ProcessExit
 from tests.benchmarks.searches import processor_seconds
-from tests.programs.executables.support import python, run
-from tests.programs.running import S
+from tests.processes.running import S
+from tests.processes.traced.support import python, run
 
 
 class Workload(NamedTuple):

@@ -19,7 +19,7 @@ from simharness.model.mutations import Heal, Partition, Restart
 from simharness.run import engine_for
 from tests.benchmarks.meshes import KINDS, Dropped
 from tests.benchmarks.searches import process_family, processor_seconds
-from tests.programs.running import LINK, S, run, scenario_of
+from tests.processes.running import LINK, S, run, scenario_of
 
 _FAULTS: Final = {
     "seconds": 60,

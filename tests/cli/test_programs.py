@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.programs.new_scenario import scenario_text
+from simharness.processes.host.new_scenario import scenario_text
 from simharness.registry import Kinds
 from simharness.scenario.default_assertions import with_default_assertions
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from tests.cli.support import HOLDS, Terminal, run_process
-from tests.programs.running import scenario_of
+from tests.processes.running import scenario_of
 
 
 @pytest.mark.parametrize(

@@ -137,7 +137,7 @@ ALONE = (
 )
 """Kinds with a test of their own."""
 OF_SOCKETS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
-"""Kinds that tests/programs/test_wire.py counts."""
+"""Kinds that tests/processes/test_wire.py counts."""
 
 
 def drawn(kind):

@@ -77,7 +77,7 @@ def test_law_1_the_file_and_the_machine_have_one_digest():
         assert stats.reruns == stats.examples
         examples, counters = examples + stats.examples, counters + stats.counters
     assert examples >= 500
-    of_programs = ("stall", "connection_", "dns_")  # no base has a program; tests/programs/ counts these
+    of_programs = ("stall", "connection_", "dns_")  # no base has a program; tests/processes/ counts these
     assert [kind for kind in FAULTS if not counters[kind] and not kind.startswith(of_programs)] == []
 
 

@@ -20,7 +20,7 @@ from hypothesis.stateful import invariant
 
 import simharness as sim
 from simharness.model.errors import InputError
-from simharness.programs.host import ProgramHost
+from simharness.processes.patched.host import ProgramHost
 from simharness.properties.read_only import Hosts, read_only
 from tests.properties.running import explore
 

@@ -8,7 +8,7 @@ from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.shrink.shrinker import Shrinker
-from tests.programs.running import MS, scenario_of
+from tests.processes.running import MS, scenario_of
 
 
 @pytest.mark.slow

@@ -3,13 +3,13 @@
 from simharness.model.call_trace import Message, Reading, Request
 from simharness.model.checks import Event, Trace
 from simharness.model.host import Wire
-from simharness.programs.kind import KIND
+from simharness.processes.patched.kind import KIND
 from simharness.registry import KINDS
 from simharness.view.failure_history import history_lines
 from simharness.view.run_page import draw_run, history_of
 from simharness.view.run_view import FailedCheck, RunView
 from simharness.view.timeline import Timeline
-from tests.programs.executables.support import scenario_of
+from tests.processes.traced.support import scenario_of
 
 MS = 1_000_000
 _FAULT = {

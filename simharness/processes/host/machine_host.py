@@ -1,0 +1,278 @@
+"""What programs and executables share in the engine: the turns of a machine, its boots, and the faults that it accepts."""
+
+import os
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from typing import Any, Final, NamedTuple, cast
+
+from simharness.model import canonical_json
+from simharness.model.disk import CrashableDisk, Disk, PowerLostError, allow_change, raise_after
+from simharness.model.errors import EngineAbort, InputError
+from simharness.model.host import (
+    Action,
+    Halt,
+    HostContext,
+    HostMessage,
+    ProcessExited,
+    Received,
+    RecordEvent,
+    ScheduleTimer,
+    Send,
+    SlowedDown,
+    TerminationRequested,
+    TimerFired,
+    Wire,
+)
+from simharness.model.kind import Kind
+from simharness.model.mutations import ConnectionFault, HostFault, Stall
+from simharness.model.program_events import (
+    PROGRAM_DATA_LOST,
+    PROGRAM_ERROR_TOLERATED,
+    PROGRAM_FAILED,
+    PROGRAM_PRINTED,
+    PROGRAM_STALLED,
+    PROGRAM_WAITING,
+)
+from simharness.model.progress import announce
+from simharness.model.records import ENGINE_EVENTS
+from simharness.model.rng import Stream
+from simharness.model.units import PPM
+from simharness.processes.host.module_search import extend_search_path
+from simharness.processes.net.packets import TAG_LENGTH, Addresses, Packet, PacketCodec
+from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
+
+_SIGKILL: Final = 9
+_SIGTERM: Final = 15
+_NORMAL_SPEED_X100: Final = 100
+_WORK_NS: Final = 10_000
+"""Computing time per turn for each hundredth of slowness. A peer at half speed computes for one millisecond per turn."""
+_MIN_UPTIME_NS: Final = 10 * 1_000_000_000
+_FIRST_UPTIME_RANGE_NS: Final = 1_000_000 * 1_000_000_000
+_REBOOT_UPTIME_RANGE_NS: Final = 50 * 1_000_000_000
+"""The first process finds a machine that has run for up to 12 days. After a reboot, it has run for 10 to 60 seconds."""
+ESCAPED: Final = "program-leaves-simulation"
+
+
+class MachineKind(Kind):
+    """A kind whose hosts are real processes on a simulated machine."""
+
+    initial_states = ("ready",)
+    codec = PacketCodec()
+    ticks = False
+    always_rebuilt = True
+    live_process = None
+    event_kinds: tuple[str, ...] = (
+        PROGRAM_PRINTED,
+        "ProgramLogged",
+        PROGRAM_FAILED,
+        PROGRAM_ERROR_TOLERATED,
+        PROGRAM_WAITING,
+        PROGRAM_STALLED,
+        PROGRAM_DATA_LOST,
+        "ProgramEnded",
+        "ProgramSocketFault",
+    )
+    records_other_events = True
+    accepts = (
+        *("peer_kill", "peer_resurrect", "peer_pause", "peer_slow", "process_exit", "process_signal"),
+        *("connection_reset", "connection_drop", "dns_failure", "dns_delay"),
+        *("stall", "clock_offset", "clock_drift"),
+        *(("disk_crash", "disk_full", "disk_sync_failure") if sys.platform == "linux" else ()),
+    )
+
+
+def check_real_paths(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield (field, rule) for each path of `python_path` and `writable` that does not exist. Extend the search path."""
+    for index, path in enumerate(config["python_path"]):
+        if os.path.isdir(path):  # noqa: PTH112  # it raises no error for any text
+            extend_search_path([path])
+        else:
+            yield f"python_path[{index}]", f"there is no directory {path!r}. Run the file from where its test ran"
+    for index, path in enumerate(config["writable"]):
+        # The path must exist, because Landlock grants rights to files, not to names.
+        if not os.path.exists(path):  # noqa: PTH110  # it raises no error for any text
+            yield f"writable[{index}]", f"there is no file or directory {path!r}. Create it before the run"
+
+
+class Boots:
+    """The state of a machine that outlasts its processes."""
+
+    def __init__(self, disk: Disk) -> None:
+        self.epoch = disk.epoch
+        self.kept_ppm: int | None = None
+        """That of the `disk_crash` which has ended the last process."""
+        self.boot_ns: int | None = None
+        """The virtual time at which the steady clock was 0. None until the first process starts."""
+
+
+class PowerCut(NamedTuple):
+    """A loss of power whose effect on the disk is still to be applied."""
+
+    kept_ppm: int
+    rng: Stream
+
+
+class MachineHost(ABC):
+    """One start of a program or an executable. It passes packets, time and signals on, and returns the actions to the engine.
+
+    Args:
+        context: That of the host.
+        boots: The same object for all hosts of the peer.
+        name: What errors call the program.
+    """
+
+    def __init__(self, context: HostContext, boots: Boots, name: str) -> None:
+        self.id = context.host_id
+        self._context, self._boots, self._name = context, boots, name
+        self._addresses = _addresses(tuple([peer.id for peer in context.peers]))
+        self._is_rebooted, boots.epoch = context.disk.epoch != boots.epoch, context.disk.epoch
+        self._power_cut = self._take_power_cut()
+        self._power_loss: PowerLostError | None = None
+        """Set by `_exchange` if a `disk_crash` has ended the turn."""
+        self._factor_x100 = _NORMAL_SPEED_X100
+        self._wake_ns: int | None = None
+        self._armed_ns: int | None = None
+        self._timer = self._turns = self._now_ns = self._known_faults = 0
+        self._is_running = self._ended = self._is_aborted = False
+
+    def _take_power_cut(self) -> PowerCut | None:
+        """Return the loss of power since the last process. A kill counts as one only with `power_loss`."""
+        context, kept_ppm, self._boots.kept_ppm = self._context, self._boots.kept_ppm, None
+        if not self._is_rebooted or (kept_ppm is None and not context.config["power_loss"]):
+            return None
+        rng = context.rng.substream(f"disk {context.instance}")
+        if kept_ppm is None:
+            kept_ppm = rng.u64() % PPM if rng.u64() % 2 else 0
+        return PowerCut(kept_ppm, rng)
+
+    @abstractmethod
+    def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
+        """Apply `_power_cut`, start the process and set `_is_running`. Return the events of the start."""
+
+    @abstractmethod
+    def _exchange(self, turn: TurnStart, before_change: Callable[[str], None]) -> TurnEnd:
+        """Run one turn. `before_change` must be called before each change of the disk."""
+
+    def start(self, now_ns: int) -> Sequence[Action]:
+        """Start the process, and run it until it first waits."""
+        context, boots = self._context, self._boots
+        if boots.boot_ns is None:
+            announce(f"starting {', '.join(peer.id for peer in context.peers)}", in_each_run=True)
+        if boots.boot_ns is None or self._is_rebooted:
+            range_ns = _REBOOT_UPTIME_RANGE_NS if context.instance else _FIRST_UPTIME_RANGE_NS
+            boots.boot_ns = now_ns - _MIN_UPTIME_NS - context.rng.substream(f"boot {context.instance}").u64() % range_ns
+        seed = context.rng.substream(f"program {context.instance}").u64()
+        return self._run(now_ns, earlier_events=self._launch(now_ns, boots.boot_ns, seed))
+
+    def tick(self, now_ns: int) -> Sequence[Action]:
+        """Return nothing: programs have no ticks."""
+        del now_ns
+        return ()
+
+    def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
+        """Run the program, because a packet, a timer or a signal arrived."""
+        if isinstance(message, ConnectionFault):
+            # Also after the program has ended: the kernel still sends what it has written.
+            return self._run(now_ns, connection_fault=message)
+        match message:
+            case Received(message=Packet(source=source, data=data)):
+                return self._run(now_ns, packets=((self._addresses.peer_at[source], data),))
+            case TimerFired(token=token):
+                return self._fire(token, now_ns)
+            case SlowedDown(factor_x100=factor_x100):
+                self._factor_x100 = factor_x100
+            case ProcessExited():
+                return self._run(now_ns, signal=_SIGKILL)
+            case TerminationRequested():
+                return self._run(now_ns, signal=_SIGTERM)
+        return ()  # also for `SendFailed`, because real senders get no report of a lost packet
+
+    def snapshot(self) -> bytes:
+        """Return how often the program has run and whether it has ended."""
+        return canonical_json.compact({"turns": self._turns, "ended": self._ended})
+
+    def last_events(self, now_ns: int, *, is_killed: bool) -> Sequence[Action]:
+        """Return the errors that the program still holds, its deadlock, and at the end of the run where it waits."""
+        if not self._is_running or self._ended:
+            return ()
+        actions = self._run(now_ns, last="kill" if is_killed else "end")
+        return [action for action in actions if isinstance(action, RecordEvent)]
+
+    def _fire(self, token: int, now_ns: int) -> Sequence[Action]:
+        if token != self._timer:
+            return ()
+        self._armed_ns = None
+        if self._wake_ns is not None and self._wake_ns <= now_ns:
+            return self._run(now_ns)
+        return self._arm()
+
+    def _arm(self) -> list[Action]:
+        """Request a timer, unless an earlier one is already set."""
+        if self._wake_ns is None or (self._armed_ns is not None and self._armed_ns <= self._wake_ns):
+            return []
+        self._armed_ns = self._wake_ns
+        self._timer += 1
+        return [ScheduleTimer(self._wake_ns, self._timer)]
+
+    def _run(
+        self,
+        now_ns: int,
+        *,
+        packets: tuple[tuple[str, bytes], ...] = (),
+        signal: int = 0,
+        last: str = "",
+        connection_fault: ConnectionFault | None = None,
+        earlier_events: Sequence[dict[str, Any]] = (),
+    ) -> Sequence[Action]:
+        """Run the process until it waits again, and return its actions."""
+        assert self._is_running, "a closed host is never called"
+        self._turns += 1
+        self._now_ns = now_ns
+        work_ns = (self._factor_x100 - _NORMAL_SPEED_X100) * _WORK_NS
+        faults = self._begun_faults(now_ns) if self._context.faults else ()
+        turn = TurnStart(now_ns, self._context.clock.wall_ns, packets, signal, work_ns, last, connection_fault, faults)
+        end = self._exchange(turn, allow_change if last else cast("CrashableDisk", self._context.disk).before_change)
+        if end.escaped:
+            raise self._abort(ESCAPED, end.escaped, now_ns)
+        if end.refused and not self._context.instance:
+            raise InputError(file=self._name, field="(code)", rule=end.refused)
+        if end.refused or end.error:
+            raise self._abort("program-cannot-start", end.refused or end.error, now_ns)
+        actions: list[Action] = [self._record(event) for event in (*earlier_events, *end.events)]
+        actions += [Send(target, None, self._wire(data)) for target, data in end.packets]
+        if self._power_loss is not None:
+            self._ended, self._boots.kept_ppm = True, self._power_loss.kept_ppm
+            return cast("Sequence[Action]", raise_after(actions, self._power_loss))
+        self._wake_ns = None if end.wake_ns is None else max(end.wake_ns, now_ns)
+        actions += self._arm()
+        if end.ended and not self._ended:
+            self._ended = True
+            actions.append(Halt())
+        return actions
+
+    def _begun_faults(self, now_ns: int) -> tuple[HostFault, ...]:
+        """Return the faults that have begun since the last turn. A single stall from before the start is not for this process."""
+        begun, self._known_faults = self._context.faults[self._known_faults :], len(self._context.faults)
+        if self._turns == 1:
+            begun = [fault for fault in begun if not (isinstance(fault, Stall) and fault.line and fault.at_ns < now_ns)]
+        return tuple(begun)
+
+    def _record(self, event: dict[str, Any]) -> RecordEvent:
+        if event["kind"] in ENGINE_EVENTS:  # assertions and reports could not tell the two apart
+            rule = f"logs an event of the kind {event['kind']!r}, which is reserved for the simulator. Rename the event"
+            raise InputError(file=self._name, field="(code)", rule=rule)
+        return RecordEvent(event)
+
+    def _wire(self, data: bytes) -> Wire:
+        return Wire(data[:TAG_LENGTH].decode(), self._addresses.of[self.id] + data[TAG_LENGTH:])
+
+    def _abort(self, rule: str, detail: str, now_ns: int) -> EngineAbort:
+        self._is_aborted = True
+        return EngineAbort(rule=rule, detail=detail, host_id=self.id, at_ns=now_ns)
+
+
+@lru_cache(maxsize=16)
+def _addresses(peers: tuple[str, ...]) -> Addresses:
+    return Addresses(peers)

@@ -1,0 +1,194 @@
+"""Finds the modules of a program and their imports, without importing any of them."""
+
+import ast
+import os
+import re
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from importlib.machinery import ModuleSpec, PathFinder
+from pathlib import Path
+from typing import Final, NamedTuple
+
+SEARCHED: Final = "in the working directory or on the Python path"
+_OWN_PACKAGE: Final = f"{Path(__file__).parents[2]}{os.sep}"
+"""It counts as installed in a checkout too."""
+_MODULE_ARGUMENT: Final = re.compile(r"(?:--?[\w-]+=)?([A-Za-z_]\w*(?:\.\w+)*)(?::.*)?")
+_ENVIRONMENT_CHANGED: Final = "(the environment is changed)"
+_ENVIRONMENT_CHANGE: Final = re.compile(
+    r"\b(environ(\[.*\] \|?= |\.(setdefault|update|pop)\()|(putenv|load_dotenv|read_env)\()"
+)
+
+
+def search_path() -> list[str]:
+    """Return the search path for modules of programs: the working directory, then the path of this process."""
+    return list(dict.fromkeys(os.path.abspath(path) for path in ("", *sys.path)))  # noqa: PTH100  # `sys.path` holds texts
+
+
+def extend_search_path(directories: Iterable[str]) -> None:
+    """Add the directories of the setting `python_path` to the search path of this process, which peers inherit."""
+    sys.path += [path for path in dict.fromkeys(map(os.path.abspath, directories)) if path not in search_path()]
+
+
+def missing_module(name: str) -> str | None:
+    """Return the first part of a module's name that cannot be found, or None if the module exists."""
+    parts = name.split(".")
+    names = (".".join(parts[: length + 1]) for length in range(len(parts)))
+    return next((known for known in names if not _is_built_in(known) and _find(known, search_path()) is None), None)
+
+
+def wrong_preload(names: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Yield (field, rule) for each entry of the setting `preload` that names no module."""
+    for index, name in enumerate(names):
+        if not all(part.isidentifier() for part in name.split(".")):
+            yield f"preload[{index}]", "must be the name of a module"
+        elif (missing := missing_module(name)) is not None:
+            yield f"preload[{index}]", f"there is no module {missing!r} {SEARCHED}"
+
+
+class ProgramImports(NamedTuple):
+    """What a template can import for a program."""
+
+    packages: tuple[str, ...]
+    """The installed modules that the program's own modules import at the top, in the order of import."""
+    changes_environment: bool
+    is_installed: bool = False
+
+    @property
+    def allows_others(self) -> bool:
+        """Whether the imports of other programs may come first."""
+        return not (self.changes_environment or self.is_installed)
+
+
+def imports_of(module: str) -> ProgramImports:
+    """Return the imports of a program.
+
+    A module belongs to the program if it is outside the Python installation. `packages` also has the attributes of installed
+    modules that the program uses, such as `websockets.connect`: some packages import a submodule on the first use of an attribute.
+
+    `packages` ends where the program changes its environment, because the modules after that point must see the change.
+    """
+    packages, changes_environment, _ = _follow([module], b"", search_path())
+    others = tuple([name for name in packages if name != module])
+    return ProgramImports(others, changes_environment, is_installed=module in packages)
+
+
+def imports_of_code(source: bytes, directory: str = "") -> ProgramImports:
+    """Return the imports of the code of `__main__`. Modules are also looked for in `directory`."""
+    return _follow(list(_imports(source, "")), source, [directory, *search_path()] if directory else search_path())
+
+
+def imports_of_script(path: Path) -> ProgramImports:
+    """Return the imports of `python PATH`."""
+    return imports_of_code(_source_of(path), str(path.resolve().parent))
+
+
+def imports_of_main(module: str) -> ProgramImports:
+    """Return the imports of `python -m MODULE`. The module that runs is not among them, also if it is installed."""
+    name = f"{module}.__main__" if _find(f"{module}.__main__", search_path()) else module
+    spec = _find(name, search_path())
+    source = _source_of(Path(spec.origin)) if spec is not None and spec.origin else b""
+    return _follow([*_parents(name), *_imports(source, name.rpartition(".")[0])], source, search_path())
+
+
+def with_arguments(imports: ProgramImports, arguments: Iterable[str]) -> ProgramImports:
+    """Add the imports of the project's modules that the arguments of a launcher name, as in `uvicorn app:app`."""
+    for match in filter(None, map(_MODULE_ARGUMENT.fullmatch, arguments)):
+        if not imports.changes_environment and _is_of_project(match[1]):  # later imports must see such a change
+            named = imports_of(match[1])
+            packages = tuple(dict.fromkeys((*imports.packages, *named.packages)))
+            imports = imports._replace(packages=packages, changes_environment=named.changes_environment)
+    return imports
+
+
+def _is_of_project(module: str) -> bool:
+    """Tell whether a module exists outside the Python installation."""
+    spec = _find(module, search_path())
+    return spec is not None and not _is_installed(spec)
+
+
+def _is_installed(spec: ModuleSpec) -> bool:
+    prefixes = (f"{sys.prefix}{os.sep}", f"{sys.base_prefix}{os.sep}", _OWN_PACKAGE)
+    return spec.origin is None or not spec.origin.endswith(".py") or spec.origin.startswith(prefixes)
+
+
+def _follow(names: list[str], main: bytes, path: list[str]) -> ProgramImports:
+    """Return the installed modules to which these imports lead. `main` is the code that has them."""
+    packages: dict[str, None] = {}
+    visited: dict[str, None] = {}
+    pending, changes_environment = names[::-1], bool(_ENVIRONMENT_CHANGE.search(main.decode("latin-1")))
+    while pending and (name := pending.pop()) != _ENVIRONMENT_CHANGED:
+        if name in visited:
+            continue
+        visited[name] = None
+        spec = None if _is_built_in(name) else _find(name, path)
+        if spec is None:
+            if name.rpartition(".")[0] in packages:
+                packages[name] = None
+            continue
+        if _is_installed(spec):
+            packages[name] = None
+        else:
+            package = name if spec.submodule_search_locations else name.rpartition(".")[0]
+            source = _source_of(Path(str(spec.origin)))
+            changes_environment |= bool(_ENVIRONMENT_CHANGE.search(source.decode("latin-1")))  # also in a function
+            pending += reversed([*_parents(name), *_imports(source, package)])
+    return ProgramImports(tuple(packages), changes_environment)
+
+
+def _source_of(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError:
+        return b""
+
+
+def _parents(name: str) -> list[str]:
+    parts = name.split(".")
+    return [".".join(parts[:length]) for length in range(1, len(parts))]
+
+
+def _imports(source: bytes, package: str) -> Iterator[str]:
+    """Yield the modules that a file imports outside of functions, and the attributes of these modules that it uses.
+
+    Yield nothing if the file is not valid Python.
+    """
+    try:
+        tree = ast.parse(source)
+    except (SyntaxError, ValueError):
+        return
+    modules: dict[str, str] = {}
+    for node in _statements(tree.body):
+        if isinstance(node, ast.Import):
+            modules |= {alias.asname or alias.name: alias.name for alias in node.names}
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            parts = package.split(".")
+            base = ".".join(parts[: len(parts) - node.level + 1]) if node.level else ""
+            stem = ".".join(part for part in (base, node.module) if part)
+            yield stem
+            yield from (f"{stem}.{alias.name}" for alias in node.names)
+        elif isinstance(node, ast.Expr | ast.Assign) and _ENVIRONMENT_CHANGE.search(ast.unparse(node)):
+            yield _ENVIRONMENT_CHANGED
+    for used in ast.walk(tree):
+        if isinstance(used, ast.Attribute) and isinstance(used.value, ast.Name) and used.value.id in modules:
+            yield f"{modules[used.value.id]}.{used.attr}"
+
+
+def _statements(body: list[ast.stmt]) -> Iterator[ast.stmt]:
+    """Yield the statements of a module, also those directly below `if` and `try`."""
+    for node in body:
+        yield from _statements(node.body) if isinstance(node, ast.If | ast.Try) else (node,)
+
+
+def _is_built_in(name: str) -> bool:
+    return name in sys.builtin_module_names
+
+
+def _find(name: str, path: list[str]) -> ModuleSpec | None:
+    parent, _, stem = name.rpartition(".")
+    if not parent:
+        return PathFinder.find_spec(name, path)
+    spec = _find(parent, path)
+    locations = None if spec is None else spec.submodule_search_locations
+    # Search for the last part of the name only. With the full name, the parent of a namespace package would have to be imported.
+    return None if locations is None else PathFinder.find_spec(stem, locations)

@@ -1,0 +1,259 @@
+"""Runs the peers of a service test: starts and restarts them, serves `world`, and ends the run (rulings SV1 to SV5).
+
+It stands between the engine and each host, so it works for programs and executables alike. The test function calls it with a log
+record, and gets the reply as datagrams.
+"""
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from copy import copy
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from simharness.model.fault_ends import over_ns
+from simharness.model.host import (
+    Action,
+    HostContext,
+    HostMessage,
+    Received,
+    RecordEvent,
+    ScheduleTimer,
+    Send,
+    TimerFired,
+)
+from simharness.model.kind import Kind
+from simharness.model.mutations import Mutation, PeerResurrect, Triggered
+from simharness.model.program_events import (
+    PROCESS_KINDS,
+    PROGRAM_ERROR_TOLERATED,
+    PROGRAM_FAILED,
+    PROGRAM_PRINTED,
+    program_output,
+)
+from simharness.model.progress import announce
+from simharness.model.scenario import Scenario
+from simharness.model.service_test import (
+    FAULTS_BEGAN,
+    FAULTS_ENDED,
+    MISTAKES,
+    REQUEST,
+    SENDS,
+    SERVICE_READY,
+    TEST_PEER,
+    TEST_REJECTED,
+    TEST_RETURNED,
+)
+from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.processes.net import segments
+from simharness.processes.net.names import ADDRESS_LENGTH, service_of
+from simharness.processes.net.packets import Addresses, Packet
+
+_RESTART_DELAY_NS: Final = NS_PER_S
+_START_POLL_NS: Final = 5 * NS_PER_MS
+_REPLY_DELAY_NS: Final = 100_000
+"""A request takes time, so that a fault is applied before its reply, and a loop of requests lets the services run."""
+_REPLY_BYTES: Final = 30_000
+_START_TOKEN: Final = -1
+"""Hosts use positive tokens for their timers. The reply to a port has the token `_START_TOKEN - port`."""
+_WORDS: Final = re.compile(rb"(?<![A-Za-z0-9])[A-Za-z_]{3,}(?![A-Za-z0-9])")
+"""Words of a protocol, such as `COMMIT` or `POST`. Those next to a digit are parts of ids."""
+_HEAD_BYTES, _HEAD_WORDS = 64, 3
+_OUTPUT: Final = (PROGRAM_PRINTED, "ProgramLogged", PROGRAM_FAILED, PROGRAM_ERROR_TOLERATED)
+_ERROR: Final = re.compile(r"(\w+) at .*|exit status \d+")
+_NEVER_EXCUSED: Final = ("NotSimulatedError", "deadlock", *[error.__name__ for error in MISTAKES])
+
+
+class Control(Protocol):
+    """The part of the engine that the orchestrator uses."""
+
+    def inject_now(self, mutation: Mutation) -> None:
+        """Add a mutation during the call of a host."""
+
+    def end_now(self) -> None:
+        """End the run after the current instant."""
+
+    def aimed_triggers(self) -> tuple[tuple[Triggered, Mutation], ...]:
+        """Return the faults whose event has occurred."""
+
+
+class _Service:
+    """The state of one peer."""
+
+    def __init__(self) -> None:
+        self.restart = ""
+        """Its restart policy. It is empty until the test starts the peer."""
+        self.state = "down"
+        """`running`, `down` while a start may follow, or for good `exited` or `failed`."""
+        self.output: list[str] = []
+        self.started_at_line = 0
+
+
+class Orchestrator:
+    """The orchestrator of one run. Set `engine` before the run begins."""
+
+    engine: Control
+
+    def __init__(self, scenario: Scenario) -> None:
+        self._services = {peer.id: _Service() for peer in scenario.peers}
+        self._services[TEST_PEER].restart = "no"
+        self._address = Addresses(self._services).of[TEST_PEER]
+        self._faults: list[Mutation] = list(scenario.mutations)
+        self._events: dict[str, list[dict[str, Any]]] = {}
+        self._replies: dict[int, bytes] = {}
+        self._last_heads: dict[tuple[str, str], str] = {}
+        self._allows_faults = self._is_over = False
+
+    def wrap(self, kind: Kind) -> Kind:
+        """Return a kind whose hosts this orchestrator runs."""
+        if kind.kind_tag not in PROCESS_KINDS:
+            return kind
+        wrapped: Any = copy(kind)
+        wrapped.new = lambda context: _Host(self, self._services[context.host_id], context, kind.new(context))
+        return wrapped  # type: ignore[no-any-return]  # a copy of `kind`
+
+    def observe(self, peer: str, actions: Sequence[Action], now_ns: int) -> Iterator[Action]:
+        """Yield the actions of a host, with its requests served and its messages as events."""
+        described: list[str] = []
+        for action in actions:  # after a loss of power, this raises behind the last action
+            if isinstance(action, RecordEvent):
+                yield self._on_event(peer, action.event, now_ns)
+                continue
+            yield action
+            if self._allows_faults and isinstance(action, Send) and action.to not in described:
+                head = _head_of(action)
+                if head is not None:  # later segments of the turn continue this message
+                    described.append(action.to)
+                    yield RecordEvent({"kind": self._message_kind(peer, action.to, head), "to": action.to})
+
+    def _message_kind(self, sender: str, receiver: str, head: str) -> str:
+        """Return the name of a message. One without words is named by its request, so a saved fault stays with that request."""
+        self._last_heads[sender, receiver] = head
+        if not head and (request := self._last_heads.get((receiver, sender))):
+            head = f"reply to {request}"
+        return f"{service_of(sender)}{SENDS}{service_of(receiver)}: {head}".removesuffix(": ")
+
+    def _on_event(self, peer: str, event: Mapping[str, Any], now_ns: int) -> Action:
+        kind, service = event["kind"], self._services[peer]
+        if kind == REQUEST and peer == TEST_PEER:
+            if event["call"] != "more":
+                self._replies[event["port"]] = json.dumps(self._serve(event["call"], event["args"], now_ns)).encode()
+            return ScheduleTimer(now_ns + _REPLY_DELAY_NS, _START_TOKEN - event["port"])
+        if kind == PROGRAM_FAILED and peer != TEST_PEER and self._is_excused(event["signature"], now_ns):
+            event, kind = {**event, "kind": PROGRAM_ERROR_TOLERATED}, PROGRAM_ERROR_TOLERATED
+        self._events.setdefault(kind, []).append({"peer": peer, **event})
+        if kind in _OUTPUT:
+            service.output += (program_output(event) or "").splitlines()
+        if kind == SERVICE_READY and peer == TEST_PEER:
+            announce(f"{event['service']} is ready", in_each_run=True)
+        if kind == "ProgramEnded":
+            self._on_exit(peer, has_failed=event.get("status") != 0, now_ns=now_ns)
+        if peer == TEST_PEER and kind in (FAULTS_BEGAN, FAULTS_ENDED):
+            self._allows_faults = kind == FAULTS_BEGAN
+        if not self._is_over and (
+            kind == PROGRAM_FAILED or (peer == TEST_PEER and kind in (TEST_RETURNED, TEST_REJECTED))
+        ):
+            self._is_over = True
+            self.engine.end_now()
+        return RecordEvent(dict(event))
+
+    def _is_excused(self, signature: str, now_ns: int) -> bool:
+        """Tell whether a fault may have caused an error. Services answer 500 or crash while their database is down."""
+        error = _ERROR.fullmatch(signature)
+        is_after_fault = any(fault.at_ns <= now_ns for fault in self._all_faults())
+        return error is not None and error[1] not in _NEVER_EXCUSED and is_after_fault
+
+    def _all_faults(self) -> list[Mutation]:
+        return [*self._faults, *[mutation for _, mutation in self.engine.aimed_triggers()]]
+
+    def _on_exit(self, peer: str, *, has_failed: bool, now_ns: int) -> None:
+        service = self._services[peer]
+        if service.restart == "always" or (has_failed and service.restart == "on-failure"):
+            service.state = "down"
+            self.engine.inject_now(PeerResurrect(at_ns=now_ns + _RESTART_DELAY_NS, peer=peer))
+        else:
+            service.state = "failed" if has_failed else "exited"
+        if peer == TEST_PEER:
+            self.engine.end_now()
+
+    def _serve(self, call: str, args: list[Any], now_ns: int) -> object:
+        """Return the reply to a request of `world`."""
+        match call, args:
+            case "start", [peer, restart]:
+                self._services[peer].restart = restart
+            case "status", [peer, text]:
+                service = self._services[peer]
+                return service.state, any(text in line for line in service.output[service.started_at_line :])
+            case "output", [peer]:
+                return self._services[peer].output
+            case "events", [kind]:
+                return self._events.get(kind, [])
+            case "inject", [fields]:
+                self._faults.append(msgspec.convert({**fields, "at_ns": now_ns}, Mutation))
+                self.engine.inject_now(self._faults[-1])
+            case "faults_left_ns", []:
+                return max([0, *[over_ns(mutation) - now_ns for _, mutation in self.engine.aimed_triggers()]])
+        return None
+
+    def next_reply(self, port: int) -> Received:
+        """Return the next datagram of a reply. Its first byte tells whether more follow."""
+        reply = self._replies[port]
+        self._replies[port] = rest = reply[_REPLY_BYTES:]
+        datagram = segments.Datagram(port, port, bytes([bool(rest)]) + reply[:_REPLY_BYTES])
+        return Received(Packet(self._address, segments.encode(datagram)), TEST_PEER)
+
+    def final_events(self, now_ns: int) -> list[Action]:
+        """Return the failure of a test function that has not returned. Its later `assert` statements have not run."""
+        if self._is_over:
+            return []
+        self._is_over = True
+        error = f"the test function has not returned after {now_ns // NS_PER_S} s of virtual time"
+        if self._services[TEST_PEER].state != "running":
+            error = "the test function has ended its process, and has not returned"
+        return [RecordEvent({"kind": PROGRAM_FAILED, "error": error, "signature": "no return", "traceback": ""})]
+
+
+def _head_of(send: Send) -> str | None:
+    """Return the first words of a packet; None if it has no data."""
+    assert send.wire is not None
+    data = segments.decode(send.wire.tag.encode() + send.wire.payload[ADDRESS_LENGTH:]).data
+    line = data[:_HEAD_BYTES].partition(b"\r\n")[0]
+    head = line if b"HTTP/1." in line else data[:_HEAD_BYTES]  # else a new header would invalidate saved faults
+    return b" ".join(_WORDS.findall(head)[:_HEAD_WORDS]).decode() if data else None
+
+
+class _Host:
+    """A host under an orchestrator. Its process starts when the test says so."""
+
+    def __init__(self, orchestrator: Orchestrator, service: _Service, context: HostContext, host: Any) -> None:
+        self.id, self.kind_tag = context.host_id, host.kind_tag
+        self._orchestrator, self._service, self._host = orchestrator, service, host
+        self._has_started = False
+        self.tick, self.snapshot = host.tick, host.snapshot
+
+    def start(self, now_ns: int) -> Sequence[Action]:
+        if not self._service.restart:
+            return [ScheduleTimer(now_ns + _START_POLL_NS, _START_TOKEN)]
+        self._has_started = True
+        self._service.state, self._service.started_at_line = "running", len(self._service.output)
+        return self._observed(self._host.start(now_ns), now_ns)
+
+    def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
+        if isinstance(message, TimerFired) and message.token == _START_TOKEN:
+            return self.start(now_ns)
+        if isinstance(message, TimerFired) and message.token < _START_TOKEN:
+            message = self._orchestrator.next_reply(_START_TOKEN - message.token)
+        return self._observed(self._host.recv(message, now_ns), now_ns) if self._has_started else ()
+
+    def last_events(self, now_ns: int, *, is_killed: bool) -> Sequence[Action]:
+        actions = list(self._observed(self._host.last_events(now_ns, is_killed=is_killed), now_ns))
+        return [*self._orchestrator.final_events(now_ns), *actions] if self.id == TEST_PEER else actions
+
+    def close(self) -> None:
+        self._service.state = "down"
+        self._host.close()
+
+    def _observed(self, actions: Sequence[Action], now_ns: int) -> Sequence[Action]:
+        observed: Any = self._orchestrator.observe(self.id, actions, now_ns)
+        return list(observed) if isinstance(actions, list | tuple) else observed  # see `raise_after`

@@ -1,0 +1,87 @@
+"""The bound ports of a program: TCP listeners and UDP ports."""
+
+import errno
+from collections import deque
+from typing import Final, NamedTuple
+
+from simharness.processes.net.errors import failure
+from simharness.processes.net.names import overlap
+from simharness.processes.net.stream import Connection, Endpoint
+
+_FIRST_EPHEMERAL_PORT: Final = 32_768
+_EPHEMERAL_PORTS: Final = 28_232
+"""Number of ports for sockets that are not bound explicitly, as on Linux."""
+_DATAGRAM_BUFFER: Final = 212_992
+"""Bytes of datagrams that a port can buffer, as on Linux. Further datagrams are lost."""
+
+
+class Listener:
+    """A port that accepts connections. `waiting` holds those that the program has not accepted yet."""
+
+    def __init__(self, local: Endpoint, backlog: int) -> None:
+        self.local, self.backlog = local, backlog
+        self.arrivals = 0
+        self.waiting: deque[Connection] = deque()
+
+
+class DatagramPort:
+    """A bound UDP port: received datagrams with their senders, oldest first."""
+
+    def __init__(self, local: Endpoint) -> None:
+        self.local = local
+        self.arrivals = 0
+        self.capacity = _DATAGRAM_BUFFER
+        self.remote: Endpoint | None = None
+        """If set, datagrams from other addresses are dropped."""
+        self.waiting: deque[tuple[bytes, Endpoint]] = deque()
+
+    def receive(self, data: bytes, source: Endpoint) -> None:
+        """Store a datagram if there is room."""
+        if self.remote in {None, source} and sum(len(data) for data, _ in self.waiting) < self.capacity:
+            self.waiting.append((data, source))
+            self.arrivals += 1
+
+
+class Binding(NamedTuple):
+    """An address and a port that belong to one socket. If `shared`, other sockets that also share may use the same port."""
+
+    local: Endpoint
+    shared: bool
+
+
+class PortTable:
+    """The bound ports of one protocol."""
+
+    def __init__(self, now_ns: int) -> None:
+        self._bindings: dict[int, list[Binding]] = {}
+        self._next = now_ns // 1_000_000 % _EPHEMERAL_PORTS  # a restarted machine starts with another port than before
+
+    def bind(self, local: Endpoint, *, shared: bool) -> Binding:
+        """Bind to a port. Port 0 means any free one.
+
+        Raises:
+            OSError: EADDRINUSE, if another socket has the port or no port is free.
+        """
+        if local.port == 0:
+            local = Endpoint(local.address, self._free_port())
+        for other in self._bindings.get(local.port, ()):
+            if overlap(local.address, other.local.address) and not (shared and other.shared):
+                raise failure(errno.EADDRINUSE)
+        binding = Binding(local, shared)
+        self._bindings.setdefault(local.port, []).append(binding)
+        return binding
+
+    def release(self, binding: Binding) -> None:
+        """Release a port."""
+        bindings = self._bindings[binding.local.port]
+        bindings.remove(binding)
+        if not bindings:
+            del self._bindings[binding.local.port]
+
+    def _free_port(self) -> int:
+        for _ in range(_EPHEMERAL_PORTS):
+            port = _FIRST_EPHEMERAL_PORT + self._next
+            self._next = (self._next + 1) % _EPHEMERAL_PORTS
+            if port not in self._bindings:
+                return port
+        raise failure(errno.EADDRINUSE)

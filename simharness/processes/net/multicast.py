@@ -1,0 +1,61 @@
+"""The multicast groups that a machine has joined, on each of its two interfaces (RFC 1112, ip(7))."""
+
+import errno
+import struct
+from typing import Final
+
+from simharness.processes.net.errors import failure
+from simharness.processes.net.names import ADDRESS_LENGTH, ANY, LOOPBACK, is_loopback, is_multicast, unpack_address
+
+_ALL_HOSTS: Final = "224.0.0.1"
+_REQUEST: Final = struct.Struct("4s4si")
+"""`ip_mreqn`: a group, and the address and the index of an interface. `ip_mreq` lacks the index."""
+
+
+class Groups:
+    """The memberships of one machine. An interface is named by its address."""
+
+    def __init__(self, address: str) -> None:
+        self._address = address
+        self._members: dict[object, list[tuple[str, str]]] = {}
+
+    def has(self, group: str, interface: str) -> bool:
+        """Tell whether an interface receives a group. As on Linux, all sockets do once one has joined."""
+        return group == _ALL_HOSTS or any((group, interface) in joined for joined in self._members.values())
+
+    def change(self, socket: object, request: bytes, *, joins: bool) -> None:
+        """Let a socket join or leave a group.
+
+        Raises:
+            OSError: EINVAL, ENODEV, EADDRINUSE if it has joined before, or EADDRNOTAVAIL if it has not.
+        """
+        if len(request) < 2 * ADDRESS_LENGTH or not is_multicast(group := unpack_address(request)):
+            raise failure(errno.EINVAL)
+        membership = group, self.interface_of(request, errno.ENODEV if joins else errno.EADDRNOTAVAIL)
+        joined = self._members.setdefault(socket, [])
+        if joins == (membership in joined):
+            raise failure(errno.EADDRINUSE if joins else errno.EADDRNOTAVAIL)
+        if joins:
+            joined.append(membership)
+        else:
+            joined.remove(membership)
+
+    def leave_all(self, socket: object) -> None:
+        """End the memberships of a socket that is closed."""
+        self._members.pop(socket, None)
+
+    def interface_of(self, request: bytes, code: int) -> str:
+        """Return the interface that an address, an `ip_mreq` or an `ip_mreqn` names.
+
+        Raises:
+            OSError: `code`, if the machine has no such interface.
+        """
+        if len(request) < 2 * ADDRESS_LENGTH:
+            request = bytes(ADDRESS_LENGTH) + request
+        _, packed, index = _REQUEST.unpack_from(request.ljust(_REQUEST.size, b"\0"))
+        address = {0: unpack_address(packed), 1: LOOPBACK, 2: self._address}.get(index, "")
+        if is_loopback(address):
+            return LOOPBACK
+        if address not in {ANY, self._address}:
+            raise failure(code)
+        return self._address

@@ -1,0 +1,45 @@
+"""Faults of single connections and of the resolver (ruling NW3)."""
+
+from collections.abc import Callable
+from functools import partial
+
+from simharness.model.mutations import ConnectionDrop, DnsDelay, DnsFailure, kind_of
+from simharness.model.program_events import PROGRAM_SOCKET_FAULT
+from simharness.processes.net.stack import Stack
+from simharness.processes.patched.process_protocol import TurnStart
+
+
+class SocketFaults:
+    """Applies the faults of one process, and passes each effect to `record`. All times are those of its steady clock."""
+
+    def __init__(self, record: Callable[..., None]) -> None:
+        self._record = record
+        self._of_lookups: list[tuple[int, DnsFailure | DnsDelay]] = []
+        """Each fault with the time of its end."""
+
+    def begin_turn(self, stack: Stack, turn: TurnStart, now_ns: int) -> None:
+        """Give the network the packets, the time and the faults of a turn. A fault may have begun earlier, during a pause."""
+        origin_ns = now_ns - turn.now_ns
+        for lookups in turn.faults:
+            if isinstance(lookups, DnsFailure | DnsDelay):
+                self._of_lookups.append((origin_ns + lookups.at_ns + lookups.duration_ns, lookups))
+        for source, packet in turn.packets:
+            stack.receive(source, packet, now_ns)
+        stack.advance(now_ns)
+        if (fault := turn.connection_fault) is not None and (connections := stack.remote_connections()):
+            connection = connections[fault.connection % len(connections)]
+            target = f"{stack.names.peer_at[connection.remote.address]}:{connection.remote.port}"
+            record = partial(self._record, PROGRAM_SOCKET_FAULT, fault=kind_of(fault), target=target)
+            if isinstance(fault, ConnectionDrop):
+                stack.drop_packets(connection, origin_ns + fault.at_ns + fault.duration_ns, on_first_loss=record)
+            else:
+                stack.reset_both_ends(connection)
+                record()
+
+    def look_up(self, name: str, now_ns: int) -> tuple[int, bool]:
+        """Return how long the name server takes for a lookup, and whether it fails."""
+        active = [fault for end_ns, fault in self._of_lookups if now_ns < end_ns]
+        for fault in active:
+            self._record(PROGRAM_SOCKET_FAULT, fault=kind_of(fault), target=name)
+        delay_ns = max([fault.delay_ns for fault in active if isinstance(fault, DnsDelay)], default=0)
+        return delay_ns, any(isinstance(fault, DnsFailure) for fault in active)

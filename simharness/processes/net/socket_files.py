@@ -1,0 +1,393 @@
+"""Open sockets of a machine: the state of each descriptor, on the simulated network."""
+
+import _socket as real
+import errno
+from typing import Final, Self
+
+from simharness.processes.net.bound_ports import Binding, DatagramPort, Listener, PortTable
+from simharness.processes.net.errors import failure
+from simharness.processes.net.multicast import Groups
+from simharness.processes.net.names import (
+    ANY,
+    ANY6,
+    ANY_OF_BOTH,
+    LOOPBACK,
+    LOOPBACK6,
+    WILDCARDS,
+    is_loopback,
+    is_to_all,
+)
+from simharness.processes.net.open_file import ENDED, FAILED, HUNG_UP, READABLE, WRITABLE, OpenFile
+from simharness.processes.net.socket_options import pair_of, tcp_options, value_of
+from simharness.processes.net.stack import Stack
+from simharness.processes.net.stream import Connection, Endpoint, TcpState
+
+UNBOUND: Final = Endpoint(ANY, 0)
+_MAX_DATAGRAM: Final = 65_507
+
+
+def _destination(remote: Endpoint) -> Endpoint:
+    """Return where a connection goes. A wildcard means this machine."""
+    return Endpoint({ANY: LOOPBACK, ANY_OF_BOTH: LOOPBACK6}.get(remote.address, remote.address), remote.port)
+
+
+class InternetSocket(OpenFile):
+    """Common parts of TCP and UDP sockets: a bound port and options."""
+
+    def __init__(self, stack: Stack, ports: PortTable) -> None:
+        super().__init__()
+        self.stack = stack
+        self.family = int(real.AF_INET)
+        self._ports = ports
+        self._binding: Binding | None = None
+
+    @property
+    def local(self) -> Endpoint:
+        """The socket's own address."""
+        return UNBOUND if self._binding is None else self._binding.local
+
+    @property
+    def remote(self) -> Endpoint:
+        """The address of the other side.
+
+        Raises:
+            OSError: ENOTCONN.
+        """
+        raise failure(errno.ENOTCONN)
+
+    def bind(self, local: Endpoint) -> None:
+        """Bind to a port.
+
+        Raises:
+            OSError: EINVAL, EADDRINUSE or EADDRNOTAVAIL.
+        """
+        if self._binding is not None:
+            raise failure(errno.EINVAL)
+        if self.family == real.AF_INET6 and local.address in WILDCARDS:
+            local = Endpoint(ANY6 if self.options.get("IPV6_V6ONLY") else ANY_OF_BOTH, local.port)
+        if self.options.get("IPV6_V6ONLY") and ":" not in local.address:
+            raise failure(errno.EINVAL)
+        is_own = local.address in {*WILDCARDS, self.stack.address} or is_loopback(local.address)
+        if not is_own and not is_to_all(local.address):
+            raise failure(errno.EADDRNOTAVAIL)
+        self._binding = self._ports.bind(local, shared=self._shares_port())
+
+    def _shares_port(self) -> bool:
+        return bool(self.options.get("SO_REUSEPORT"))
+
+    def take_error(self) -> int:
+        """Return the pending errno and clear it (SO_ERROR)."""
+        return 0
+
+    def set_option(self, name: str, value: int | bytes, groups: Groups) -> None:
+        """Set an option, unless it is one of another protocol."""
+        is_foreign = (
+            self.family != real.AF_INET6
+            if name.startswith("IPV6_")
+            else name.startswith("TCP_") and not isinstance(self, StreamSocket)
+        )
+        if is_foreign:
+            raise failure(errno.ENOPROTOOPT)
+        super().set_option(name, value, groups)
+
+    def option(self, name: str) -> int | bytes:
+        """Return the value of an option, also of one that describes the socket."""
+        if name == "SO_ERROR":
+            return self.take_error()
+        is_stream = isinstance(self, StreamSocket)
+        return {
+            "SO_TYPE": int(real.SOCK_STREAM if is_stream else real.SOCK_DGRAM),
+            "SO_DOMAIN": self.family,
+            "SO_PROTOCOL": 0
+            if self.family == real.AF_UNIX
+            else int(real.IPPROTO_TCP if is_stream else real.IPPROTO_UDP),
+            "SO_ACCEPTCONN": int(isinstance(self, StreamSocket) and self.listener is not None),
+        }.get(name, super().option(name))
+
+    def _bound(self) -> Endpoint:
+        if self._binding is None:
+            self.bind(UNBOUND)
+        return self.local
+
+    def close(self) -> None:
+        """Release the port, and leave all multicast groups."""
+        self.stack.groups.leave_all(self)
+        if self._binding is not None:
+            self._ports.release(self._binding)
+            self._binding = None
+
+
+class StreamSocket(InternetSocket):
+    """A TCP socket: new, listening or connected."""
+
+    def __init__(self, stack: Stack, connection: Connection | None = None) -> None:
+        super().__init__(stack, stack.tcp_ports)
+        self.connection = connection
+        self.listener: Listener | None = None
+        self._reads_no_more = False
+
+    @property
+    def local(self) -> Endpoint:
+        """The socket's own address."""
+        return super().local if self.connection is None else self.connection.local
+
+    @property
+    def remote(self) -> Endpoint:
+        """The address of the other side."""
+        if self.connection is None or self.connection.state is not TcpState.OPEN:
+            raise failure(errno.ENOTCONN)
+        return self.connection.remote
+
+    def bind(self, local: Endpoint) -> None:
+        """Bind to a port. One that an earlier connection still has needs SO_REUSEADDR."""
+        if (
+            local.port
+            and not (self.options.get("SO_REUSEADDR") or self._shares_port())
+            and self.stack.is_port_busy(local)
+        ):
+            raise failure(errno.EADDRINUSE)
+        super().bind(local)
+
+    def apply_options(self) -> None:
+        """Pass the options to the connection."""
+        if self.connection is not None and self.options:
+            self.connection.options = tcp_options(self.options)
+            self.stack.update(self.connection)
+
+    def progress(self) -> tuple[int, int] | None:
+        """Return how much has arrived, and how much was acknowledged."""
+        if self.listener is not None:
+            return self.listener.arrivals, 0
+        return (0, 0) if self.connection is None else self.connection.progress
+
+    def unread(self) -> int:
+        """Return how many bytes have arrived."""
+        return 0 if self.connection is None else self.connection.unread
+
+    def unsent(self) -> int:
+        """Return how many bytes are not acknowledged."""
+        return 0 if self.connection is None else self.connection.unsent
+
+    def is_quiet(self) -> bool:
+        """Tell whether the connection is idle, as most connections of a server are."""
+        return self.connection is not None and not self._reads_no_more and self.connection.is_quiet()
+
+    def readiness(self) -> int:
+        """Return the readiness flags, as Linux reports them."""
+        if self.listener is not None:
+            return READABLE if self.listener.waiting else 0
+        if self.connection is None:
+            return WRITABLE | HUNG_UP
+        connection = self.connection
+        if connection.state is TcpState.CONNECTING:
+            return 0
+        if connection.state is TcpState.CLOSED:
+            return READABLE | WRITABLE | ENDED | HUNG_UP | (FAILED if connection.error else 0)
+        flags = READABLE if connection.unread else 0
+        if connection.ended or self._reads_no_more:
+            flags |= READABLE | ENDED | (0 if connection.can_write else HUNG_UP)
+        if connection.has_room or not connection.can_write:
+            flags |= WRITABLE
+        return flags
+
+    def listen(self, backlog: int) -> None:
+        """Start to accept connections."""
+        if self.connection is not None:
+            raise failure(errno.EINVAL)
+        if self.listener is None:
+            self.listener = self.stack.listen(self._bound(), backlog)
+        self.listener.backlog = max(backlog, 0)
+
+    def accept(self) -> Self:
+        """Return the first waiting connection."""
+        if self.listener is None:
+            raise failure(errno.EINVAL)
+        if not self.listener.waiting:
+            raise failure(errno.EAGAIN)
+        accepted = type(self)(self.stack, self.listener.waiting.popleft())
+        accepted.family = self.family
+        accepted.options.update(self.options)
+        accepted.timeouts_ns.update(self.timeouts_ns)
+        accepted.apply_options()
+        return accepted
+
+    def connect(self, remote: Endpoint) -> None:
+        """Start to connect.
+
+        Raises:
+            OSError: EALREADY or EISCONN, if the socket is already connecting or connected; ENETUNREACH.
+        """
+        if self.listener is not None:
+            raise failure(errno.EISCONN)
+        if self.connection is not None and self.connection.state is not TcpState.CLOSED:
+            raise failure(errno.EALREADY if self.connection.state is TcpState.CONNECTING else errno.EISCONN)
+        self.connection = self.stack.connect(self._bound(), _destination(remote))
+        self.apply_options()
+        self.stack.on_change()
+
+    def take_error(self) -> int:
+        """Return the pending errno and clear it (SO_ERROR)."""
+        return 0 if self.connection is None else self.connection.take_error()
+
+    def read(self, size: int, *, keep: bool = False) -> bytes:
+        """Return received bytes. They stay in the buffer if `keep` is true. An empty result means the end of the stream."""
+        connection = self._connected()
+        if not connection.unread:
+            if connection.ended:  # the end of the stream came before any error
+                return b""
+            error = connection.take_error()
+            if error:
+                raise failure(error)
+            if connection.state is TcpState.OPEN and not self._reads_no_more:
+                raise failure(errno.EAGAIN)
+            return b""
+        if keep:
+            return connection.peek(size)
+        data = connection.read(size)
+        self._changed(connection)
+        return data
+
+    def write(self, data: memoryview) -> int:
+        """Send bytes, and return how many fitted into the buffer."""
+        connection = self._connected()
+        error = connection.take_error()
+        if error or not connection.can_write:
+            raise failure(error or errno.EPIPE)
+        count = connection.write(data)
+        if data and not count:
+            raise failure(errno.EAGAIN)
+        self._changed(connection)
+        return count
+
+    def shut_down(self, *, reading: bool, writing: bool) -> None:
+        """Close one direction or both."""
+        if self.listener is not None and reading:
+            self._stop_listening()
+            return
+        connection = self._connected()
+        if connection.state is TcpState.CLOSED and self.family != real.AF_UNIX:
+            raise failure(errno.ENOTCONN)
+        self._reads_no_more |= reading
+        if writing:
+            connection.finish()
+        self._changed(connection)
+
+    def close(self) -> None:
+        """Close the connection. Bytes that were already written still arrive."""
+        if self.listener is not None:
+            self._stop_listening()
+        if self.connection is not None:
+            self.connection.close(discard=self.linger_seconds() == 0)
+            self._changed(self.connection)
+        super().close()
+
+    def linger_seconds(self) -> int | None:
+        """Return how long closing waits for data to be acknowledged (SO_LINGER). With 0 it resets the connection."""
+        is_on, seconds = pair_of(self.options, "SO_LINGER")
+        return seconds if is_on else None
+
+    def _stop_listening(self) -> None:
+        assert self.listener is not None
+        self.stack.close_listener(self.listener)
+        self.listener = None
+
+    def _connected(self) -> Connection:
+        if self.connection is None or self.connection.state is TcpState.CONNECTING:
+            raise failure(errno.ENOTCONN)
+        return self.connection
+
+    def _changed(self, connection: Connection) -> None:
+        self.stack.update(connection)
+        self.stack.on_change()
+
+
+class DatagramSocket(InternetSocket):
+    """A UDP socket. It gets a port when it is bound or first sends."""
+
+    def __init__(self, stack: Stack) -> None:
+        super().__init__(stack, stack.udp_ports)
+        self._port: DatagramPort | None = None
+        self._remote: Endpoint | None = None
+
+    @property
+    def local(self) -> Endpoint:
+        """The socket's own address. The C library connects a socket only to learn it."""
+        bound = super().local
+        if self._remote is None or bound.address not in WILDCARDS:
+            return bound
+        return Endpoint(self._remote.address if is_loopback(self._remote.address) else self.stack.address, bound.port)
+
+    @property
+    def remote(self) -> Endpoint:
+        """The address that the socket is connected to."""
+        return super().remote if self._remote is None else self._remote
+
+    def readiness(self) -> int:
+        """Return the readiness flags."""
+        return WRITABLE | (READABLE if self._port is not None and self._port.waiting else 0)
+
+    def bind(self, local: Endpoint) -> None:
+        """Bind to a port and receive datagrams there."""
+        super().bind(local)
+        self._port = self.stack.open_port(self.local)
+        self._port.remote = self._remote
+        self.apply_options()
+
+    def _shares_port(self) -> bool:
+        return super()._shares_port() or bool(self.options.get("SO_REUSEADDR"))
+
+    def apply_options(self) -> None:
+        """Set the size of the receive buffer."""
+        if self._port is not None:
+            self._port.capacity = int(value_of(self.options, "SO_RCVBUF"))
+
+    def progress(self) -> tuple[int, int]:
+        """Return how many datagrams have arrived. There is always room."""
+        return 0 if self._port is None else self._port.arrivals, 0
+
+    def unread(self) -> int:
+        """Return the size of the oldest datagram."""
+        return len(self._port.waiting[0][0]) if self._port is not None and self._port.waiting else 0
+
+    def port(self) -> DatagramPort:
+        """Return the socket's port. It is bound now if it has none."""
+        self._bound()
+        assert self._port is not None
+        return self._port
+
+    def connect(self, remote: Endpoint | None) -> None:
+        """Send only to `remote`, and receive only from it. None removes this restriction."""
+        self._remote = self.port().remote = None if remote is None else _destination(remote)
+
+    def receive(self, *, keep: bool = False) -> tuple[bytes, Endpoint]:
+        """Return the oldest datagram and its sender."""
+        if self._port is None or not self._port.waiting:
+            raise failure(errno.EAGAIN)
+        return self._port.waiting[0] if keep else self._port.waiting.popleft()
+
+    def send_to(self, data: bytes, target: Endpoint) -> int:
+        """Send one datagram.
+
+        Raises:
+            OSError: EMSGSIZE, ENETUNREACH, or EACCES for a broadcast without SO_BROADCAST.
+        """
+        if len(data) > _MAX_DATAGRAM:
+            raise failure(errno.EMSGSIZE)
+        self.stack.send(self.port(), data, target, self.options)
+        self.stack.on_change()
+        return len(data)
+
+    def read(self, size: int) -> bytes:
+        """Return a datagram. Bytes beyond `size` are lost."""
+        return self.receive()[0][:size]
+
+    def write(self, data: memoryview) -> int:
+        """Send a datagram to the connected address."""
+        return self.send_to(bytes(data), self.remote)
+
+    def close(self) -> None:
+        """Stop receiving, and release the port."""
+        if self._port is not None:
+            self.stack.close_port(self._port)
+            self._port = None
+        super().close()

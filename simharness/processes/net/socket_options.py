@@ -1,0 +1,163 @@
+"""The options of sockets. An option that no table here names is refused (ruling NW2)."""
+
+import _socket as real
+import errno
+import struct
+from typing import Final
+
+from simharness.processes.net.errors import failure
+from simharness.processes.net.multicast import Groups
+from simharness.processes.net.names import pack_address
+from simharness.processes.net.tcp_options import SECOND, TcpOptions
+
+_PREFIXES: Final = {
+    "SO_": real.SOL_SOCKET,
+    "TCP_": real.IPPROTO_TCP,
+    "IP_": real.IPPROTO_IP,
+    "IPV6_": real.IPPROTO_IPV6,
+}
+_UNNAMED: Final = {"IP_RECVERR": 11, "IPV6_RECVERR": 25}
+"""Numbers on Linux that not every Python has a name for."""
+_MAX_BUFFER: Final = 212_992
+_MIN_BUFFERS: Final = {"SO_SNDBUF": 4_608, "SO_RCVBUF": 2_304}
+_RANGES: Final = {
+    **dict.fromkeys(("TCP_KEEPIDLE", "TCP_KEEPINTVL"), range(1, 32_768)),
+    "TCP_KEEPCNT": range(1, 128),
+    "TCP_USER_TIMEOUT": range(1 << 31),
+    "TCP_MAXSEG": range(32_768),
+    "IP_MULTICAST_TTL": range(-1, 256),
+}
+_STRUCTS: Final = {
+    "SO_LINGER": struct.Struct("ii"),
+    **dict.fromkeys(("SO_RCVTIMEO", "SO_SNDTIMEO"), struct.Struct("ll")),
+}
+_INT: Final = struct.Struct("i")
+
+_MEMBERSHIPS: Final = ("IP_ADD_MEMBERSHIP", "IP_DROP_MEMBERSHIP")
+
+SIMULATED: Final = (
+    *(
+        "SO_REUSEADDR",
+        "SO_REUSEPORT",
+        "SO_BROADCAST",
+        "SO_KEEPALIVE",
+        "TCP_NODELAY",
+        "TCP_CORK",
+        "IPV6_V6ONLY",
+        "IPV6_RECVPKTINFO",
+    ),
+    *("IP_MULTICAST_LOOP", "IP_MULTICAST_IF", *_MEMBERSHIPS, *_MIN_BUFFERS, *_RANGES, *_STRUCTS),
+)
+UNOBSERVABLE: Final = {
+    "no router is between two machines": ("IP_TTL", "IPV6_UNICAST_HOPS"),
+    "links have no priorities": ("IP_TOS", "IPV6_TCLASS", "SO_PRIORITY"),
+    "no ICMP message arrives": ("IP_RECVERR", "IPV6_RECVERR"),
+    "no acknowledgement is delayed": ("TCP_QUICKACK",),
+    "urgent data is refused": ("SO_OOBINLINE",),
+    "an IPv6 group is refused as an address": (
+        *("IPV6_JOIN_GROUP", "IPV6_LEAVE_GROUP", "IPV6_MULTICAST_IF", "IPV6_MULTICAST_HOPS", "IPV6_MULTICAST_LOOP"),
+    ),
+}
+"""Options without an effect in this network, by the reason. docs/reference/programs.md has the same table."""
+_STORED: Final = tuple([name for names in UNOBSERVABLE.values() for name in names])
+
+_NAMES: Final = {
+    (int(level), number): name
+    for name in (*SIMULATED, *_STORED, "SO_TYPE", "SO_ERROR", "SO_ACCEPTCONN", "SO_DOMAIN", "SO_PROTOCOL")
+    for prefix, level in _PREFIXES.items()
+    if name.startswith(prefix) and (number := getattr(real, name, _UNNAMED.get(name))) is not None
+}
+_DEFAULTS: Final[dict[str, int | bytes]] = {
+    **dict.fromkeys(_MIN_BUFFERS, _MAX_BUFFER),
+    **{name: bytes(layout.size) for name, layout in _STRUCTS.items()},
+    **dict.fromkeys(("IP_MULTICAST_LOOP", "IPV6_MULTICAST_LOOP", "IP_MULTICAST_TTL", "IPV6_MULTICAST_HOPS"), 1),
+    **dict.fromkeys(("IP_TTL", "IPV6_UNICAST_HOPS"), 64),
+    "TCP_KEEPIDLE": TcpOptions().keepalive_idle_ns // SECOND,
+    "TCP_KEEPINTVL": TcpOptions().keepalive_interval_ns // SECOND,
+    "TCP_KEEPCNT": TcpOptions().keepalive_probes,
+    "TCP_MAXSEG": 536,
+}
+Options = dict[str, int | bytes]
+"""The options that a program has set, by name."""
+
+
+class UnknownOptionError(Exception):
+    """An option that is not simulated. A socket refuses it with ENOPROTOOPT, as a kernel that lacks it does."""
+
+    def __init__(self, option: str) -> None:
+        super().__init__(f"the socket option {option} is not simulated. Do without it")
+        self.option = option
+
+
+def name_of(level: int, option: int) -> str:
+    """Return the name of an option.
+
+    Raises:
+        UnknownOptionError: If no table has it.
+    """
+    name = _NAMES.get((level, option))
+    if name is None:
+        prefixes = tuple([prefix for prefix, number in _PREFIXES.items() if number == level])
+        known = [name for name in dir(real) if name.startswith(prefixes) and getattr(real, name) == option]
+        text = known[0] if known else f"{option} of level {level}"
+        raise UnknownOptionError(text)
+    return name
+
+
+def set_option(socket: object, options: Options, name: str, value: int | bytes, groups: Groups) -> None:
+    """Set an option of a socket, whose machine has these `groups`.
+
+    Raises:
+        OSError: If Linux refuses the value, or ENOPROTOOPT if the option can only be read.
+    """
+    if name not in (*_MEMBERSHIPS, "IP_MULTICAST_IF"):
+        options[name] = _checked(name, value)
+        return
+    request = _INT.pack(value) if isinstance(value, int) else value
+    if name in _MEMBERSHIPS:
+        groups.change(socket, request, joins=name == "IP_ADD_MEMBERSHIP")
+    else:
+        options[name] = pack_address(groups.interface_of(request, errno.EADDRNOTAVAIL)) if any(request) else 0
+
+
+def _checked(name: str, value: int | bytes) -> int | bytes:
+    """Return the value that Linux stores for an option."""
+    if name in _STORED:
+        return value
+    if name not in SIMULATED:
+        raise failure(errno.ENOPROTOOPT)
+    if name in _STRUCTS:
+        if isinstance(value, int) or len(value) < _STRUCTS[name].size:
+            raise failure(errno.EINVAL)
+        return value[: _STRUCTS[name].size]
+    number = int(value) if isinstance(value, int) else _INT.unpack_from(value.ljust(_INT.size, b"\0"))[0]
+    if name in _RANGES and number not in _RANGES[name]:
+        raise failure(errno.EINVAL)
+    # Linux doubles the size of a buffer, to have room for its own data.
+    return max(2 * min(number, _MAX_BUFFER), _MIN_BUFFERS[name]) if name in _MIN_BUFFERS else number
+
+
+def value_of(options: Options, name: str) -> int | bytes:
+    """Return the value of an option, or its default."""
+    return options.get(name, _DEFAULTS.get(name, 0))
+
+
+def pair_of(options: Options, name: str) -> tuple[int, ...]:
+    """Return the two numbers of a timeout or of SO_LINGER."""
+    return _STRUCTS[name].unpack(bytes(value_of(options, name)))
+
+
+def tcp_options(options: Options) -> TcpOptions:
+    """Return the options that concern a connection."""
+    return TcpOptions(
+        send_buffer=int(options.get("SO_SNDBUF", 0)),
+        receive_buffer=int(options.get("SO_RCVBUF", 0)),
+        max_segment=int(options.get("TCP_MAXSEG", 0)),
+        is_corked=bool(options.get("TCP_CORK")),
+        no_delay=bool(options.get("TCP_NODELAY")),
+        user_timeout_ns=int(options.get("TCP_USER_TIMEOUT", 0)) * SECOND // 1_000,
+        keeps_alive=bool(options.get("SO_KEEPALIVE")),
+        keepalive_idle_ns=int(value_of(options, "TCP_KEEPIDLE")) * SECOND,
+        keepalive_interval_ns=int(value_of(options, "TCP_KEEPINTVL")) * SECOND,
+        keepalive_probes=int(value_of(options, "TCP_KEEPCNT")),
+    )

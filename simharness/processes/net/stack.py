@@ -1,0 +1,354 @@
+"""The network stack of one simulated machine: UDP and TCP over packets that the engine delivers.
+
+Sans-IO: packets and times are arguments, and outgoing packets are return values. Traffic between sockets of the same machine stays
+there and takes no time.
+"""
+
+import errno
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from simharness.processes.net.bound_ports import DatagramPort, Listener, PortTable
+from simharness.processes.net.errors import failure
+from simharness.processes.net.multicast import Groups
+from simharness.processes.net.names import (
+    ANY_OF_BOTH,
+    BROADCAST,
+    LOOPBACK,
+    WILDCARDS,
+    HostNames,
+    is_loopback,
+    is_to_all,
+    overlap,
+    pack_address,
+    receivers_of,
+    unpack_address,
+)
+from simharness.processes.net.segments import ACK, FIN, RST, SYN, Datagram, Segment, decode, encode
+from simharness.processes.net.socket_options import Options, value_of
+from simharness.processes.net.stream import ETHERNET_DATA, FIRST_SEND_BUFFER, MIN_DATA, Connection, Endpoint, TcpState
+
+_SEQUENCE_TICK_NS: Final = 4_000
+"""Time per step of the clock that generates initial sequence numbers (RFC 9293 section 3.4.1)."""
+
+
+class Stack:
+    """The network of one machine. Sockets use `listen`, `connect`, `open_port`, `send` and `update`.
+
+    The process uses the other methods.
+    """
+
+    def __init__(self, peer: str, peers: Iterable[str], now_ns: int = 0) -> None:
+        """Create the network of the machine `peer`. `peers` are the ids of all machines, including this one."""
+        self.peer = peer
+        self.names = HostNames(peers)
+        self.address = self.names.address_of[peer]
+        self.tcp_ports, self.udp_ports = PortTable(now_ns), PortTable(now_ns)
+        self.groups = Groups(self.address)
+        self.segment_size = ETHERNET_DATA
+        """Bytes of data in a segment to another machine."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Sockets call it when they may have made another socket of the machine ready."""
+        self._now_ns = now_ns
+        self._connections: dict[tuple[Endpoint, Endpoint], Connection] = {}
+        self._dropped_until_ns: dict[tuple[Endpoint, Endpoint], int] = {}
+        self._on_first_loss: dict[tuple[Endpoint, Endpoint], Callable[[], None]] = {}
+        self._listeners: dict[Endpoint, Listener] = {}
+        self._datagram_ports: dict[Endpoint, list[DatagramPort]] = {}
+        self._changed: dict[Connection, None] = {}
+        self._outgoing: list[tuple[str, bytes]] = []
+        self._local: deque[tuple[str, str, Datagram | Segment]] = deque()
+        self._is_delivering = False
+
+    @classmethod
+    def of_process(cls, peer: str, peers: Iterable[str], now_ns: int, seed: int) -> "Stack":
+        """Return the network of a new process. The seed chooses the size of its segments."""
+        stack = cls(peer, peers, now_ns)
+        stack.segment_size = (ETHERNET_DATA, ETHERNET_DATA, MIN_DATA)[seed % 3]
+        return stack
+
+    # --- the process's side ------------------------------------------------------------------------------------------
+
+    def receive(self, source_peer: str, packet: bytes, now_ns: int) -> None:
+        """Process a packet that arrives at `now_ns`.
+
+        Raises:
+            ValueError: If the packet is malformed.
+        """
+        self._now_ns = now_ns
+        self._deliver(self.names.address_of[source_peer], self.address, decode(packet))
+        self._deliver_local()
+
+    def advance(self, now_ns: int) -> None:
+        """Advance the time: connections resend data, probe the other side, or give up."""
+        self._now_ns = now_ns
+        for key, connection in list(self._connections.items()):
+            if connection.expires_ns is not None and connection.expires_ns <= now_ns:
+                del self._connections[key]
+            elif connection.timer_ns is not None and connection.timer_ns <= now_ns:
+                connection.expire(now_ns)
+                self.update(connection)
+
+    def next_timer_ns(self) -> int | None:
+        """Return when `advance` must be called next. The value is valid after `take_outgoing`."""
+        return min(
+            (connection.timer_ns for connection in self._connections.values() if connection.timer_ns is not None),
+            default=None,
+        )
+
+    def take_outgoing(self) -> list[tuple[str, bytes]]:
+        """Return the packets to send now, each with its target peer."""
+        changed, self._changed = self._changed, {}
+        for connection in changed:
+            self._flush(connection)
+        outgoing, self._outgoing = self._outgoing, []
+        return outgoing
+
+    def reset_remote_connections(self) -> bool:
+        """Reset the connections to other machines. Return whether there was one."""
+        remote = [
+            connection for connection in self._connections.values() if not self._is_local(connection.remote.address)
+        ]
+        for connection in remote:
+            connection.lose()
+            self.update(connection)
+        return bool(remote)
+
+    def remote_connections(self) -> list[Connection]:
+        """Return the connections to other machines that can still carry data, oldest first."""
+        return [
+            connection
+            for connection in self._connections.values()
+            if connection.state is TcpState.OPEN
+            and connection.expires_ns is None
+            and not self._is_local(connection.remote.address)
+        ]
+
+    def reset_both_ends(self, connection: Connection) -> None:
+        """Reset a connection here, and send a reset to the other side."""
+        connection.reset()
+        connection.lose()
+        self.update(connection)
+
+    def drop_packets(self, connection: Connection, until_ns: int, on_first_loss: Callable[[], None]) -> None:
+        """Lose the packets of a connection in both directions until a time, also after this end has closed."""
+        key = connection.local, connection.remote
+        self._on_first_loss[key] = on_first_loss
+        self._dropped_until_ns[key] = max(until_ns, self._dropped_until_ns.get(key, 0))
+
+    def _is_dropped(self, local: Endpoint, remote: Endpoint) -> bool:
+        is_dropped = self._now_ns < self._dropped_until_ns.get((local, remote), 0)
+        if is_dropped and (local, remote) in self._on_first_loss:
+            self._on_first_loss.pop((local, remote))()
+        return is_dropped
+
+    def process_ended(self) -> None:
+        """Close everything, as a kernel does when a process ends. Connections with unread data are reset.
+
+        Later packets are refused.
+        """
+        not_accepted = [connection for listener in self._listeners.values() for connection in listener.waiting]
+        self._listeners.clear()
+        self._datagram_ports.clear()
+        for connection in not_accepted:
+            connection.close(discard=True)
+        for connection in list(self._connections.values()):
+            connection.close()
+            self.update(connection)
+
+    # --- the sockets' side -------------------------------------------------------------------------------------------
+
+    def connect(self, local: Endpoint, remote: Endpoint) -> Connection:
+        """Start a connection. Its `state` shows the progress.
+
+        Raises:
+            OSError: ENETUNREACH, if no machine has the address; EADDRNOTAVAIL, if the connection exists.
+        """
+        local = Endpoint(self._source_address(local.address, remote.address), local.port)
+        if (local, remote) in self._connections:
+            raise failure(errno.EADDRNOTAVAIL)
+        return self._add_connection(local, remote, None)
+
+    def is_port_busy(self, local: Endpoint) -> bool:
+        """Tell whether a connection has this port, also one in TIME-WAIT."""
+        return any(
+            other.local.port == local.port
+            and overlap(local.address, other.local.address)
+            and other.state is not TcpState.CLOSED
+            and (other.expires_ns is None or other.closed_first)
+            for other in self._connections.values()
+        )
+
+    def listen(self, local: Endpoint, backlog: int) -> Listener:
+        """Accept connections at a bound port.
+
+        Raises:
+            OSError: EADDRINUSE, if another socket listens there.
+        """
+        if local in self._listeners:
+            raise failure(errno.EADDRINUSE)
+        self._listeners[local] = listener = Listener(local, backlog)
+        return listener
+
+    def close_listener(self, listener: Listener) -> None:
+        """Refuse new connections, and reset those that were not accepted."""
+        if self._listeners.get(listener.local) is listener:
+            del self._listeners[listener.local]
+        for connection in listener.waiting:
+            connection.close(discard=True)
+            self.update(connection)
+
+    def open_port(self, local: Endpoint) -> DatagramPort:
+        """Receive datagrams at a bound port."""
+        port = DatagramPort(local)
+        self._datagram_ports.setdefault(local, []).append(port)
+        return port
+
+    def close_port(self, port: DatagramPort) -> None:
+        """Stop receiving datagrams."""
+        ports = self._datagram_ports.get(port.local, [])
+        if port in ports:
+            ports.remove(port)
+
+    def send(self, port: DatagramPort, data: bytes, target: Endpoint, options: Options | None = None) -> None:
+        """Send one datagram, or one to each machine if the address is a broadcast or multicast address.
+
+        Raises:
+            OSError: ENETUNREACH, if no machine has the address; EACCES, for a broadcast without SO_BROADCAST.
+        """
+        if is_to_all(target.address):
+            packet = Datagram(port.local.port, target.port, data, pack_address(target.address))
+            source, addresses = self._route_to_all(port.local.address, target.address, options or {})
+            for address in addresses:
+                self._emit(source, address, packet)
+        else:
+            source = self._source_address(port.local.address, target.address)
+            self._emit(source, target.address, Datagram(port.local.port, target.port, data))
+        self._deliver_local()
+
+    def _route_to_all(self, local: str, group: str, options: Options) -> tuple[str, list[str]]:
+        """Return the interface that sends a broadcast or multicast datagram, and the addresses that get it."""
+        if group == BROADCAST:
+            if not options.get("SO_BROADCAST"):
+                raise failure(errno.EACCES)
+            return self.address, list(self.names.peer_at)
+        if is_loopback(local) or options.get("IP_MULTICAST_IF") == pack_address(LOOPBACK):
+            return LOOPBACK, [LOOPBACK]
+        loops, leaves = value_of(options, "IP_MULTICAST_LOOP"), value_of(options, "IP_MULTICAST_TTL")
+        return self.address, [
+            address for address in self.names.peer_at if (loops if address == self.address else leaves)
+        ]
+
+    def update(self, connection: Connection) -> None:
+        """Send the pending data of a connection: immediately within the machine, else with the next `take_outgoing`.
+
+        Call it after each call that changes a connection.
+        """
+        if self._is_local(connection.remote.address):
+            self._flush(connection)
+            self._deliver_local()
+        else:
+            self._changed[connection] = None
+
+    # --- packets -----------------------------------------------------------------------------------------------------
+
+    def _is_local(self, address: str) -> bool:
+        return address == self.address or is_loopback(address)
+
+    def _source_address(self, local: str, remote: str) -> str:
+        is_known = self._is_local(remote) or remote in self.names.peer_at
+        if not is_known or (local != ANY_OF_BOTH and (":" in local) != (":" in remote)):
+            raise failure(errno.ENETUNREACH)
+        if local not in WILDCARDS:
+            return local
+        return remote if self._is_local(remote) else self.address
+
+    def _add_connection(self, local: Endpoint, remote: Endpoint, request: Segment | None) -> Connection:
+        connection = Connection(local, remote, self._first_sequence(local, remote), request=request)
+        if not self._is_local(remote.address):
+            connection.segment_size, connection.send_buffer = self.segment_size, FIRST_SEND_BUFFER
+        self._connections[local, remote] = connection
+        self.update(connection)
+        return connection
+
+    def _first_sequence(self, local: Endpoint, remote: Endpoint) -> int:
+        return (self._now_ns // _SEQUENCE_TICK_NS + (local.port << 16) + remote.port) % (1 << 32)
+
+    def _flush(self, connection: Connection) -> None:
+        for segment in connection.take_segments(self._now_ns):
+            if not self._is_dropped(connection.local, connection.remote):
+                self._emit(connection.local.address, connection.remote.address, segment)
+        if connection.state is TcpState.CLOSED:
+            key = connection.local, connection.remote
+            if self._connections.get(key) is connection:
+                del self._connections[key]
+
+    def _emit(self, source: str, target: str, packet: Datagram | Segment) -> None:
+        if self._is_local(target):
+            self._local.append((source, target, packet))
+        else:
+            self._outgoing.append((self.names.peer_at[target], encode(packet)))
+
+    def _deliver_local(self) -> None:
+        if self._is_delivering:
+            return
+        self._is_delivering = True
+        while self._local:
+            self._deliver(*self._local.popleft())
+        self._is_delivering = False
+
+    def _deliver(self, source: str, target: str, packet: Datagram | Segment) -> None:
+        local, remote = Endpoint(target, packet.target_port), Endpoint(source, packet.source_port)
+        if isinstance(packet, Segment):
+            if not self._is_dropped(local, remote):
+                self._receive_segment(local, remote, packet)
+            return
+        group = unpack_address(packet.group)
+        if group and group != BROADCAST and not self.groups.has(group, target):
+            return
+        bound = [
+            self._datagram_ports.get(Endpoint(address, local.port), []) for address in receivers_of(group or target)
+        ]
+        ports = [port for sharing in reversed(bound) for port in sharing]
+        for port in (
+            ports if group else ports[-1:]
+        ):  # of several sockets with the most specific address, the last one receives
+            port.receive(packet.data, remote)
+
+    def _receive_segment(self, local: Endpoint, remote: Endpoint, segment: Segment) -> None:
+        is_request = segment.flags & (SYN | ACK) == SYN
+        connection = self._connections.get((local, remote))
+        if (
+            connection is None
+            or connection.state is TcpState.CLOSED
+            or (is_request and connection.expires_ns is not None)
+        ):
+            self._receive_first(local, remote, segment, is_request=is_request)
+            return
+        was_accepting = connection.state is TcpState.ACCEPTING
+        connection.receive(segment, self._now_ns)
+        if was_accepting and connection.state is TcpState.OPEN:
+            listener = self._listener(local)
+            if listener is None:
+                connection.close(discard=True)
+            else:
+                listener.waiting.append(connection)
+                listener.arrivals += 1
+        self.update(connection)
+
+    def _receive_first(self, local: Endpoint, remote: Endpoint, segment: Segment, *, is_request: bool) -> None:
+        """Answer a segment that belongs to no connection. A connection request is accepted or refused; anything else is refused."""
+        listener = self._listener(local)
+        if is_request and listener is not None:
+            if len(listener.waiting) <= listener.backlog:  # one more than the backlog, as on Linux
+                self._add_connection(local, remote, segment)
+        elif not segment.flags & RST:
+            length = len(segment.data) + bool(segment.flags & SYN) + bool(segment.flags & FIN)
+            flags, sequence = (RST, segment.acknowledgement) if segment.flags & ACK else (RST | ACK, 0)
+            reset = Segment(local.port, remote.port, sequence, segment.sequence + length, flags, 0)
+            self._emit(local.address, remote.address, reset)
+
+    def _listener(self, local: Endpoint) -> Listener | None:
+        listeners = (self._listeners.get(Endpoint(address, local.port)) for address in receivers_of(local.address))
+        return next(filter(None, listeners), None)

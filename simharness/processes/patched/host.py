@@ -1,0 +1,248 @@
+"""The host of a program: its process, its directory, and the reports on a process that hangs or leaves the simulation."""
+
+import linecache
+import os
+import re
+import select
+import shutil
+import sys
+import tempfile
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from simharness.model.disk import Disk, allow_change
+from simharness.model.errors import InputError
+from simharness.model.host import (
+    HostContext,
+)
+from simharness.model.program_events import PROGRAM_KIND, data_lost_event
+from simharness.processes.host.disk_calls import ProgramDisk
+from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
+from simharness.processes.host.write_access import TERMINAL, describe_escape
+from simharness.processes.patched.call_monitor import EscapeError
+from simharness.processes.patched.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
+from simharness.processes.patched.template_process import ProgramProcess, TemplateProcess
+
+_decode = msgspec.msgpack.Decoder(TurnEnd).decode
+_STACK_FRAME: Final = re.compile(r'  File "(?P<file>[^"]+)", line (?P<line>\d+) in (?P<function>.+)')
+_DUMP_START_MS: Final = 5_000
+_DUMP_SILENCE_MS: Final = 300
+"""How long to wait for a dump of stack traces, and for each further part of it. A dump has no end marker."""
+_SIMULATOR_PATH: Final = "simharness/processes/"
+
+
+class PeerFiles:
+    """A real directory for the program, and one for its coverage data.
+
+    They are kept when its process ends, and deleted at the end of the run.
+
+    Args:
+        template: It removes all directories of its programs when this process ends.
+        disk: The machine's disk. It records power losses, and the directories are removed with it.
+    """
+
+    def __init__(self, template: TemplateProcess, disk: Disk) -> None:
+        self._template = template  # keeps the template alive as long as this object
+        root = Path(tempfile.mkdtemp(prefix="peer-", dir=template.directory))
+        weakref.finalize(disk, shutil.rmtree, root, ignore_errors=True)
+        self.directory, scratch, self.coverage = root / "files", root / "scratch", root / "coverage"
+        self.paths = str(self.directory), str(self.coverage)
+        for directory in (self.directory, scratch, self.coverage):
+            directory.mkdir()
+            directory.chmod(0o755)  # whatever the umask of the shell is
+        self.disk = ProgramDisk(self.directory, scratch)
+        self.boots = Boots(disk)
+
+
+class Breakpoint(msgspec.Struct):
+    """The virtual time at which a debugger opens in a program."""
+
+    at_ns: int
+    reached: bool = False
+
+
+class ProgramHost(MachineHost):
+    """One process of a program, from `start` to `close`."""
+
+    kind_tag = PROGRAM_KIND
+
+    def __init__(
+        self,
+        context: HostContext,
+        template: TemplateProcess,
+        files: PeerFiles,
+        breakpoint: Breakpoint | None = None,  # the standard term
+    ) -> None:
+        super().__init__(context, files.boots, context.config["entry"])
+        self._template, self._files, self._breakpoint = template, files, breakpoint
+        self._process: ProgramProcess | None = None
+
+    def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
+        config, context, cut, log = self._context.config, self._context, self._power_cut, self._files.disk.log
+        losses = [] if cut is None else log.lose_power(cut.kept_ppm, lambda bound: cut.rng.u64() % bound)
+        if self._is_rebooted:
+            log.restart()
+        self._process, self._is_running = self._template.fork(config["turn_seconds"]), True
+        writable = (*self._files.paths, *self._template.paths, *(() if self._breakpoint is None else (TERMINAL,)))
+        self._template.monitor.allow(self._process.pid, writable, self._files.disk)
+        start = ProgramStart(
+            peer=self.id,
+            peers=tuple(peer.id for peer in context.peers),
+            entry=config["entry"],
+            args=tuple(config["args"]),
+            env=config["env"],
+            directory=str(self._files.directory),
+            seed=seed,
+            thread_order=config["thread_order"],
+            tolerate=tuple(config["tolerate"]),
+            instance=context.instance,
+            now_ns=now_ns,
+            boot_ns=boot_ns,
+            writable=writable,
+            python_path=tuple(map(os.path.abspath, config["python_path"])),
+            debug_at_ns=None if self._breakpoint is None else self._breakpoint.at_ns,
+            coverage=_coverage_settings(self._files.coverage, f"{self.id}.{self._process.pid}"),
+        )
+        self._process.channel.send(start)
+        return [data_lost_event(losses)] if losses else []
+
+    def close(self) -> None:
+        """Kill the process."""
+        process, self._process, self._is_running = self._process, None, False
+        if process is None:
+            return
+        try:
+            if not self._is_aborted:
+                self._template.monitor.settle(process.pid)
+            if _measures_coverage():
+                self._template.let_finish(process)
+                _collect_coverage(self._files.coverage)
+        except EscapeError as escape:
+            detail = describe_escape(escape.call, " in a thread of a C library", escape.objection)
+            raise self._abort(ESCAPED, detail, self._now_ns) from None
+        finally:
+            self._template.kill(process)
+
+    def _exchange(self, turn: TurnStart, before_change: Callable[[str], None]) -> TurnEnd:
+        assert self._process is not None
+        now_ns, self._files.disk.before_change = turn.now_ns, before_change
+        try:
+            self._process.channel.send(turn)
+            end = self._receive(now_ns)
+        except BlockingIOError:
+            detail = _describe_stuck(self._template, self._process, self._context.config["turn_seconds"])
+            raise self._abort("program-does-not-wait", detail, now_ns) from None
+        except EscapeError as escape:
+            detail = describe_escape(escape.call, _read_location(self._process), escape.objection)
+            raise self._abort(ESCAPED, detail, now_ns) from None
+        except DisconnectedError:
+            detail = "its process has crashed; a C extension may have failed. Its last output is on standard error"
+            raise self._abort("program-crashed", detail, now_ns) from None
+        finally:
+            self._files.disk.before_change = allow_change  # threads of C libraries run between turns, in real time
+        self._refuse_unseen_disk(has_faults=before_change is not allow_change)
+        if end.debugged and self._breakpoint is not None:
+            self._breakpoint.reached = True
+        self._power_loss = self._template.monitor.power_losses.get(self._process.pid)
+        return end
+
+    def _refuse_unseen_disk(self, *, has_faults: bool) -> None:
+        """Refuse what needs the system calls of a program if they are not seen."""
+        if self._template.monitor.is_active:
+            return
+        config = self._context.config
+        # The default faults include `disk_crash`, which means nothing to a program without files.
+        if config["power_loss"] or (has_faults and sorted(self._files.directory.iterdir())):
+            rule = "needs the seccomp notifications of Linux, which are missing here. Use a Linux virtual machine, or leave it out"
+            raise InputError(
+                file=config["entry"], field="power_loss" if config["power_loss"] else "(disk fault)", rule=rule
+            )
+
+    def _receive(self, now_ns: int) -> TurnEnd:
+        """Return what ends the turn. While a debugger may be open, there is no limit of real time."""
+        assert self._process is not None
+        while True:
+            try:
+                seconds = self._context.config["turn_seconds"]
+                self._template.monitor.wait(self._process.pid, self._process.channel.descriptor, seconds)
+                return _decode(self._process.channel.receive())
+            except BlockingIOError:
+                if self._breakpoint is None or now_ns < self._breakpoint.at_ns:
+                    raise
+
+
+def _describe_stuck(template: TemplateProcess, process: ProgramProcess, seconds: int) -> str:
+    """Return a description of where a process is that has computed for `seconds` of real time without waiting."""
+    template.dump_stacks(process)
+    return (
+        f"the program has not waited for {seconds} s of real time{_read_location(process)}. It computes without end, "
+        "or a C library waits there for the real world. Let the loop sleep or wait for something, use a package written in "
+        "Python for the call, or raise `turn_seconds` if the work is that long"
+    )
+
+
+def _read_location(process: ProgramProcess) -> str:
+    """Read the stack traces that a process writes after `DUMP_SIGNAL`. Return ` at FILE:LINE ...`, or an empty text."""
+    text = ""
+    poll = select.poll()
+    poll.register(process.channel.descriptor, select.POLLIN)
+    with suppress(DisconnectedError):
+        while poll.poll(_DUMP_SILENCE_MS if text else _DUMP_START_MS):
+            text += process.channel.receive_text()
+    frame = _running_frame(text)
+    if frame is None:
+        return ""
+    source = linecache.getline(frame["file"], int(frame["line"])).strip()
+    return f" at {frame['file']}:{frame['line']} in {frame['function']}: `{source}`"
+
+
+def _running_frame(text: str) -> dict[str, str] | None:
+    """Return the innermost frame of the program's code, in the thread that is running."""
+    for thread in text.split("\n\n"):
+        frames = [match.groupdict() for match in _STACK_FRAME.finditer(thread)]
+        if frames and frames[0]["function"] != "_hand_over":
+            return next((frame for frame in frames if _SIMULATOR_PATH not in frame["file"]), None)
+    return None
+
+
+def _coverage_config() -> Any:
+    """Return the settings of `coverage run` or pytest-cov in this process, or None. Programs inherit them."""
+    module = sys.modules.get("coverage")
+    measured = module.Coverage.current() if module else None
+    return None if measured is None else measured.config
+
+
+def _measures_coverage() -> bool:
+    """Return whether the coverage of this process is measured."""
+    return _coverage_config() is not None
+
+
+def _collect_coverage(directory: Path) -> None:
+    """Move the data files of a program to that of this process. A program may not write there itself."""
+    for path in sorted(directory.iterdir()):
+        target = Path(_coverage_config().data_file).with_name(path.name)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.move(path, target)
+
+
+def _coverage_settings(directory: Path, suffix: str) -> dict[str, Any] | None:
+    """Return the arguments for `coverage.Coverage` in the process of a program. None if nothing is measured here.
+
+    Each process writes its own data file to `directory`, with a name that ends in `suffix`. `coverage combine` adds them up;
+    pytest-cov does so itself.
+    """
+    config = _coverage_config()
+    if config is None:
+        return None
+    return {
+        "data_file": str(directory / Path(config.data_file).name),
+        "data_suffix": suffix,
+        "config_file": str(Path(config.config_file).absolute()) if config.config_file else False,
+        "branch": config.branch,
+        "source": [str(Path(name).absolute()) if Path(name).is_dir() else name for name in config.source or ()] or None,
+    }

@@ -1,0 +1,236 @@
+"""Runs one program in a process that a template has forked."""
+
+import _random
+import asyncio
+import atexit
+import concurrent.futures.thread  # noqa: F401  # else each program imports it for asyncio's first lookup of a name
+import gc
+import importlib
+import inspect
+import os
+import pdb  # noqa: T100  # for `run --debug`
+import runpy
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from types import FrameType
+from typing import Any, Final, NoReturn
+
+import msgspec
+
+from simharness.model.program_events import PROGRAM_WAITING
+from simharness.processes.host.event_log import EventLog
+from simharness.processes.net.socket_faults import SocketFaults
+from simharness.processes.net.stack import Stack
+from simharness.processes.patched import file_locks, file_times, machine, networking, refusals, sandbox, signals
+from simharness.processes.patched.kernel import KERNEL
+from simharness.processes.patched.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
+from simharness.processes.patched.scheduler import ThreadScheduler
+from simharness.processes.patched.turns import Turns
+from simharness.processes.python import deadlocks, frames, object_hashes, output, randomness, unhandled, waiters
+from simharness.processes.python.failures import Failures
+from simharness.processes.python.stalls import Stalls
+
+_SIGNAL_STATUS: Final = 128
+"""By convention, a program that ends because of signal N exits with this status plus N."""
+_decode_start = msgspec.msgpack.Decoder(ProgramStart).decode
+
+
+class Program:
+    """One program on its simulated machine: the clock, network, files and other replaced parts."""
+
+    def __init__(
+        self,
+        scheduler: ThreadScheduler,
+        virtual_machine: machine.Machine,
+        system_signals: signals.Signals,
+        source: randomness.SystemRandomness,
+    ) -> None:
+        self.randomness = source
+        self._scheduler, self._machine, self._signals = scheduler, virtual_machine, system_signals
+        self._signals.end = self._end_by_signal
+        self.log = EventLog()
+        self._end_is_explained = False
+        """Whether the program has raised an error, or exits in its handler of a signal of the scenario."""
+        self._scenario_signals: set[int] = set()
+        self._failures = Failures(self.log)
+        self._turns: Turns
+        os._exit = self._exit
+
+    def prepare(self) -> None:
+        """Do the part of the start that is the same for all programs. A template calls this once, after its imports."""
+        self.log.remember_search_path()
+        output.install(self.log)
+        unhandled.install(self._failures)
+        deadlocks.install()
+
+    def run(self, channel: Channel) -> NoReturn:
+        """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""
+        start = _decode_start(channel.receive())
+        object_hashes.start_program()
+        stack = Stack.of_process(start.peer, start.peers, start.now_ns - start.boot_ns, start.seed)
+        networking.install(stack)
+        KERNEL.socket_faults = SocketFaults(self.log.add)
+        self._turns = Turns(channel, stack, self.log, self._deliver_from_scenario, -start.boot_ns)
+        self._scheduler.start_clock(self._turns)
+        machine.set_up(self._machine, start)
+        self._signals.pid = self._machine.pid
+        sandbox.POWER_FAILURE.action = self._turns.end_by_power_loss
+        file_locks.allow(start.directory)
+        file_times.FILE_TIMES.start(start.directory, lambda: self._turns.wall_ns)
+        self.randomness.reseed(start.seed)
+        if start.debug_at_ns is not None:
+            self._scheduler.breakpoint = start.debug_at_ns - start.boot_ns, self._debug
+        if start.thread_order == "drawn":
+            order = _random.Random(start.seed)
+            self._scheduler.draw = lambda count: order.getrandbits(32) % count
+        self.log.directory = start.directory
+        frames.set_entry(start.entry)
+        sys.path[:0] = start.python_path
+        self._failures.tolerate = start.tolerate
+        self._turns.add_stalls = Stalls(self._scheduler, self.log, start.seed).add
+        self._turns.at_last_turn = self._inspect
+        self._turns.after_running_alone = lambda: unhandled.add_unread_errors(
+            self._failures, unhandled.all_futures(), is_killed=False
+        )
+        refusals.confine_peer(start.writable, channel, self.log.text, self._failures.add_error)
+        self._turns.begin_turn()
+        if start.coverage is not None:
+            self._turns.at_disconnect = _measure_coverage(start.coverage)
+        try:
+            main = _load(start.entry)
+        except BaseException as error:  # the module can raise any exception, also `SystemExit`
+            channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error)))
+            raise DisconnectedError from error
+        self._scheduler.stop_if_due()
+        self._scheduler.resumed()
+        self._end(self._run_to_end(main))
+
+    def _debug(self) -> None:
+        self._turns.debugged = True
+        _stop_in_program()
+
+    def _run_to_end(self, main: Callable[[], Any]) -> int:
+        """Run the program, then the exit steps of Python. Return the exit status."""
+        status = self._guarded(main)
+        status = self._guarded(threading._shutdown) or status  # type: ignore[attr-defined]  # private, so it has no stub
+        return self._guarded(atexit._run_exitfuncs) or status
+
+    def _guarded(self, function: Callable[[], Any]) -> int:
+        try:
+            result = function()
+        except SystemExit as exit_:
+            self._excuse_exit_in_handler(frame for frame, _ in traceback.walk_tb(exit_.__traceback__))
+            if exit_.code is None or isinstance(exit_.code, int):
+                return exit_.code or 0
+            self.log.add("ProgramPrinted", stream="stderr", text=str(exit_.code))
+            return 1
+        except BaseException as error:  # noqa: BLE001  # a program that fails is an event, not an error of the run
+            self._failures.add_error(error)
+            self._end_is_explained = True
+            return 1
+        if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+            remedy = "Make the entry an `async def`, or a function that calls `asyncio.run`"
+            self._failures.add(
+                "never awaited", f"the entry returned {result.__qualname__}(), which never ran. {remedy}"
+            )
+            getattr(result, "close", lambda: None)()
+        return result if type(result) is int else 0
+
+    def _deliver_from_scenario(self, signum: int) -> None:
+        self._scenario_signals.add(signum)
+        self._signals.deliver(signum)
+
+    def _excuse_exit_in_handler(self, stack: Iterable[FrameType]) -> None:
+        self._end_is_explained |= not self._scenario_signals.isdisjoint(signals.handled_in(stack))
+
+    def _end(self, status: int) -> NoReturn:
+        gc.collect()  # as Python does at exit, so that the finalizers of cycles run
+        self.log.finish_lines()
+        self._exit(status)
+
+    def _exit(self, status: int) -> NoReturn:
+        """End the program immediately."""
+        self._excuse_exit_in_handler(frames.frames_of(sys._getframe()))
+        self._record_end("status", status, by_signal=status - _SIGNAL_STATUS)
+        self._turns.run_without_program()
+
+    def _end_by_signal(self, signum: int) -> NoReturn:
+        self._record_end("signal", signum, by_signal=signum)
+        self._turns.run_without_program()
+
+    def _record_end(self, kind: str, number: int, *, by_signal: int) -> None:
+        is_killed = by_signal in self._scenario_signals
+        if number and not is_killed and not self._end_is_explained:
+            self._failures.add(f"exit {kind} {number}", f"the program ended itself with {kind} {number}")
+        self._inspect("kill" if is_killed else "exit")
+        self.log.add("ProgramEnded", **{kind: number})
+
+    def _inspect(self, reason: str) -> bool:
+        """Record what only the end shows: unread errors and a deadlock. At the end of the run, also where the program waits.
+
+        Return whether the program must run on alone, to show whether it reads the errors that it holds (ruling PG7).
+        """
+        futures = unhandled.all_futures()
+        if reason != "end":
+            unhandled.add_unread_errors(self._failures, futures, is_killed=reason == "kill")
+        threads = waiters.threads_of(self._scheduler)
+        all_waiters = threads + waiters.tasks_of(futures)
+        is_idle = sum(thread.is_blocked for thread in threads) == max(len(threads), len(self._scheduler.waiting))
+        deadlocks.add_deadlock(self._failures, all_waiters, is_idle=is_idle)
+        if reason != "end":
+            return False
+        self.log.add(PROGRAM_WAITING, places=waiters.describe(all_waiters))
+        self._scheduler.breakpoint = None
+        self.log.is_closed = bool(unhandled.hold_unread_errors(self._failures, futures))
+        return self.log.is_closed
+
+
+def _load(entry: str) -> Callable[[], Any]:
+    """Return the function `module:attribute`, or one that runs `module` as `python -m` does."""
+    module, _, attributes = entry.partition(":")
+    if not attributes:
+        return lambda: runpy.run_module(module, run_name="__main__", alter_sys=True) and 0
+    function: Any = importlib.import_module(module)
+    for attribute in attributes.split("."):
+        function = getattr(function, attribute)
+    return (lambda: asyncio.run(function())) if inspect.iscoroutinefunction(function) else function
+
+
+def _why_not_loaded(error: BaseException) -> str:
+    """Return why a program could not be loaded, and where its import failed."""
+    stack = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith("<frozen")]
+    where = f" ({stack[-1].filename}, line {stack[-1].lineno})" if stack[-1].filename != __file__ else ""
+    return f"cannot be loaded: {type(error).__name__}: {error}{where}"
+
+
+def _measure_coverage(settings: dict[str, Any]) -> Callable[[], None]:
+    """Start to measure coverage. Return a function that stores the data."""
+    import coverage  # noqa: PLC0415  # optional, and slow to import
+
+    measured = coverage.Coverage(**settings)
+    measured.start()
+
+    def store() -> None:
+        measured.stop()
+        measured.save()
+
+    return store
+
+
+class _LineDebugger(pdb.Pdb):
+    """Stops at lines only. From Python 3.13 on, `set_trace` stops at the next instruction, also in a skipped module."""
+
+    set_stepinstr = pdb.Pdb.set_step
+
+
+def _stop_in_program() -> None:
+    """Open a debugger on the run's terminal. Stop at the next line outside the standard library and the simulator."""
+    terminal = Path(os.ctermid())
+    skipped = [pattern for name in sorted(sys.stdlib_module_names) for pattern in (name, f"{name}.*")]
+    debugger = _LineDebugger(stdin=terminal.open(), stdout=terminal.open("w"), skip=["simharness.*", *skipped])
+    for frame in frames.frames_of(sys._getframe(1)):
+        frame.f_trace_opcodes = False  # stalls may have set it, and pdb complains about those events
+    debugger.set_trace(sys._getframe(1))

@@ -1,0 +1,197 @@
+"""Controls the processes of programs from the engine.
+
+One fork server starts Python and installs the replacement modules. It forks a template for each set of modules and settings. A
+template imports these modules once, and then forks a process for each program.
+"""
+
+import os
+import signal
+import socket
+import struct
+import weakref
+from contextlib import suppress
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+import msgspec
+
+from simharness.processes.host.helper_process import HelperProcess
+from simharness.processes.host.module_search import search_path
+from simharness.processes.host.write_access import TERMINAL
+from simharness.processes.patched.call_monitor import CallMonitor, EscapeError
+from simharness.processes.patched.process_protocol import (
+    COMMAND,
+    Channel,
+    DisconnectedError,
+    ImportRequest,
+    ImportResult,
+    TemplateSetup,
+)
+
+_BOOT: Final = """from simharness.processes.python import object_hashes; object_hashes.install()
+from simharness.processes.patched.bootstrap import main; main()"""
+_TIMEVAL: Final = struct.Struct("@ll")
+
+
+class ProgramProcess(NamedTuple):
+    """The process of one program."""
+
+    pid: int
+    channel: Channel
+
+
+class TemplateKey(NamedTuple):
+    """Everything in which templates differ."""
+
+    preload: tuple[str, ...]
+    optional: tuple[str, ...]
+    """Modules and attributes of modules that may fail to import."""
+    env: tuple[tuple[str, str], ...]
+    """The variables of `env` that all its programs have."""
+    peer_variables: tuple[str, ...]
+    """The names of the other variables."""
+    writable: tuple[str, ...]
+
+
+class ForkServer(HelperProcess):
+    """The parent of all templates. Its directory holds the files of all programs."""
+
+    def __init__(self) -> None:
+        super().__init__(_BOOT, search_path())
+        self.bytecode = self.directory / "bytecode"
+        self.bytecode.mkdir()
+
+    def fork(self) -> tuple[int, socket.socket]:
+        """Start the process of a template, and return its id and the connection to it."""
+        connection = _request_fork(self.connection)
+        return _read_answer(self.connection), connection
+
+
+class TemplateProcess:
+    """A process with imported modules. Forked copies of it start in milliseconds."""
+
+    def __init__(self, server: ForkServer, key: TemplateKey) -> None:
+        """Start the process. A module that the peers cannot share is left out, see `python/sharing.py`.
+
+        Raises:
+            ImportError: If a module of `key.preload` cannot be imported.
+        """
+        self._server = server
+        self.directory = server.directory
+        self.paths = (str(server.bytecode), *key.writable)
+        """The paths that each program may change, besides its own directories."""
+        self.not_shared: dict[str, str] = {}
+        """The modules that were left out, each with what it has used."""
+        imports = [ImportRequest(name, is_optional=True) for name in key.optional] + [
+            ImportRequest(name) for name in key.preload
+        ]
+        while (retry := self._start(key, imports)) is not None:
+            imports = retry
+
+    def _start(self, key: TemplateKey, imports: list[ImportRequest]) -> list[ImportRequest] | None:
+        """Start a process that imports modules. If one cannot be shared, return the imports for the next attempt."""
+        self._pid, self._control = self._server.fork()
+        close = weakref.finalize(self, self._control.close)
+        channel, own_paths = Channel(self._control.fileno()), (str(self._server.bytecode),)
+        all_paths = (str(self.directory), TERMINAL, "/proc", *key.writable)
+        channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths, os.getpgrp()))
+        _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)
+        self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, own_paths)
+        for index, request in enumerate([*imports, ImportRequest("")]):
+            answer = self._import(channel, request)
+            if answer.error:
+                close()
+                raise ImportError(answer.error)
+            if answer.not_shared:
+                close()
+                if not request.name:
+                    raise RuntimeError(f"the template process of the programs has failed: {answer.not_shared}")
+                self.not_shared |= dict.fromkeys((request.name, *answer.running), answer.not_shared)
+                # The packages that it has imported up to that point can still be shared.
+                finished = [ImportRequest(name, is_optional=True) for name in answer.finished]
+                dropped = tuple(f"{name}." for name in self.not_shared)
+                retry = [*imports[:index], *finished, *imports[index:]]
+                return [request for request in retry if not f"{request.name}.".startswith(dropped)]
+        self.monitor.template_may_fork = True
+        return None
+
+    def _import(self, channel: Channel, request: ImportRequest) -> ImportResult:
+        try:
+            channel.send(request)
+            self.monitor.wait(self._pid, channel.descriptor)
+            return msgspec.msgpack.decode(channel.receive(), type=ImportResult)
+        except EscapeError as escape:
+            with suppress(ProcessLookupError):
+                os.kill(self._pid, signal.SIGKILL)
+            return ImportResult(not_shared=escape.call)
+        except DisconnectedError:
+            return ImportResult(not_shared="the end of the process")
+
+    def fork(self, turn_seconds: int) -> ProgramProcess:
+        """Start the process of a program.
+
+        If a turn takes longer than `turn_seconds`, `receive` of the channel raises BlockingIOError.
+        """
+        connection = _request_fork(self._control)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _TIMEVAL.pack(turn_seconds, 0))
+        return ProgramProcess(self._answer(), Channel(connection.detach()))
+
+    def let_finish(self, process: ProgramProcess) -> None:
+        """End the connection, and wait until the process has stored its coverage data and ended."""
+        with suppress(OSError, EscapeError), socket.socket(fileno=os.dup(process.channel.descriptor)) as connection:
+            connection.shutdown(socket.SHUT_WR)
+            while True:
+                self.monitor.wait(process.pid, connection.fileno())
+                if not connection.recv(1 << 16):
+                    return
+
+    def kill(self, process: ProgramProcess) -> None:
+        """Kill a program's process, and wait until it has ended."""
+        process.channel.close()
+        self._control.sendall(COMMAND.pack(b"kill", process.pid))
+        self._answer()
+        self.monitor.forget(process.pid)
+
+    def dump_stacks(self, process: ProgramProcess) -> None:
+        """Make a process that does not respond write the stack traces of its threads to its channel, as text."""
+        self._control.sendall(COMMAND.pack(b"dump", process.pid))
+        self._answer()
+
+    def _answer(self) -> int:
+        self.monitor.wait(self._pid, self._control.fileno())
+        return _read_answer(self._control)
+
+
+def _request_fork(control: socket.socket) -> socket.socket:
+    """Ask a process to fork, and return the connection to its child."""
+    ours, theirs = socket.socketpair()
+    with theirs:
+        socket.send_fds(control, [COMMAND.pack(b"fork", 0)], [theirs.fileno()])
+    return ours
+
+
+def _read_answer(control: socket.socket) -> int:
+    data = control.recv(COMMAND.size, socket.MSG_WAITALL)
+    if len(data) < COMMAND.size:
+        raise RuntimeError("the template process of the programs has ended")
+    pid: int = COMMAND.unpack(data)[1]
+    return pid
+
+
+@lru_cache(maxsize=2)
+def _fork_server(owner: int, path: tuple[str, ...]) -> ForkServer:
+    del owner, path
+    return ForkServer()
+
+
+@lru_cache(maxsize=8)
+def _template(server: ForkServer, key: TemplateKey) -> TemplateProcess:
+    return TemplateProcess(server, key)
+
+
+def warm_template(key: TemplateKey) -> TemplateProcess:
+    """Return this process's template for these settings and the present search path. It starts on first use.
+
+    It ends with this process, or when it is no longer used.
+    """
+    return _template(_fork_server(os.getpid(), tuple(search_path())), key)

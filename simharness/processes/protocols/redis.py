@@ -1,0 +1,120 @@
+"""Reads the protocol of Redis, RESP2 and RESP3 (https://redis.io/docs/latest/develop/reference/protocol-spec/)."""
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from simharness.model.call_trace import Effect
+from simharness.processes.protocols.exchange import Describe, Exchange
+from simharness.processes.protocols.payloads import PayloadFrame
+
+START: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n")
+_WORD: Final = re.compile(rb"[!#-&(-~]{1,80}")
+_MAX_ITEMS: Final = 12
+_ROUTINE: Final = re.compile(r"AUTH|CLIENT|COMMAND|HELLO|INFO|PING|QUIT|REPLCONF|SCRIPT|SELECT|MULTI|UNWATCH")
+_READS: Final = re.compile(
+    r"[MH]?GET|H(MGET|GETALL|KEYS|VALS)|.?(EXISTS|SCAN|CARD|COUNT)|(.|STR)LEN|.(REV)?RANGE(BY.+)?|P?TTL|S(MEMBERS|M?ISMEMBER)"
+    r"|Z(SCORE|RANK)|X(READ|PENDING|INFO)|LINDEX|LPOS|KEYS|TYPE|TIME|WATCH|DBSIZE"
+)
+_SUBSCRIPTION: Final = re.compile(r"[PS]?(UN)?SUBSCRIBE")
+_PUSHED: Final = re.compile(rb"[ps]?(message|(un)?subscribe)")
+_OTHER_PROTOCOL: Final = ("SYNC", "PSYNC", "MONITOR")
+"""After these commands, replies no longer belong to requests."""
+_NOTHING: Final = ("nil", "[]")
+
+
+class _Value(NamedTuple):
+    start: int
+    end: int
+    marker: bytes
+    content: Any
+    """Bytes, a text that needs no quotes, or a list of these."""
+
+
+def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
+    """Yield the commands of a connection with their replies, and the messages of its subscriptions."""
+    replies, has_subscribed = _values(received), False
+    transactions, is_open = 0, False
+
+    def frame(value: _Value) -> PayloadFrame:
+        return PayloadFrame(value.start, value.end, _text(value.content, describe))
+
+    def is_pushed(value: _Value) -> bool:
+        first = value.content[0] if has_subscribed and value.marker == b"*" and value.content else None
+        return value.marker == b">" or (isinstance(first, bytes) and _PUSHED.fullmatch(first) is not None)
+
+    for command in _values(sent):
+        if not (isinstance(command.content, list) and command.content):
+            return
+        name, *arguments = _items(command.content, describe)
+        name = name.upper()
+        request = PayloadFrame(command.start, command.end, " ".join((name, *arguments)))
+        if _SUBSCRIPTION.fullmatch(name) or name in _OTHER_PROTOCOL:
+            yield Exchange(request, None, "read", expects_reply=False)
+            if name in _OTHER_PROTOCOL:
+                return
+            has_subscribed = True
+            continue
+        while (value := next(replies, None)) and is_pushed(value):
+            yield Exchange(None, frame(value))
+        if name == "MULTI":
+            transactions, is_open = transactions + 1, True
+        reply = frame(value) if value else None
+        # Clients try `CLIENT SETINFO` and the like, and expect that an older server refuses it.
+        is_error = value is not None and value.marker in b"-!" and name != "CLIENT"
+        yield Exchange(request, reply, _effect(name, reply), is_error, transactions * is_open)
+        is_open &= name not in ("EXEC", "DISCARD")
+    yield from (Exchange(None, frame(value)) for value in replies)
+
+
+def _effect(name: str, reply: PayloadFrame | None) -> Effect:
+    if _ROUTINE.fullmatch(name):
+        return "routine"
+    return "read" if _READS.fullmatch(name) or (reply and reply.text in _NOTHING) else "write"
+
+
+def _values(data: bytes) -> Iterator[_Value]:
+    """Yield the values of a stream, up to one that is cut off or malformed."""
+    start = 0
+    with suppress(ValueError, RecursionError):
+        while start < len(data):
+            content, end = _parse(data, start)
+            yield _Value(start, end, data[start : start + 1], content)
+            start = end
+
+
+def _parse(data: bytes, at: int) -> tuple[Any, int]:
+    """Return the content of the value at an index, and its end. Raise `ValueError` if there is none."""
+    end = data.index(b"\r\n", at + 1) + 2
+    marker, line = data[at : at + 1], data[at + 1 : end - 2]
+    if marker == b"_" or (marker in b"$*" and line == b"-1"):
+        return "nil", end
+    if marker in b"+-:#,(":
+        return line.decode(errors="replace"), end
+    count = int(line)
+    if marker in b"$!=" and 0 <= count <= len(data) - end - 2:
+        return data[end : end + count], end + count + 2
+    if marker not in b"*~>%|":
+        raise ValueError(marker)
+    items = []
+    for _ in range(count * 2 if marker in b"%|" else count):
+        item, end = _parse(data, end)
+        items.append(item)
+    return _parse(data, end) if marker == b"|" else (items, end)  # attributes precede the value
+
+
+def _text(content: Any, describe: Describe) -> str:
+    if isinstance(content, list):
+        return f"[{', '.join(_items(content, describe))}]"
+    if isinstance(content, str):
+        return content
+    if _WORD.fullmatch(content) and content != b"nil":
+        return str(content.decode())
+    text = describe(content)
+    return text if text.startswith(("'", '"', "[")) else f"{{{text}}}"
+
+
+def _items(content: list[Any], describe: Describe) -> list[str]:
+    more = len(content) - _MAX_ITEMS
+    return [*(_text(item, describe) for item in content[:_MAX_ITEMS]), *([f"... {more} more"] if more > 0 else [])]

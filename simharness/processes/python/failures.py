@@ -1,0 +1,115 @@
+"""Records each failure of a program as an event: `ProgramFailed`, or `ProgramErrorTolerated` if the scenario tolerates it."""
+
+import asyncio
+import traceback
+from collections.abc import Sequence
+from typing import Final
+
+from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
+from simharness.processes.host.event_log import EventLog
+from simharness.processes.python import frames
+from simharness.processes.python.frames import CodeOrigin, SourceLine
+
+_UNREAD: Final = " (unread)"
+_RECORDED: Final = "_simharness_recorded"
+"""Marks an error that has an event. A list of such errors would keep their frames, and the sockets in them, alive."""
+_HELD: Final = "_simharness_held"
+
+
+class Failures:
+    """The failures of one process."""
+
+    def __init__(self, log: EventLog) -> None:
+        self._log = log
+        self.tolerate: Sequence[str] = ()
+        """The setting `tolerate`: names of exception classes, signatures, and `deadlock`."""
+
+    def mark_held(self, error: BaseException) -> None:
+        """Note that the program is stopped with an unread error. An error after the end of the run is not marked."""
+        if not self._log.is_closed:
+            vars(error)[_HELD] = True
+
+    def add_error(
+        self,
+        error: BaseException,
+        context: str = "",
+        *,
+        at: Sequence[SourceLine] = (),
+        tolerated: bool = False,
+    ) -> None:
+        """Record an error that no code of the program handles, once.
+
+        Args:
+            error: The error.
+            context: A line that says where it appeared, if its traceback does not.
+            at: Its stack, if it has no traceback.
+            tolerated: Tolerate it, whatever the setting says.
+        """
+        if _RECORDED in vars(error):
+            return
+        vars(error)[_RECORDED] = True
+        causes = _leaf_exceptions(error)
+        fatal = [cause for cause in causes if not self._tolerates(cause, at)]
+        cause = (fatal or causes)[0]
+        is_held = _comes_from_held(error, set())
+        # After the end of the run, only the errors that the program held by then count.
+        (self._log.add_even_if_closed if is_held else self._log.add)(
+            PROGRAM_FAILED if fatal and not tolerated else PROGRAM_ERROR_TOLERATED,
+            error="".join(traceback.format_exception_only(error)).strip(),
+            signature=_signature(cause, at) + (_UNREAD if is_held else ""),
+            traceback=(f"{context}\n" if context else "") + _traceback(error, at),
+            tolerate=_signature(cause, at),  # the whole class could hide other errors
+        )
+
+    def add_background_error(self, error: BaseException | None, context: str = "", **options: object) -> None:
+        """Record an error outside the main thread's own stack. There, a cancellation or `sys.exit()` is a normal end."""
+        is_exit = isinstance(error, SystemExit) and not error.code
+        if isinstance(error, BaseException) and not is_exit and not isinstance(error, asyncio.CancelledError):
+            self.add_error(error, context, **options)  # type: ignore[arg-type]  # the options are those of `add_error`
+
+    def add(self, name: str, summary: str, *, at: SourceLine | None = None, details: str = "") -> None:
+        """Record a failure that is not an exception. `name` is what the setting `tolerate` calls it."""
+        signature = self._log.text(name if at is None else f"{name} at {at}")
+        kind = PROGRAM_ERROR_TOLERATED if name in self.tolerate or signature in self.tolerate else PROGRAM_FAILED
+        text = f"{summary}\n{details}" if details else ""
+        self._log.add(kind, error=summary, signature=signature, traceback=text, tolerate=name)
+
+    def _tolerates(self, error: BaseException, at: Sequence[SourceLine]) -> bool:
+        names = [self._log.text(_signature(error, at))]
+        # A program that tolerates `OSError` for its network must still learn of a call that is not simulated.
+        for kind in [type(error)] if type(error).__module__.startswith("simharness.") else type(error).__mro__:
+            package = kind.__module__.partition(".")[0]
+            names += [kind.__name__, f"{package}.{kind.__name__}", f"{kind.__module__}.{kind.__qualname__}"]
+        return any(name.removesuffix(_UNREAD) in names for name in self.tolerate)
+
+
+def _comes_from_held(error: BaseException | None, visited: set[int]) -> bool:
+    """Return whether an error is marked by `mark_held`, contains such an error, or was raised from one."""
+    if error is None or id(error) in visited:
+        return False
+    visited.add(id(error))
+    # Not `__context__`: a handler may try again, and fail only because the program runs alone.
+    sources = (error.__cause__, *_leaf_exceptions(error))
+    return _HELD in vars(error) or any(_comes_from_held(source, visited) for source in sources)
+
+
+def _leaf_exceptions(error: BaseException) -> list[BaseException]:
+    """Return the errors of a group, or the error itself."""
+    if isinstance(error, BaseExceptionGroup):
+        return [leaf for member in error.exceptions for leaf in _leaf_exceptions(member)]
+    return [error]
+
+
+def _signature(error: BaseException, at: Sequence[SourceLine]) -> str:
+    stack = frames.lines_of(error) or at
+    return type(error).__name__ + (f" at {frames.nearest(stack)}" if stack else "")
+
+
+def _traceback(error: BaseException, at: Sequence[SourceLine]) -> str:
+    """Return the traceback of an error, without the frames of the simulator at its start."""
+    described = traceback.TracebackException.from_exception(error)
+    if not described.stack:
+        described.stack = traceback.StackSummary.from_list([(*line, None) for line in at])
+    while described.stack and SourceLine(described.stack[0].filename, 0, "").origin is CodeOrigin.SIMULATOR:
+        del described.stack[0]
+    return "".join(described.format())

@@ -1,0 +1,251 @@
+"""Stalls the threads and event loops of a program, as a busy machine does (ruling PG10).
+
+A program computes in almost no virtual time. Without stalls, no thread is interrupted, and a timeout rarely ends with a reply.
+
+A thread can stall where CPython hands the GIL over: at the start of a function, and after a call. The standard library and the
+stand-ins are one step each, as a system call is. An event loop can stall after each callback, so the order of callbacks stays.
+"""
+
+import asyncio
+import ctypes
+import dis
+import sys
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from functools import cache
+from types import FrameType
+from typing import Any, Final
+
+from simharness.model.mutations import Stall
+from simharness.model.program_events import PROGRAM_STALLED
+from simharness.processes.host.event_log import EventLog
+from simharness.processes.host.stall_faults import StallFaults
+from simharness.processes.patched.scheduler import ThreadScheduler
+from simharness.processes.python import frames, waiters
+from simharness.processes.python.call_watch import CALLS, CallWatch
+from simharness.processes.python.frames import CodeOrigin, SourceLine
+
+_NS: Final = 1_000_000_000
+_CALLERS: Final = frozenset(
+    {
+        *("Program.run", "Program._run_to_end", "Program._guarded", "_load.<locals>.<lambda>"),
+        *("_run_and_join.<locals>.run", "SimThread.start", "Threads._start.<locals>.run"),
+        *("ThreadScheduler._run_thread.<locals>.start", "StallPoints.watch_loops.<locals>.run"),
+        *("PythonProcess.run", "_run_main"),
+    }
+)
+"""The functions of the simulator that run the program. All others are stand-ins."""
+_PROGRAM, _STANDARD, _STAND_IN, _HIDDEN = range(4)
+"""Sorts of code. Hidden code runs where a real program has no call, or only if a module was not preloaded."""
+_HIDDEN_FILES: Final = ("/processes/python/object_hashes.py", "/processes/traced/warm/process.py")
+_store_locals: Final = ctypes.pythonapi.PyFrame_LocalsToFast if sys.version_info < (3, 13) else None
+
+
+@cache
+def _sort_of(file: str) -> int:
+    if file.startswith("<frozen importlib") or file.endswith(_HIDDEN_FILES):
+        return _HIDDEN
+    origin = SourceLine(file, 0, "").origin
+    return {CodeOrigin.SIMULATOR: _STAND_IN, CodeOrigin.STANDARD_LIBRARY: _STANDARD}.get(origin, _PROGRAM)
+
+
+@cache
+def _is_program(file: str) -> bool:
+    return _sort_of(file) == _PROGRAM
+
+
+def _is_one_step(frame: FrameType) -> bool:
+    code = frame.f_code
+    return _sort_of(code.co_filename) >= _STAND_IN and code.co_qualname not in _CALLERS
+
+
+def _is_calling(frame: FrameType) -> bool:
+    """Tell whether a frame is in a call, and not in an operation such as `locks[key]`, which may be atomic."""
+    code, index = frame.f_code.co_code, frame.f_lasti
+    while index > 0 and code[index] == dis.opmap["CACHE"]:
+        index -= 2
+    return code[index] in CALLS
+
+
+@cache
+def label_of(line: SourceLine) -> str:
+    """Name a line without its number and directory, so that a stall still occurs after its code has moved or was installed."""
+    return line.quoted().replace(f"at {line} in ", f"{line.file.rpartition('/')[2]} in ", 1)
+
+
+class _Profiler:
+    """The profile function of one thread. It finds the points at which the thread can stall."""
+
+    def __init__(self, stalls: "StallPoints", stack: list[FrameType]) -> None:
+        self._stalls = stalls
+        # The main thread also has the frames of the template that has forked it.
+        first = next((index for index, frame in enumerate(stack) if frame.f_code.co_qualname in _CALLERS), 0)
+        self._step = next(filter(_is_one_step, stack[first:]), None)
+        """The outermost running frame that is one step. Nothing stalls until it returns."""
+        self._in_c: FrameType | None = None
+        """The frame of the program that has called a function of C last, until that returns."""
+        self._call: tuple[FrameType, int] | None = None
+        """The frame and line of a running call that has not given a point yet."""
+
+    def before_call(self, frame: FrameType) -> None:
+        if self._step is None:
+            self._call = frame, frame.f_lineno
+
+    def after_call(self, frame: FrameType) -> None:
+        if self._call is not None and self._call[0] is frame:
+            self._visit(SourceLine(frame.f_code.co_filename, self._call[1] or 0, frame.f_code.co_qualname), frame)
+
+    def _visit(self, line: SourceLine, profiled: FrameType) -> None:
+        self._call = None
+        self._stalls.visit(line, profiled=profiled)
+
+    def on_event(self, frame: FrameType, event: str, _: object) -> None:
+        if self._step is not None:
+            if frame is not self._step or event != "return":
+                return
+            self._step = None
+        sort = _sort_of(frame.f_code.co_filename)
+        if sort == _PROGRAM:
+            self._in_c, self._call = frame if event == "c_call" else None, None
+            if event in {"call", "c_return"}:
+                self._visit(SourceLine.of(frame), frame)
+        elif event == "call":
+            self._step = frame if sort != _STANDARD and _is_one_step(frame) else None
+        elif event == "return" and sort != _HIDDEN:
+            caller = frame.f_back
+            # If a function of C has called this one, the thread is still inside that call.
+            if caller is None or caller is self._in_c or _sort_of(caller.f_code.co_filename) != _PROGRAM:
+                return
+            if _is_calling(caller):
+                self._visit(SourceLine.of(caller), frame)
+
+
+def _running_profiler() -> _Profiler | None:
+    profiler = getattr(sys.getprofile(), "__self__", None)
+    return profiler if isinstance(profiler, _Profiler) else None
+
+
+class StallPoints(ABC):
+    """Finds the points at which the threads and event loops of a process can stall."""
+
+    def __init__(self) -> None:
+        self._calls = CallWatch(_is_program, _running_profiler)
+
+    def start_watching(self, stack: list[FrameType]) -> None:
+        """Visit the points of the running thread, which has these frames."""
+        profiler = _Profiler(self, stack)
+        self._calls.start(profiler, stack)
+        sys.setprofile(profiler.on_event)
+
+    def stop_watching(self, stack: list[FrameType], *, all_threads: bool) -> None:
+        """End what `start_watching` has begun. `all_threads` says that no other thread needs its points either."""
+        if _running_profiler() is not None:
+            sys.setprofile(None)
+            self._calls.stop(stack, all_threads=all_threads)
+
+    def watch_loops(self) -> None:
+        """Visit the end of each callback of an event loop. This is called once."""
+        original = asyncio.Handle._run
+
+        def run(handle: Any) -> None:
+            callback, loop = handle._callback, handle._loop
+            original(handle)
+            if self.may_stall():
+                self._after_callback(callback, loop)
+
+        asyncio.Handle._run = run  # type: ignore[assignment]  # a stand-in
+
+    def _after_callback(self, callback: Any, loop: Any) -> None:
+        task = getattr(callback, "__self__", None)
+        if isinstance(task, asyncio.Task):
+            stack = [SourceLine.of(frame) for frame in waiters.await_chain(task.get_coro())]
+            own = [line for line in stack if line.origin < CodeOrigin.STANDARD_LIBRARY]
+            line = (own or stack or [_start_of(getattr(task.get_coro(), "cr_code", None))])[-1]
+        else:
+            line = _start_of(getattr(callback, "__code__", None))
+        self.visit(line, loop=loop)
+
+    @abstractmethod
+    def may_stall(self) -> bool:
+        """Tell quickly whether a visit is needed."""
+
+    @abstractmethod
+    def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
+        """Stall the running thread here if a fault says so.
+
+        Args:
+            line: Where the thread is, or where the task waits that its loop has just run.
+            loop: The event loop, if it is between two callbacks.
+            profiled: The frame for which Python has called the profile function.
+        """
+
+
+class Stalls(StallPoints):
+    """The stalls of one process. Until the first fault is added, nothing is watched."""
+
+    def __init__(self, scheduler: ThreadScheduler, log: EventLog, seed: int) -> None:
+        super().__init__()
+        self._scheduler, self._log, self._faults = scheduler, log, StallFaults(seed)
+
+    def add(self, faults: Sequence[Stall], origin_ns: int) -> None:
+        """Begin faults. `origin_ns` is the steady time at the start of the run."""
+        if self._scheduler.on_resume is None:
+            self._scheduler.on_resume = self.watch_thread
+            self.watch_loops()
+        for fault in faults:
+            self._faults.add(fault, origin_ns)
+
+    def _is_active(self) -> bool:
+        return self._faults.is_active(self._scheduler.time_source.now_ns) and not self._log.is_closed
+
+    def watch_thread(self) -> None:
+        """Start or stop to watch the running thread. If the only thread runs an event loop, the stalls of the loop are enough."""
+        is_wanted = self._is_active() and (self._scheduler.thread_count > 1 or asyncio._get_running_loop() is None)
+        if is_wanted and sys.getprofile() is None:
+            self.start_watching(frames.frames_of(sys._getframe(1)))  # with this frame, the list would be in a cycle
+        elif not is_wanted and _running_profiler() is not None:
+            self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=not self._faults.active)
+
+    def may_stall(self) -> bool:
+        """Tell whether a fault has begun and was not seen to end."""
+        return bool(self._faults.active)
+
+    def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
+        """Stall the running thread here if a fault says so."""
+        if not self._is_active():
+            return
+        label = label_of(line)
+        if (hit := self._faults.visit(label)) is None:
+            return
+        now_ns = self._scheduler.now_ns()
+        if loop is None:
+            timers_ns = [thread.deadline_ns or now_ns for thread in self._scheduler.waiting]
+        else:
+            timers_ns = timers_of(loop, now_ns + hit.fault.fault.delay_ns)
+        delay_ns = hit.fault.length_ns((at_ns - now_ns for at_ns in timers_ns), needs_timer=loop is not None)
+        names = {thread.ident: thread.name for thread in threading.enumerate()}
+        ident = self._scheduler.current.ident
+        thread = waiters.name_of("thread" if loop is None else "the event loop of thread", names.get(ident, ident))
+        self._log.add(PROGRAM_STALLED, thread=thread, line=label, nth=hit.nth, delay_ns=delay_ns, code=line.quoted())
+        store_locals(profiled)
+        self._scheduler.stall(now_ns + delay_ns)
+
+
+def store_locals(profiled: FrameType | None) -> None:
+    """Prepare a stall in a profile function. Else Python may store old values over those that other threads give to variables."""
+    if profiled is not None and _store_locals is not None:
+        _store_locals(ctypes.py_object(profiled), 0)
+
+
+def _start_of(code: Any) -> SourceLine:
+    """Return the first line of a function. A function of C has no code."""
+    if code is None or _sort_of(code.co_filename) >= _STAND_IN:
+        return SourceLine("<callback>", 0, "a callback")
+    return SourceLine(code.co_filename, code.co_firstlineno, code.co_qualname)
+
+
+def timers_of(loop: Any, until_ns: int) -> list[int]:
+    """Return the steady times of a loop's timers before `until_ns`. A timer may be set to infinity."""
+    times = [timer.when() * _NS for timer in getattr(loop, "_scheduled", ()) if not timer.cancelled()]
+    return [int(at_ns) for at_ns in times if 0 < at_ns < until_ns]

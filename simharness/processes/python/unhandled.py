@@ -1,0 +1,371 @@
+"""Finds the errors that no code of a program handles (ruling PG1).
+
+An error that leaves the program's code ends in one of four places:
+
+- a hook of last resort, which Python or an event loop calls;
+- a library that catches it and only writes its traceback, as servers do for their handlers;
+- a library that takes it for an error of its own connection;
+- a task or a future whose result no code reads.
+"""
+
+import asyncio
+import asyncio.sslproto
+import concurrent.futures
+import functools
+import gc
+import inspect
+import logging
+import sys
+import threading
+import traceback
+import warnings
+from collections.abc import Callable, Iterable
+from importlib.machinery import PathFinder
+from types import CoroutineType
+from typing import Any, Final
+
+from simharness.processes.python import frames, real
+from simharness.processes.python.failures import Failures
+from simharness.processes.python.frames import SourceLine
+from simharness.processes.python.output import running_log_call
+from simharness.processes.python.type_entries import replace_in_type
+from simharness.processes.python.waiters import name_of
+
+_FUTURES: Final = (asyncio.Future, concurrent.futures.Future)
+_OTHER_FUTURES: Final = (("multiprocessing.pool", "ApplyResult"), ("twisted.internet.defer", "DebugInfo"))
+_FORWARDING_MODULES: Final = ("/asyncio/tasks.py", "/asyncio/futures.py", "/concurrent/futures/thread.py")
+"""Code that stores the error of a task or of a pool's job in a future, as `gather` and `run_in_executor` do."""
+_SET_AT: Final = "_simharness_set_at"
+"""The line that stored an error in a future."""
+_SETTLED: Final = "_simharness_settled"
+"""Marks the future of a pool that the program has read."""
+_ABANDONED: Final = "_simharness_abandoned"
+"""Marks the future of a pool that the program has cancelled. Its job may still run."""
+_PROGRAMMING_ERRORS: Final = (AssertionError, AttributeError, NameError, TypeError, ZeroDivisionError)
+"""Errors that show a mistake in the code. Callers do not expect them, as they may expect a `KeyError` or a `ValueError`."""
+_CANCELLED: Final = "<cancelled>"
+"""The `__name__` of a coroutine that a cancelled task was still to start."""
+_NETWORK_ERRORS: Final = (OSError, EOFError)
+_TRACEBACK_HEADER: Final = "Traceback (most recent call last)"
+
+
+def install(failures: Failures) -> None:
+    """Record the unhandled errors of this process from now on."""
+    _watch_last_resorts(failures)
+    _watch_coroutines(failures)
+    _watch_tracebacks(failures)
+    _watch_connections(failures)
+    _watch_futures(failures)
+    _watch_abandoned_work()
+    _watch_twisted(failures)
+
+
+def _before(owner: Any, name: str, observe: Callable[..., object]) -> None:
+    """Call `observe` before each call of a function or a method, with the same arguments."""
+    original = getattr(owner, name)
+
+    @functools.wraps(original)
+    def observed(*args: Any, **kwargs: Any) -> Any:
+        observe(*args, **kwargs)
+        return original(*args, **kwargs)
+
+    _replace(owner, name, observed)
+
+
+def _replace(owner: Any, name: str, function: Callable[..., Any]) -> None:
+    try:
+        setattr(owner, name, function)
+    except TypeError:  # a type from C code
+        replace_in_type(owner, {name: function})
+
+
+def _after_import(name: str, change: Callable[[Any], object]) -> None:
+    """Call `change` with a module, as soon as the program has imported it."""
+
+    class Finder:
+        @staticmethod
+        def find_spec(wanted: str, path: Any, _target: object = None) -> Any:
+            spec: Any = PathFinder.find_spec(name, path) if wanted == name else None
+            if spec is not None:
+                execute = spec.loader.exec_module
+                spec.loader.exec_module = lambda module: (execute(module), change(module))
+            return spec
+
+    if name in sys.modules:
+        change(sys.modules[name])
+    else:
+        sys.meta_path.insert(0, Finder)
+
+
+# --- hooks of last resort --------------------------------------------------------------------------------------------
+
+
+def _watch_last_resorts(failures: Failures) -> None:
+    def thread_failed(failure: threading.ExceptHookArgs) -> None:
+        failures.add_background_error(failure.exc_value)
+
+    def unraisable(failure: Any) -> None:
+        # The finalizers of libraries often fail after their event loop is closed. The program cannot prevent that.
+        if failure.exc_value is not None and any(line.is_own for line in frames.lines_of(failure.exc_value)):
+            failures.add_background_error(failure.exc_value, "Python ignored this error:")
+
+    def loop_failed(_loop: object, context: dict[str, Any]) -> None:
+        future = context.get("future")
+        if isinstance(future, asyncio.Future) and context.get("message", "").endswith("never retrieved"):
+            _add_unread(failures, future, context.get("exception"))
+        else:
+            failures.add_background_error(context.get("exception"))
+
+    # The defaults are replaced too, because a hook of the program may call them.
+    threading.excepthook = threading.__excepthook__ = thread_failed
+    sys.excepthook = sys.__excepthook__ = lambda _kind, error, _traceback: failures.add_background_error(error)
+    _before(sys, "unraisablehook", unraisable)
+    _before(asyncio.BaseEventLoop, "default_exception_handler", loop_failed)
+
+
+def _watch_coroutines(failures: Failures) -> None:
+    def dropped(coroutine: "CoroutineType[Any, Any, Any]") -> None:
+        code = coroutine.cr_code
+        defined = SourceLine(code.co_filename, code.co_firstlineno, code.co_qualname)
+        own = [line for line in (defined, frames.caller()) if line.is_own]
+        if own and coroutine.__name__ != _CANCELLED:
+            summary = f"the coroutine {coroutine.__qualname__} was never awaited"
+            failures.add("never awaited", summary, at=own[0], details=f"  {own[-1].quoted()}")
+
+    _before(warnings, "_warn_unawaited_coroutine", dropped)
+
+
+def _excuse_coroutines(task: "asyncio.Task[Any]") -> None:
+    """Mark the coroutines that a task holds and has not started. Once it is cancelled, it cannot await them."""
+    running: Any = task.get_coro()
+    while isinstance(running, CoroutineType):
+        for held in gc.get_referents(running):
+            if isinstance(held, CoroutineType) and inspect.getcoroutinestate(held) == inspect.CORO_CREATED:
+                held.__name__ = _CANCELLED
+        running = running.cr_await
+
+
+# --- libraries that only write the traceback -------------------------------------------------------------------------
+
+
+def _watch_tracebacks(failures: Failures) -> None:
+    def written(error: object) -> None:
+        """Record an error if the code that caught it and the code that writes it are both libraries to the code that it left."""
+        if isinstance(error, BaseException) and (stack := frames.lines_of(error)):
+            writer = frames.caller("logging", "traceback")
+            if frames.nearest(stack).origin < min(stack[0].origin, writer.origin):
+                failures.add_background_error(error, f"{writer.function} caught this error and only logged it:")
+
+    is_enabled_for = logging.Logger.isEnabledFor
+
+    def watched_is_enabled_for(logger: logging.Logger, level: int) -> bool:
+        # This is the only method that every call of a logger reaches, also if the program has switched the logger off.
+        if level >= logging.ERROR:
+            written(_logged_error())
+        return is_enabled_for(logger, level)
+
+    def printed(error: object = None, value: object = None, *_: object, **__: object) -> None:
+        written(value if isinstance(error, type) else error)
+
+    _replace(logging.Logger, "isEnabledFor", watched_is_enabled_for)
+    _before(traceback, "print_exception", printed)
+
+
+def _logged_error() -> object:
+    """Return the error whose traceback the running call of a logger has, or None."""
+    call = running_log_call()
+    info = call.get("kwargs", {}).get("exc_info")
+    if isinstance(info, tuple | BaseException):
+        return info[1] if isinstance(info, tuple) else info
+    texts = [text for text in (call.get("msg"), *call.get("args", ())) if isinstance(text, str)]
+    return sys.exception() if info or any(_TRACEBACK_HEADER in text for text in texts) else None
+
+
+def _watch_twisted(failures: Failures) -> None:
+    """Watch Twisted's own log, which gets the errors of protocols, of timers and of a `Deferred` without an errback."""
+
+    def observe(event: dict[str, Any]) -> None:
+        failure = event.get("log_failure")
+        if failure is not None and event["log_level"].name in {"error", "critical"}:
+            writer = frames.caller("twisted.python.log", "twisted.python.threadable", "twisted.logger")
+            if not writer.is_own:
+                context = "Twisted caught this error and only logged it:"
+                failures.add_background_error(failure.value, context, at=_stack_of(failure))
+
+    _after_import("twisted.logger", lambda module: module.globalLogPublisher.addObserver(observe))
+
+
+def _stack_of(failure: Any) -> list[SourceLine]:
+    """Return the traceback of a `Failure` of Twisted, which removes it from the error."""
+    return [SourceLine(file, number, function) for function, file, number, *_ in failure.frames]
+
+
+# --- libraries that take an error for one of their connection --------------------------------------------------------
+
+
+def _watch_connections(failures: Failures) -> None:
+    def add_if_own(error: BaseException | None, context: str) -> None:
+        if error is not None and any(line.is_own for line in frames.lines_of(error)):
+            failures.add_background_error(error, context)
+
+    def transport_failed(_transport: object, exc: BaseException, *_: object, **__: object) -> None:
+        if isinstance(exc, OSError):  # the loop's exception handler gets all other errors
+            add_if_own(exc, "asyncio caught this error of a protocol and only closed the connection:")
+
+    def request_failed(handler: Any, *_: object, **__: object) -> None:
+        is_timeout = frames.caller().function == "BaseHTTPRequestHandler.handle_one_request"
+        if is_timeout and handler.connection.gettimeout() is None:  # so the client is not the cause
+            add_if_own(sys.exception(), "http.server caught this error and only closed the connection:")
+
+    transport = asyncio.selector_events._SelectorTransport  # type: ignore[attr-defined]  # private, so it has no stub
+    _before(transport, "_fatal_error", transport_failed)
+    _before(asyncio.sslproto.SSLProtocol, "_fatal_error", transport_failed)
+    _after_import("http.server", lambda module: _before(module.BaseHTTPRequestHandler, "log_error", request_failed))
+
+
+# --- tasks and futures -----------------------------------------------------------------------------------------------
+
+
+def _watch_futures(failures: Failures) -> None:
+    def stored(future: object, *_: object, **__: object) -> None:
+        # Libraries also store errors as notices, such as "the connection is closed", which the program need not read.
+        line = frames.caller()
+        if line.is_own or line.file.endswith(_FORWARDING_MODULES):
+            setattr(future, _SET_AT, line)
+
+    cancel_task = asyncio.Task.cancel
+
+    def cancel(task: "asyncio.Task[Any]", msg: object = None) -> bool:
+        # `cancel` makes asyncio forget the error of a task that has already failed, although no code has seen it.
+        if _unread_error(task) is not None and frames.caller().is_own:
+            return False
+        _excuse_coroutines(task)
+        return cancel_task(task, msg)
+
+    for kind in _FUTURES:
+        _before(kind, "set_exception", stored)
+    _replace(asyncio.Task, "cancel", cancel)
+    _watch_pool_futures(failures, concurrent.futures.Future, "result", "exception")
+    _after_import("multiprocessing.pool", lambda module: _watch_pool_futures(failures, module.ApplyResult, "get"))
+
+
+def _watch_abandoned_work() -> None:
+    """Keep a mistake unread if it occurs in work that the program no longer waits for (ruling PG8)."""
+
+    def cancelled(future: object) -> None:
+        # `Executor.map` cancels the other jobs after the first error. They probably fail alike.
+        is_map = frames.caller().file.endswith("/concurrent/futures/_base.py")
+        setattr(future, _SETTLED if is_map else _ABANDONED, True)
+
+    def keeping_programming_errors(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
+        def exception(future: Any) -> Any:
+            # When their own future is done, `gather` and `shield` read an error only to silence it.
+            frame = sys._getframe(1)
+            is_callback = frame.f_code.co_qualname.startswith(("gather.<locals>.", "shield.<locals>."))
+            if is_callback and _is_programming_error(error := _unread_error(future)):
+                outer = frame.f_locals.get("outer")
+                if isinstance(outer, asyncio.Future) and outer.done() and type(outer._exception) is not type(error):
+                    return error
+            return read(future)
+
+        return exception
+
+    _before(concurrent.futures.Future, "cancel", cancelled)
+    for kind in (asyncio.Task, asyncio.Future):
+        _replace(kind, "exception", keeping_programming_errors(kind.exception))
+
+
+def _is_programming_error(error: BaseException | None) -> bool:
+    """Return whether own code has raised a programming error. A library may do so because the program has closed its connection."""
+    return isinstance(error, _PROGRAMMING_ERRORS) and any(line.is_own for line in frames.lines_of(error)[-1:])
+
+
+def _watch_pool_futures(failures: Failures, kind: type, *readers: str) -> None:
+    """Make the futures of a pool of threads report an unread error when they are dropped, as those of asyncio do."""
+
+    def marking(method: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(method)
+        def marked(self: object, *args: Any, **kwargs: Any) -> Any:
+            try:
+                return method(self, *args, **kwargs)
+            finally:
+                if _unread_error(self) is not None:  # else the call may have timed out
+                    setattr(self, _SETTLED, True)
+                del self  # the error refers to this frame, and the future to the error
+
+        return marked
+
+    for name in readers:
+        _replace(kind, name, marking(getattr(kind, name)))
+    _replace(kind, "__del__", lambda future: _add_unread(failures, future, _unread_error(future)))
+
+
+def _unread_error(future: Any) -> BaseException | None:
+    """Return the error of a task or a future, if no code has read it."""
+    if isinstance(future, asyncio.Future):
+        return future._exception if future._log_traceback else None
+    fields: dict[str, Any] = {} if _SETTLED in vars(future) else vars(future)
+    if "failResult" in fields:  # of Twisted
+        return getattr(fields["failResult"], "value", None)
+    if fields.get("_success") is False and fields.get("_error_callback") is None:  # of `multiprocessing.pool`
+        return fields.get("_value")
+    error = fields.get("_exception")
+    return None if _ABANDONED in fields and not _is_programming_error(error) else error
+
+
+def _is_reported(future: Any) -> bool:
+    """Return whether the error of a future must be read, and is not only a notice of a library."""
+    return isinstance(future, asyncio.Task) or not isinstance(future, _FUTURES) or hasattr(future, _SET_AT)
+
+
+def _add_unread(failures: Failures, future: Any, error: BaseException | None, **options: bool) -> None:
+    stack: list[SourceLine] = []
+    if error is None or not _is_reported(future):
+        return
+    if isinstance(future, asyncio.Task):
+        holder = name_of("the task", future.get_name())
+    elif hasattr(future, "failResult"):
+        holder, stack = "a Deferred", _stack_of(future.failResult)
+    elif not isinstance(future, _FUTURES):
+        holder = "a pool's job"
+    else:
+        holder, stack = "a future", [getattr(future, _SET_AT)]
+    failures.add_background_error(error, f"No code read this error of {holder}:", at=stack, **options)
+
+
+def all_futures() -> list[Any]:
+    """Return the tasks and futures of the process, also those of `multiprocessing.pool` and of Twisted."""
+    kinds = (*_FUTURES, *[getattr(sys.modules.get(module), name, _FUTURES) for module, name in _OTHER_FUTURES])
+    futures = [candidate for candidate in gc.get_objects() if issubclass(type(candidate), kinds)]
+    return [future for future in futures if getattr(future, "_loop", True) is not None]  # else `__init__` has not run
+
+
+def hold_unread_errors(failures: Failures, futures: Iterable[Any]) -> list[tuple[Any, BaseException]]:
+    """Return the tasks and futures that hold an unread error, each with that error, and mark the errors as held."""
+    unread = [(future, error) for future in futures if (error := _unread_error(future)) is not None]
+    unread = [(future, error) for future, error in unread if _is_reported(future)]
+    for _, error in unread:
+        failures.mark_held(error)
+    return unread
+
+
+def add_unread_errors(failures: Failures, futures: Iterable[Any], *, is_killed: bool) -> None:
+    """Record the errors that tasks and futures still hold when the process or the run ends.
+
+    A fault may kill a correct program between a network error and the `await` that reads it. So a kill tolerates such errors.
+    """
+    unread = hold_unread_errors(failures, futures)
+    for future, error in sorted(unread, key=lambda pair: frames.lines_of(pair[1])):
+        if not _is_about_to_be_read(future):
+            _add_unread(failures, future, error, tolerated=is_killed and isinstance(error, _NETWORK_ERRORS))
+
+
+def _is_about_to_be_read(future: Any) -> bool:
+    """Return whether code that waits for a failed future has not run yet, because other code of the process is busy."""
+    if isinstance(future, asyncio.Future):
+        return any(future is part for handle in getattr(future.get_loop(), "_ready", ()) for part in handle._args or ())
+    return any(
+        frame.f_code.co_qualname == "Future.result" and frame.f_locals.get("self") is future
+        for innermost in real.current_frames().values()
+        for frame in frames.frames_of(innermost)
+    )

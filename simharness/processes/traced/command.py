@@ -1,0 +1,192 @@
+"""Resolves the settings of an executable on this machine: its program, its environment, and the image of its disk."""
+
+import hashlib
+import os
+import posixpath
+import re
+import shutil
+import stat
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache, lru_cache
+from pathlib import Path
+from typing import Any, Final
+
+from simharness.processes.host.module_search import search_path
+from simharness.processes.patched.process_protocol import BASE_ENVIRONMENT, installation_variables
+from simharness.processes.traced import python_command
+from simharness.processes.traced.peer_disk import VOLATILE, walk
+from simharness.processes.traced.protocol import HOME, Image, PythonStart, Template
+
+_SYSTEM_PATH: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
+_VERSIONED_PATH: Final = ("usr/lib/postgresql/*/bin", "usr/pgsql-*/bin")
+"""Debian and Red Hat keep the servers of PostgreSQL out of the PATH, so that several versions can be installed."""
+_MAX_NAME_BYTES, _MAX_PATH_BYTES = 255, 1_024
+_ENVIRONMENT: Final = {
+    **BASE_ENVIRONMENT,
+    "HOME": HOME,
+    "TMPDIR": "/tmp",  # noqa: S108  # a private one
+    "USER": "user",
+    "PYTHONUNBUFFERED": "1",
+    "PYTHONDONTWRITEBYTECODE": "1",
+}
+
+
+def find_program(name: str, config: Mapping[str, Any]) -> str | None:
+    """Return the absolute path of a program as a guest names it, or None if there is none.
+
+    A name is looked for in the `PATH` of `env` if there is one; else beside this Python, in your `PATH`, and in the usual places.
+    """
+    if "/" in name and _is_on_disk(posixpath.join(HOME, name), config):
+        return posixpath.join(HOME, name)
+    usual = os.pathsep.join(
+        (str(Path(sys.executable).parent), os.environ.get("PATH", ""), *_SYSTEM_PATH, *_versioned_path())
+    )
+    path = shutil.which(name, path=config["env"].get("PATH", usual))
+    return path and os.path.abspath(path)  # noqa: PTH100  # a virtual environment is found by the link, not by its target
+
+
+@cache
+def _versioned_path() -> list[str]:
+    """Return the directories of `_VERSIONED_PATH`, the newest version first."""
+    paths = [str(path) for pattern in _VERSIONED_PATH for path in sorted(Path("/").glob(pattern))]
+    return sorted(paths, key=lambda path: [-int(number) for number in re.findall(r"\d+", path)])
+
+
+def arguments_of(program: str, words: Sequence[str], config: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the command as the guest gets it. A Python script that is not on the peer's disk is one of the project."""
+    # Servers find their other files from the first argument, and the PATH of the peer may lead elsewhere.
+    command = [program, *words[1:]]
+    start = python_command.parse(command)
+    if start and start.kind == "script" and not _is_on_disk(guest_path(start.target), config):
+        script = Path(start.target).absolute()
+        command[-1 - len(start.arguments)] = str(script) if script.is_file() else start.target
+    return tuple(command)
+
+
+def _is_on_disk(path: str, config: Mapping[str, Any]) -> bool:
+    return any(f"{posixpath.normpath(path)}/".startswith(f"{guest_path(target)}/") for target in config["files"])
+
+
+def guest_path(target: str) -> str:
+    """Return the absolute path for a key of `files`."""
+    return posixpath.normpath(posixpath.join(HOME, target))
+
+
+def environment(program: str, config: Mapping[str, Any]) -> dict[str, str]:
+    """Return the variables of a peer, apart from those with its name. None comes from the shell."""
+    # A script of `setup` needs the tools that lie beside the server, such as `pg_ctl`.
+    folders = [posixpath.dirname(path) for path in (program, find_program(config["command"][0], config)) if path]
+    path = dict.fromkeys((str(Path(sys.executable).parent), *folders, *_SYSTEM_PATH))
+    inherited = [entry for entry in search_path() if not entry.startswith((sys.prefix, sys.base_prefix))]
+    own = dict.fromkeys((*map(os.path.abspath, config["python_path"]), *inherited))
+    base = {**installation_variables(), **_ENVIRONMENT, "PATH": ":".join(path), "PYTHONPATH": ":".join(own)}
+    return base | dict(sorted(config["env"].items()))  # as in a written file, or its run would need another template
+
+
+def template_for(program: str, config: Mapping[str, Any], python: PythonStart | None) -> Template:
+    """Return the template from which a peer starts. That of a Python command has its variables, because C code may read any."""
+    variables = environment(program, config) if python else {**installation_variables(), **_ENVIRONMENT}
+    named = [
+        part for text in (*config["command"], *config["env"].values()) for part in text.replace("=", ":").split(":")
+    ]
+    installed = (program, os.path.realpath(program), sys.prefix, sys.base_prefix, __file__, *search_path(), *named)
+    return Template(
+        visible=_visible(installed),
+        writable=tuple([os.path.realpath(path) for path in config["writable"]]),
+        # A copy of a process with rseq would have threads without it, which the C library does not allow.
+        env=tuple({**variables, "GLIBC_TUNABLES": "glibc.pthread.rseq=0"}.items()),
+        imports=(*python_command.imports_for(python, tuple(search_path())), *config["preload"]) if python else None,
+    )
+
+
+def _visible(paths: Iterable[str]) -> tuple[str, ...]:
+    """Return the entries of the real `/tmp` and its like that lead to these paths."""
+    entries = [
+        f"{directory}/{path.removeprefix(directory).split('/')[1]}"
+        for path in paths
+        for directory in VOLATILE
+        if path.startswith(f"{directory}/")
+        and path.strip("/") != directory[1:]
+        and (Path(path).is_dir() or Path(path).is_file())
+    ]
+    return tuple(sorted(set(entries)))
+
+
+def mounts_of(config: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the paths that are on a peer's disk. A path whose parent does not exist takes that parent along."""
+    mounts = [HOME]
+    for target in sorted(config["files"]):
+        path = Path(guest_path(target))
+        mounts.append(str(next((parent for parent in path.parents[::-1] if not parent.exists()), path)))
+    return tuple(dict.fromkeys(mounts))
+
+
+def objection_to_copy(target: str, files: Mapping[str, str]) -> str:
+    """Return why an entry of `files`, whose source exists, cannot be copied to a disk; or an empty text."""
+    path, source = Path(guest_path(target)), files[target]
+    if len(os.fsencode(path)) > _MAX_PATH_BYTES or any(len(os.fsencode(name)) > _MAX_NAME_BYTES for name in path.parts):
+        return f"the key is too long. A name may have {_MAX_NAME_BYTES} bytes, and a path {_MAX_PATH_BYTES}"
+    for other, outer in files.items():
+        for parent in [parent for parent in path.parents if outer and parent.is_relative_to(guest_path(other))]:
+            below = parent.relative_to(guest_path(other))
+            real = Path(outer, below)
+            if (below.parts and os.path.islink(real)) or os.path.isfile(real):  # noqa: PTH113, PTH114  # they raise no error
+                return f"{parent} must be a directory, but the entry {other!r} makes it a file or a symbolic link"
+    if source and str(path) == HOME and not Path(source).is_dir():
+        return f"{HOME} must be a directory. Name the file in the key"
+    return source and _objection_to_source(source)
+
+
+def _objection_to_source(source: str) -> str:
+    status = Path(source).stat()
+    try:
+        entries = [(source, status), *(walk(source) if stat.S_ISDIR(status.st_mode) else ())]
+    except OSError as error:
+        return f"{source!r} cannot be read: {error.strerror}"
+    for name, entry in entries:
+        if stat.S_IFMT(entry.st_mode) not in {stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK}:
+            return f"{name!r} is a pipe, a socket or a device, which cannot be copied. Remove it"
+        if not stat.S_ISLNK(entry.st_mode) and not os.access(name, os.R_OK):
+            return f"{name!r} cannot be read"
+    return ""
+
+
+def image_of(files: Mapping[str, str]) -> Image:
+    """Return the image with these `files`, as they are now."""
+    copies = (
+        (HOME, ""),
+        *[(guest_path(target), source and os.path.realpath(source)) for target, source in sorted(files.items())],
+    )
+    digest = hashlib.sha256()
+    for target, source in copies:
+        if source and Path(source).is_dir():  # it may have thousands of files, and this runs for each example
+            digests = [
+                (
+                    path,
+                    digest_of_version(path, status.st_size, status.st_ctime_ns)
+                    if stat.S_ISREG(status.st_mode)
+                    else file_digest(path),
+                )
+                for path, status in walk(source)
+            ]
+        else:
+            digests = [(source, source and file_digest(source))]
+        for path, content in digests:
+            digest.update(os.fsencode(f"{target}{path.removeprefix(source)}\0{content}\0"))
+    return Image(copies, digest.hexdigest())
+
+
+def file_digest(path: str) -> str:
+    """Return the SHA-256 of a file. It is empty for a directory or a broken link."""
+    if not Path(path).is_file():
+        return ""
+    status = Path(path).stat()
+    return digest_of_version(path, status.st_size, status.st_ctime_ns)
+
+
+@lru_cache(maxsize=16_384)
+def digest_of_version(path: str, *_version: int) -> str:
+    """Return the SHA-256 of a regular file, which is read once for each size and time of change."""
+    with Path(path).open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()

@@ -1,0 +1,441 @@
+"""The calls that take a path, and those that describe or sync a file."""
+
+import errno
+import mmap
+import os
+import posixpath
+import re
+import stat
+import struct
+from pathlib import Path
+from typing import Final
+
+from simharness.processes.host.system_calls import WRITE_FLAGS, PathArgument
+from simharness.processes.host.write_access import DEVICES, Change
+from simharness.processes.net.errors import failure
+from simharness.processes.traced import bytecode, processes, site_hook
+from simharness.processes.traced.calls import FREE, Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.file_system import CHANGING_CALLS, WORKING_DIRECTORY, Location
+from simharness.processes.traced.identity import keep_user
+from simharness.processes.traced.instructions import SCRATCH_BYTES, USER_ID
+from simharness.processes.traced.threads import Thread, Waiting
+from simharness.processes.traced.virtual_files import link_of
+from simharness.processes.traced.x86_64 import NUMBER, SCRATCH_ADDRESS, STAT
+
+_NO_FOLLOW, _FOLLOW, _EMPTY_PATH = 0x100, 0x400, 0x1000
+_IN_DONT_FOLLOW: Final = 0x200_0000
+_EXCLUSIVE: Final = os.O_CREAT | os.O_EXCL
+_BLOCK_BYTES: Final = 4096
+_DISK_BLOCKS: Final = (100 << 30) // _BLOCK_BYTES
+_STATFS: Final = struct.pack(
+    "7q8x3q32x", 0xEF53, _BLOCK_BYTES, _DISK_BLOCKS, *[_DISK_BLOCKS // 2] * 4, 255, _BLOCK_BYTES, 0x20
+)
+"""An ext4 of 100 GiB, half of it free."""
+_TIME_NOW, _TIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
+_ENTRY: Final = struct.Struct("QqHB")
+_MAP_ANONYMOUS: Final = 0x20
+_FLAGS_OF_CREAT: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
+_MAX_SCRIPT_LINE: Final = 256
+_SIZE_AT: Final = 48
+_SLOT_BYTES: Final = SCRATCH_BYTES // 2
+
+
+def _int(value: int) -> int:
+    return (value + 2**31) % 2**32 - 2**31
+
+
+def _stored(thread: Thread, path: str, slot: int = 0) -> int:
+    """Put a path into the guest's memory, and return its address."""
+    thread.write(SCRATCH_ADDRESS + slot * _SLOT_BYTES, os.fsencode(path) + b"\0")
+    return SCRATCH_ADDRESS + slot * _SLOT_BYTES
+
+
+def _last(no_follow: int) -> Change:
+    return Change.LINK if no_follow else Change.CONTENT
+
+
+def _locate(thread: Thread, directory: int, address: int, no_follow: int = 0) -> Location:
+    return thread.machine.files.locate(thread, thread.read_text(address), directory, _last(no_follow))
+
+
+def _arguments_for(thread: Thread, index: int, location: Location) -> list[int]:
+    arguments = thread.arguments
+    if location.is_rewritten:
+        arguments[index] = _stored(thread, location.real)
+    return arguments
+
+
+# --- opening and changing --------------------------------------------------------------------------------------------
+
+
+@handles("openat")
+def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome:
+    files, path = thread.machine.files, thread.read_text(address)
+    last = _last(flags & os.O_NOFOLLOW or flags & _EXCLUSIVE == _EXCLUSIVE)
+    location = files.locate(thread, path, directory, last)
+    if path.endswith(bytecode.SUFFIX) and not location.is_private and not flags & WRITE_FLAGS:
+        real = bytecode.replacement_for(location.real, files.bytecode) or location.real
+        thread.run(
+            *_arguments_for(
+                thread, int(thread.call_name == "openat"), Location(real, is_rewritten=True, is_private=False)
+            )
+        )
+        return FREE
+    if not location.is_rewritten and not flags & WRITE_FLAGS and not files.has_fifos:
+        return None if location.is_private else FREE
+    is_new = False
+    if flags & WRITE_FLAGS:
+        target = files.check_change(thread, path, location.real, last)
+        is_new = (
+            not os.path.lexists(target) and not target.startswith("/proc/")
+        ) or flags & os.O_TMPFILE == os.O_TMPFILE
+        if is_new or flags & os.O_TRUNC:
+            files.before_path_call(thread, [target])
+        elif not location.is_rewritten and not files.has_fifos:
+            return None
+    result = thread.attempt(*_arguments_for(thread, int(thread.call_name == "openat"), location))
+    if result is None:
+        return None if thread.has_signal() else _open_fifo(thread, location, flags & os.O_ACCMODE)
+    if result >= 0 and files.opening_fifos:
+        _release_other_ends(thread, os.stat(f"fd/{result}", dir_fd=thread.process.directory), flags & os.O_ACCMODE)
+    if result >= 0 and is_new:
+        thread.machine.disk.note_created(f"/proc/{thread.tid}/fd/{result}", thread.machine.wall_ns())
+        files.note_changed(posixpath.dirname(target))
+    elif result >= 0 and flags & os.O_TRUNC:
+        files.note_changed(target)
+    return None
+
+
+def _open_fifo(thread: Thread, location: Location, mode: int) -> Waiting[int]:
+    """Wait for the other end of a named pipe. Meanwhile the tracer holds this end, so that the other can be opened."""
+    if not location.is_private:
+        raise NotSimulatedCallError("a named pipe of the real machine", errno.ENXIO)
+    waiting = thread.machine.files.opening_fifos
+    thread.rewind()
+    both = os.open(location.real, os.O_RDWR)  # this never blocks, and with it neither end does
+    held = os.open(location.real, mode)
+    os.close(both)
+    try:
+        waiting[thread] = os.fstat(held).st_ino, mode
+        yield from thread.suspend(None, lambda: thread not in waiting)
+        both = os.open(f"/proc/self/fd/{held}", os.O_RDWR)  # the other end may be closed again
+        try:
+            return thread.run(*_arguments_for(thread, int(thread.call_name == "openat"), location))
+        finally:
+            os.close(both)
+    finally:
+        waiting.pop(thread, None)
+        os.close(held)
+
+
+def _release_other_ends(thread: Thread, status: os.stat_result, mode: int) -> None:
+    waiting = thread.machine.files.opening_fifos
+    for other in [other for other, (inode, its_mode) in waiting.items() if inode == status.st_ino and its_mode != mode]:
+        del waiting[other]
+
+
+@handles("open", "creat")
+def _open(thread: Thread, address: int, flags: Int) -> Outcome:
+    return _openat(thread, WORKING_DIRECTORY, address, flags if thread.call_name == "open" else _FLAGS_OF_CREAT)
+
+
+def _changed_file(thread: Thread, argument: PathArgument, arguments: list[int], slot: int) -> str:
+    """Check one path of a call that changes files, and rewrite it in `arguments`. Return the real path of the file."""
+    files = thread.machine.files
+    directory = WORKING_DIRECTORY if argument.directory is None else _int(arguments[argument.directory])
+    path = thread.read_text(arguments[argument.path]) if argument.path is not None and arguments[argument.path] else ""
+    if not path and directory != WORKING_DIRECTORY:
+        return files.check_change(thread, "", f"/proc/{thread.tid}/fd/{directory}", Change.CONTENT)
+    is_link = argument.flags is not None and arguments[argument.flags] & _NO_FOLLOW
+    if thread.call_name.startswith("link") and not slot:
+        is_link = thread.call_name == "link" or not arguments[4] & _FOLLOW
+    change = Change.LINK if is_link else argument.change
+    location = files.locate(thread, path, directory, change)
+    if location.is_rewritten and argument.path is not None:
+        arguments[argument.path] = _stored(thread, location.real, slot)
+    return files.check_change(thread, path, location.real, change)
+
+
+def _changed_files(thread: Thread, arguments: list[int]) -> list[str]:
+    paths = CHANGING_CALLS[thread.registers[NUMBER]].paths
+    return [_changed_file(thread, argument, arguments, slot) for slot, argument in enumerate(paths)]
+
+
+@handles(
+    *("unlink", "unlinkat", "rmdir", "mkdir", "mkdirat", "mknod", "mknodat", "rename", "renameat", "renameat2"),
+    *("link", "linkat", "symlink", "symlinkat", "truncate", "chmod", "fchmod", "fchmodat"),
+)
+def _change(thread: Thread) -> Outcome:
+    machine, name, arguments = thread.machine, thread.call_name, thread.arguments
+    targets = _changed_files(thread, arguments)
+    if name.startswith("mknod"):
+        kind = stat.S_IFMT(arguments[1 + (name == "mknodat")] & 0xFFFF)
+        if kind in {stat.S_IFCHR, stat.S_IFBLK}:
+            raise failure(errno.EPERM)
+        machine.disk.has_fifos |= kind == stat.S_IFIFO
+    machine.disk.has_links |= name.startswith("symlink")
+    machine.files.check_one_file_system(targets)
+    if "chmod" in name and targets[0] in {*DEVICES, *machine.streams}:  # root could, and they are not the machine's
+        raise failure(errno.EPERM)
+    machine.files.before_path_call(thread, targets)
+    if thread.run(*arguments) == 0 and "chmod" not in name:
+        if name.startswith(("mk", "symlink")):
+            machine.disk.note_created(targets[0], machine.wall_ns())
+        for target in targets:
+            machine.files.note_changed(target if name == "truncate" else posixpath.dirname(target))
+    return None
+
+
+def _status_of_changed(thread: Thread) -> os.stat_result:
+    """Return the status of the file that the current call changes. An open one may have no name."""
+    target = _changed_files(thread, thread.arguments)[0]
+    if thread.call_name == "fchown" or (thread.call_name == "utimensat" and not thread.arguments[1]):
+        return os.stat(f"fd/{_int(thread.arguments[0])}", dir_fd=thread.process.directory)
+    return os.lstat(target)
+
+
+@handles("chown", "lchown", "fchown", "fchownat")
+def _chown(thread: Thread) -> Outcome:
+    arguments, first = thread.arguments, 1 + (thread.call_name == "fchownat")
+    _status_of_changed(thread)
+    return keep_user(_int(arguments[first]), _int(arguments[first + 1]))
+
+
+@handles("utime", "utimes", "futimesat", "utimensat")
+def _set_times(thread: Thread) -> Outcome:
+    """Only the record changes. The real time of a file shows whether it differs from the image."""
+    name, arguments = thread.call_name, thread.arguments
+    record = thread.machine.disk.record(_status_of_changed(thread))
+    address = arguments[1 if name in {"utime", "utimes"} else 2]
+    if not address:
+        seconds, rest = 0, _TIME_NOW
+    else:
+        seconds, rest = (thread.unpack("8xq", address)[0], 0) if name == "utime" else thread.unpack("16xqq", address)
+    if rest == _TIME_NOW:
+        record.modified_ns = thread.machine.wall_ns()
+    elif rest != _TIME_OMIT:
+        record.modified_ns = seconds * 1_000_000_000 + rest * (1 if name == "utimensat" else 1_000)
+    return 0
+
+
+@handles("ftruncate", "fallocate", "fsync", "fdatasync")
+def _change_open_file(thread: Thread, descriptor: Int) -> Outcome:
+    return thread.machine.files.before_descriptor_call(thread, link_of(thread, descriptor))
+
+
+@handles("sync", "syncfs", "msync")
+def _sync(thread: Thread, _address: int, _length: int, flags: Int) -> Outcome:
+    if thread.call_name == "msync" and not flags & 4:  # without MS_SYNC it promises nothing
+        return 0
+    return thread.machine.files.before_descriptor_call(thread, str(thread.machine.disk.files))
+
+
+@handles("mmap")
+def _map_shared(thread: Thread, _address: int, _length: int, _rights: Int, flags: Int, descriptor: Int) -> Outcome:
+    thread.process.shared_maps = None
+    return (
+        None
+        if flags & _MAP_ANONYMOUS
+        else thread.machine.files.before_descriptor_call(thread, link_of(thread, descriptor))
+    )
+
+
+@handles("mprotect")
+def _protect(thread: Thread, address: int, length: int, rights: Int) -> Outcome:
+    if rights & mmap.PROT_WRITE and thread.machine.files.has_shared_map:
+        thread.machine.disk.calls.before_writable(thread.tid, address, address + length)
+    return FREE
+
+
+# --- programs and directories ----------------------------------------------------------------------------------------
+
+
+@handles("execve", "execveat")
+def _execute(thread: Thread, first: int, second: int) -> Outcome:
+    index = int(thread.call_name == "execveat")
+    directory, path = (_int(first), thread.read_text(second)) if index else (WORKING_DIRECTORY, thread.read_text(first))
+    if not path and index:
+        processes.execute(thread, posixpath.basename(link_of(thread, directory)), thread.arguments)
+    else:
+        location = thread.machine.files.locate(thread, path, directory)
+        arguments = _arguments_for(thread, index, location)
+        if location.is_rewritten and (interpreter := _interpreter_of(location.real)):
+            arguments[index] = _stored(thread, thread.machine.files.locate(thread, os.fsdecode(interpreter[0])).real)
+            arguments[index + 1] = _stored_words(thread, [*interpreter, os.fsencode(path)], arguments[index + 1] + 8)
+        processes.execute(thread, posixpath.basename(path), arguments)
+    return None
+
+
+def _interpreter_of(real: str) -> list[bytes]:
+    """Return the command after `#!` in a script. The kernel would give it the real path of the script, which no guest sees."""
+    status = Path(real).stat()
+    if not (stat.S_ISREG(status.st_mode) and status.st_mode & stat.S_IXUSR):
+        return []
+    with Path(real).open("rb") as file:
+        line = file.readline(_MAX_SCRIPT_LINE)
+    return line[2:].strip().split(None, 1) if line.startswith(b"#!") else []
+
+
+def _stored_words(thread: Thread, first: list[bytes], rest_at: int) -> int:
+    """Put the arguments of a program into the guest's memory: some words, then those of an array. Return their address."""
+    address, texts, pointers = SCRATCH_ADDRESS + _SLOT_BYTES, b"", b""
+    for word in first:
+        pointers += struct.pack("Q", address + len(texts))
+        texts += word + b"\0"
+    while any(pointers[-8:]):
+        pointers += thread.read(rest_at + len(pointers) - 8 * len(first), 8)
+    if len(texts + pointers) > _SLOT_BYTES:
+        raise NotSimulatedCallError("a script with very many arguments", errno.E2BIG)
+    thread.write(address, texts + pointers)
+    return address + len(texts)
+
+
+@handles("chdir", "inotify_add_watch")
+def _with_path(thread: Thread) -> Outcome:
+    index = int(thread.call_name != "chdir")
+    location = _locate(
+        thread, WORKING_DIRECTORY, thread.arguments[index], index and thread.arguments[2] & _IN_DONT_FOLLOW
+    )
+    return thread.run(*_arguments_for(thread, index, location))
+
+
+@handles("getcwd")
+def _getcwd(thread: Thread, address: int, size: int) -> Outcome:
+    real = thread.process.link("cwd")
+    if real.endswith(" (deleted)"):
+        raise failure(errno.ENOENT)
+    path = os.fsencode(thread.machine.files.guest_path(real)) + b"\0"
+    if len(path) > size:
+        raise failure(errno.ERANGE)
+    thread.write(address, path)
+    return len(path)
+
+
+@handles("getdents64")
+def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) -> Outcome:
+    """The names are sorted. The offset of the directory stands for the last name that was returned."""
+    machine, copy = thread.machine, thread.process.copy_descriptor(descriptor)
+    try:
+        cookies, offset = machine.files.cookies, os.lseek(copy, 0, os.SEEK_CUR)
+        last = list(cookies)[offset] if 0 < offset < len(cookies) else ""
+        path = f"/proc/self/fd/{copy}"  # listing the descriptor itself would move its offset
+        if not (is_private := machine.files.is_private(link := link_of(thread, descriptor))):
+            machine.files.real_paths[f"{link}/"] = None
+        hook = "" if is_private else machine.files.site_hook_in(link)
+        added = [site_hook.NAME] if hook else []
+        data = b""
+        for name in [name for name in sorted([".", "..", *added, *sorted(os.listdir(path))]) if name > last]:  # noqa: PTH208  # names
+            if name == bytecode.CACHE_DIRECTORY and not is_private:  # it may appear between two runs
+                continue
+            encoded = os.fsencode(name)
+            length = (_ENTRY.size + len(encoded) + 8) & ~7
+            if len(data) + length > size:
+                break
+            status = os.lstat(hook if name in added else name, dir_fd=copy)
+            kind, number = status.st_mode >> 12, machine.disk.record(status).number if is_private else 1
+            offset = cookies.setdefault(name, len(cookies))
+            data += (_ENTRY.pack(number, offset, length, kind) + encoded).ljust(length, b"\0")
+        os.lseek(copy, offset, os.SEEK_SET)
+    finally:
+        os.close(copy)
+    thread.write(address, data)
+    thread.finish(len(data))
+    return None if is_private else FREE
+
+
+# --- describing ------------------------------------------------------------------------------------------------------
+
+
+@handles("newfstatat")
+def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: Int) -> Outcome:
+    path = thread.read_text(path_at) if path_at else ""
+    if not path and flags & _EMPTY_PATH and directory != WORKING_DIRECTORY:
+        return _fstat(thread, directory, address)
+    location = thread.machine.files.locate(
+        thread, path or ("." if flags & _EMPTY_PATH else ""), directory, _last(flags & _NO_FOLLOW)
+    )
+    if not location.is_private and not location.is_rewritten:
+        return FREE
+    status = os.stat(location.real, follow_symlinks=not flags & _NO_FOLLOW)  # noqa: PTH116  # faster
+    _store_status(thread, address, status)
+    if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
+        thread.pack("q", address + _SIZE_AT, len(os.fsencode(_link_text(thread, location.real))))
+    return 0
+
+
+@handles("stat", "lstat")
+def _stat(thread: Thread, path_at: int, address: int) -> Outcome:
+    return _fstatat(thread, WORKING_DIRECTORY, path_at, address, _NO_FOLLOW if thread.call_name == "lstat" else 0)
+
+
+@handles("fstat")
+def _fstat(thread: Thread, descriptor: Int, address: int) -> Outcome:
+    link = link_of(thread, descriptor)
+    if link.startswith("/") and not link.startswith(("/dev/", "/proc/")) and not thread.machine.files.is_private(link):
+        return FREE
+    return _store_status(thread, address, os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory))  # as above
+
+
+def _store_status(thread: Thread, address: int, status: os.stat_result) -> int:
+    """Store a `struct stat` without the values that depend on the real file system."""
+    record, is_directory = thread.machine.disk.record(status), stat.S_ISDIR(status.st_mode)
+    size, links = (_BLOCK_BYTES, min(status.st_nlink, 1)) if is_directory else (status.st_size, status.st_nlink)
+    time = divmod(record.modified_ns, 1_000_000_000)
+    head = 1, record.number, links, status.st_mode, USER_ID, USER_ID, 0, status.st_rdev
+    thread.write(address, STAT.pack(*head, size, _BLOCK_BYTES, -(-size // _BLOCK_BYTES) * 8, *time * 3))
+    return 0
+
+
+@handles("statfs", "fstatfs")
+def _statfs(thread: Thread, file: int, address: int) -> Outcome:
+    if thread.call_name == "statfs":
+        os.stat(_locate(thread, WORKING_DIRECTORY, file).real)  # noqa: PTH116  # as above
+    thread.write(address, _STATFS)
+    return 0
+
+
+@handles("faccessat", "faccessat2")
+def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: Int) -> Outcome:
+    follows = not (thread.call_name == "faccessat2" and flags & _NO_FOLLOW)
+    location = _locate(thread, directory, address, not follows)
+    if not location.is_private and not location.is_rewritten and not mode & os.W_OK:
+        return FREE
+    rights = os.stat(location.real, follow_symlinks=follows).st_mode >> 6  # noqa: PTH116  # as above
+    writable = (*DEVICES, *thread.machine.start.template.writable)
+    if mode & os.W_OK and not location.is_private and not location.real.startswith(writable):
+        return -errno.EACCES
+    return 0 if rights & mode == mode else -errno.EACCES
+
+
+@handles("access")
+def _access(thread: Thread, address: int, mode: Int) -> Outcome:
+    return _faccessat(thread, WORKING_DIRECTORY, address, mode, 0)
+
+
+def _link_text(thread: Thread, real: str) -> str:
+    """Return the text of a symbolic link. Those that the kernel makes up for `/proc` hold real paths and inode numbers."""
+    machine, text = thread.machine, os.readlink(real)  # noqa: PTH115  # the target stays a text
+    if not real.startswith("/proc/"):
+        return text
+    text = "pipe:[0]" if text in machine.streams else machine.files.guest_path(text)
+    if match := re.fullmatch(r"(pipe:\[|socket:\[|.*/#)\d+(\]| \(deleted\))", text):
+        return f"{match[1]}{machine.disk.record(os.stat(real)).number}{match[2]}"  # noqa: PTH116  # as above
+    return text
+
+
+@handles("readlinkat")
+def _readlinkat(thread: Thread, directory: Int, path_at: int, address: int, size: Int) -> Outcome:
+    machine, path = thread.machine, thread.read_text(path_at)
+    location = machine.files.locate(thread, path, directory, Change.LINK)
+    if not location.is_private and not location.is_rewritten:
+        return FREE
+    own_id = machine.processes.virtual_id(thread.process.pid)
+    target = str(own_id) if path == "/proc/self" else _link_text(thread, location.real)
+    data = os.fsencode(target)[:size]
+    thread.write(address, data)
+    return len(data)
+
+
+@handles("readlink")
+def _readlink(thread: Thread, path_at: int, address: int, size: Int) -> Outcome:
+    return _readlinkat(thread, WORKING_DIRECTORY, path_at, address, size)

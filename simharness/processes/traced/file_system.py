@@ -1,0 +1,267 @@
+"""The file system that the guests of a machine see: the real one, read-only, with some private directories."""
+
+import errno
+import os
+import posixpath
+import re
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from simharness.processes.host.system_calls import Caller, calls_by_number
+from simharness.processes.host.write_access import DEVICES, Change, WriteAccess
+from simharness.processes.net.errors import failure
+from simharness.processes.patched.call_monitor import EscapeError
+from simharness.processes.traced import site_hook, system_files
+from simharness.processes.traced.calls import FREE
+from simharness.processes.traced.peer_disk import VOLATILE
+from simharness.processes.traced.threads import Thread
+from simharness.processes.traced.virtual_files import link_of
+from simharness.processes.traced.x86_64 import ARCHITECTURE, NUMBER
+
+if TYPE_CHECKING:
+    from simharness.processes.traced.machine import Machine
+
+WORKING_DIRECTORY: Final = -100
+"""AT_FDCWD."""
+CHANGING_CALLS: Final = calls_by_number(ARCHITECTURE)
+_ALIASES: Final = {
+    "/var/run": "/run",
+    "/dev/fd": "/proc/self/fd",
+    **{f"/dev/{name}": f"/proc/self/fd/{number}" for number, name in enumerate(("stdin", "stdout", "stderr"))},
+}
+_SYNCS: Final = ("fsync", "fdatasync", "sync", "syncfs", "msync")
+_FILES_REMEDY: Final = ". The setting `files` gives the peer a directory of its own at any path"
+
+
+def _prefixes(paths: tuple[str, ...]) -> re.Pattern[str]:
+    return re.compile(f"({'|'.join(map(re.escape, paths))})(?=/|$)" if paths else "(?!)")
+
+
+_ALIAS: Final = _prefixes(tuple(_ALIASES))
+_VOLATILE: Final = _prefixes(VOLATILE)
+_ROOT_LINK: Final = re.compile(r"(/proc/[^/]+/root)+(?=/|$)")
+_MAX_LINKS: Final = 40
+
+
+class Location(NamedTuple):
+    """The file that a path of a guest names."""
+
+    real: str
+    """An absolute path."""
+    is_rewritten: bool
+    """Whether the kernel needs `real` in place of the guest's path."""
+    is_private: bool
+
+
+class FileSystem:
+    """Translates the paths of one machine, and tells its disk of each change.
+
+    Args:
+        machine: The machine.
+        directory: The real directory of the tracer, which has all private files.
+    """
+
+    def __init__(self, machine: "Machine", directory: str) -> None:
+        self._machine, self._disk = machine, machine.disk
+        self._private = (f"{directory}/", "/memfd:")
+        self.bytecode = f"{directory}/bytecode/"
+        """Holds the files of `bytecode.py` and `site_hook.py`. They count as installed."""
+        self._files, self._volatile = str(self._disk.files), str(self._disk.volatile)
+        self._temporary = tuple([f"{self._volatile}{path}/" for path in VOLATILE])
+        template = machine.start.template
+        self._mounts, self._visible = (
+            _prefixes(machine.start.mounts),
+            _prefixes((*template.visible, *template.writable)),
+        )
+        self._writable = (self._files, self._volatile, *machine.streams, *template.writable)
+        self.abstract_prefix = os.fsencode(f"\0{os.getpid()}.{machine.start.disk}")
+        """Makes the abstract names of Unix sockets private."""
+        self.real_paths: dict[str, None] = {}
+        """The real paths that guests have named. A directory that they have listed ends with a slash."""
+        self.cookies: dict[str, int] = {"": 0}
+        """The offset in a directory that stands for "after this name"."""
+        self.generated: dict[str, str] = {}
+        """What `system_files` has last written, by real path."""
+        self.opening_fifos: dict[Thread, tuple[int, int]] = {}
+        """The threads that wait for the other end of a named pipe, each with its inode and its access mode."""
+        self.has_shared_map = False
+        """Whether a guest has mapped a file of the disk with `MAP_SHARED`."""
+        self._new_socket = ""
+
+    @property
+    def has_fifos(self) -> bool:
+        """Whether a guest has created a named pipe."""
+        return self._disk.has_fifos
+
+    def is_private(self, real: str) -> bool:
+        """Tell whether a real path belongs to the machine."""
+        return real.startswith(self._private) and not real.startswith(self.bytecode)
+
+    def site_hook_in(self, directory: str) -> str:
+        """Return the real path of the file of `site_hook.py` if guests see it in this directory, or an empty text."""
+        hook = self._machine.start.site_hook
+        if hook is None or os.path.realpath(directory) != hook.directory:
+            return ""
+        return site_hook.real_path(hook, self.bytecode)
+
+    def guest_path(self, real: str) -> str:
+        """Return a real path as a guest sees it."""
+        if real.startswith((f"{self._files}/", f"{self._volatile}/")):
+            return real[len(self._files) :]
+        if real.startswith("/proc/") and (match := re.fullmatch(r"/proc/(\d+)(.*)", real)):
+            return f"/proc/{self._machine.processes.virtual_id(int(match[1]))}{match[2]}"
+        return real
+
+    def locate(
+        self, thread: Thread, path: str, directory: int = WORKING_DIRECTORY, last: Change = Change.CONTENT
+    ) -> Location:
+        """Return what a path names. A relative one starts at the descriptor `directory`.
+
+        `last` tells whether the call follows a symbolic link at the end of the path.
+
+        Raises:
+            OSError: ENOENT for a file of the real machine that a guest must not see.
+        """
+        absolute, start = path, ""
+        if not path.startswith("/"):
+            start = thread.process.link("cwd") if directory == WORKING_DIRECTORY else link_of(thread, directory)
+            if not path:
+                raise failure(errno.ENOENT)
+            if not start.startswith("/"):
+                raise failure(errno.ENOTDIR)
+            absolute = f"{self.guest_path(start)}/{path}"
+        if self._disk.has_links and (resolved := self._without_links(thread, absolute, last)) != absolute:
+            return self._locate_absolute(thread, resolved, from_private=True)
+        if ".." not in path and f"{start}/".startswith((self._files, *self._temporary)):
+            return Location(f"{start}/{path}", is_rewritten=False, is_private=True)
+        return self._locate_absolute(thread, absolute, from_private=self.is_private(start))
+
+    def _without_links(self, thread: Thread, absolute: str, last: Change) -> str:
+        """Replace the private symbolic links of a path. They hold paths of the guest, so the kernel must not follow them."""
+        follows = last is Change.CONTENT or (last is Change.LINK and absolute.endswith("/"))
+        for _ in range(_MAX_LINKS + 1):
+            for name in re.finditer(r"[^/]+", absolute):
+                rest = absolute[name.end() :]
+                is_last = not rest.strip("/")
+                if (follows or not is_last) and (
+                    text := self._link_text(thread, absolute[: name.end()], is_last=is_last)
+                ):
+                    absolute = posixpath.join(absolute[: name.start()], text) + rest
+                    break
+            else:
+                return absolute
+        raise failure(errno.ELOOP)
+
+    def _link_text(self, thread: Thread, absolute: str, *, is_last: bool) -> str:
+        """Return where a private symbolic link leads, or an empty text."""
+        location = self._locate_absolute(thread, absolute, from_private=False)
+        is_open_file = location.real.startswith("/proc/")  # it may have no name, so only the kernel can reach it
+        if not location.is_private or (is_open_file and is_last) or not os.path.islink(location.real):  # noqa: PTH114  # faster
+            return ""
+        text = os.readlink(location.real)  # noqa: PTH115  # the target stays a text
+        return self.guest_path(text) if is_open_file else text
+
+    def _locate_absolute(self, thread: Thread, absolute: str, *, from_private: bool) -> Location:
+        plain = absolute
+        if "/." in absolute or "//" in absolute or absolute.endswith("/"):
+            plain, was_private = self._without_dots(thread, absolute)
+            from_private |= was_private
+        if match := _ROOT_LINK.match(plain):  # the kernel would follow it to the real root
+            plain, from_private = plain[match.end() :] or "/", True
+        if match := _ALIAS.match(plain):
+            plain = _ALIASES[match[0]] + plain[match.end() :]
+        end = "/" if absolute.endswith(("/", "/.")) else ""
+        if self._mounts.match(plain):
+            return Location(self._files + plain + end, is_rewritten=True, is_private=True)
+        if _VOLATILE.match(plain) and not self._visible.match(plain):
+            return Location(self._volatile + plain + end, is_rewritten=True, is_private=True)
+        if system_files.GENERATED.match(plain):
+            return Location(system_files.real_path(thread, plain), is_rewritten=True, is_private=True)
+        if plain.startswith("/dev/") and plain not in DEVICES:
+            raise failure(errno.ENXIO if plain == "/dev/tty" else errno.ENOENT)
+        self.real_paths[plain] = None
+        if plain.endswith(f"/{site_hook.NAME}") and (hook := self.site_hook_in(posixpath.dirname(plain))):
+            return Location(hook, is_rewritten=True, is_private=False)
+        if from_private:  # it has left a private directory by `..` or by a link
+            return Location(plain + end, is_rewritten=True, is_private=False)
+        return Location(absolute, is_rewritten=False, is_private=False)
+
+    def _without_dots(self, thread: Thread, absolute: str) -> tuple[str, bool]:
+        """Return the normal form of a path, and whether the kernel would misread a `..` in it."""
+        head, dots, rest = f"{absolute}/".rpartition("/../")
+        before = self._locate_absolute(thread, head or "/", from_private=False) if dots else None
+        if before and before.is_rewritten:
+            os.stat(f"{before.real}/")  # noqa: PTH116  # `..` needs a directory
+            absolute = f"{self.guest_path(os.path.realpath(before.real))}/../{rest}"
+        return "/" + posixpath.normpath(absolute).lstrip("/"), bool(before and before.is_rewritten)
+
+    def check_change(self, thread: Thread, path: str, real: str, change: Change) -> str:
+        """Return a real path without symbolic links, if a guest may change it.
+
+        Raises:
+            EscapeError: If it may not.
+        """
+        # The C library names another thread by writing to its `comm`.
+        names = [f"/proc/{other.tid}/comm" for other in thread.process.threads] if real.endswith("/comm") else []
+        access = WriteAccess(thread.tid, (*self._writable, *names))
+        target = access.resolve(real, follow=change is Change.CONTENT)
+        if objection := access.objection_to_resolved(target, change):
+            call = f"the system call {thread.call_name}" + (f"({path!r})" if path else "")
+            raise EscapeError(f"{call} of {thread.process.name}", objection + _FILES_REMEDY)
+        if target.startswith(self._volatile) and not target.startswith(self._temporary):
+            # The tracer writes the files of `system_files` here, so no guest may put a link in their way.
+            is_open = f"{target}/" in self._temporary or target.endswith("/oom_score_adj")
+            if not (
+                os.path.lexists(target) and change is not Change.ENTRY and (is_open or change is Change.NEW_DIRECTORY)
+            ):
+                raise failure(errno.EACCES)
+        return target
+
+    def check_one_file_system(self, targets: list[str]) -> None:
+        """Raise EXDEV if a file would enter or leave the disk or the volatile directories. The disk has not seen its writes."""
+        if len({(target.startswith(self._files), target.startswith(self._volatile)) for target in targets}) > 1:
+            raise failure(errno.EXDEV)
+
+    def before_path_call(self, thread: Thread, targets: list[str]) -> None:
+        """Tell the disk of the current call."""
+        self._disk.calls.before_path_call(CHANGING_CALLS[thread.registers[NUMBER]], _caller(thread), targets)
+
+    def before_descriptor_call(self, thread: Thread, link: str) -> int | None:
+        """Handle a call that writes or syncs an open file."""
+        is_sync = thread.call_name in _SYNCS
+        if link.startswith(self._files):
+            self.has_shared_map |= thread.call_name == "mmap"
+            self._disk.calls.before_descriptor_call(CHANGING_CALLS[thread.registers[NUMBER]], _caller(thread))
+        if is_sync:
+            return 0 if link.startswith("/") else None  # no real sync is needed
+        if not self.is_private(link):
+            return FREE if thread.call_name == "mmap" else None
+        self.note_changed(link)
+        return None
+
+    def note_changed(self, real: str) -> None:
+        """Set the time of a file, if it still has this name."""
+        with suppress(OSError):
+            self._disk.record(os.lstat(real)).modified_ns = self._machine.wall_ns()
+
+    def socket_path(self, thread: Thread, path: str, *, creates: bool) -> str:
+        """Return the real path of a Unix socket. Those of the real machine are missing."""
+        location = self.locate(thread, path, last=Change.ENTRY if creates else Change.CONTENT)
+        self._new_socket = ""
+        if creates:
+            self._new_socket = self.check_change(thread, path, location.real, Change.ENTRY)
+            if self._new_socket.startswith(self._files):
+                self._disk.calls.log.before_naming(self._disk.files / self._new_socket)
+        elif not self.is_private(os.path.realpath(location.real)):
+            raise failure(errno.ENOENT)
+        return location.real if location.is_rewritten else path
+
+    def note_bound(self) -> None:
+        """Give the socket that `socket_path` has announced its record."""
+        path, self._new_socket = self._new_socket, ""
+        if path:
+            self._disk.note_created(path, self._machine.wall_ns())
+
+
+def _caller(thread: Thread) -> Caller:
+    return Caller(thread.tid, thread.tid, tuple([argument % 2**64 for argument in thread.arguments]))

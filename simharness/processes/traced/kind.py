@@ -1,0 +1,223 @@
+"""The host kind `executable`: it validates the configuration, and builds hosts that talk to the tracer."""
+
+import os
+import signal
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+from weakref import WeakKeyDictionary
+
+import msgspec
+
+from simharness.model.disk import Disk, allow_change
+from simharness.model.errors import UnavailableError
+from simharness.model.host import Host, HostContext
+from simharness.model.kind import PeerFacts, Validated
+from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_STARTED
+from simharness.processes.host.machine_host import Boots, MachineHost, MachineKind, check_real_paths
+from simharness.processes.host.module_search import wrong_preload
+from simharness.processes.patched.process_protocol import DisconnectedError, TurnEnd, TurnStart
+from simharness.processes.traced import command, python_command, set_up, site_hook
+from simharness.processes.traced.protocol import Boot, Image, Reply, Stop, Turn
+from simharness.processes.traced.tracer_process import TracerProcess, tracer
+
+_FORBIDDEN_TARGETS: Final = ("/proc/", "/sys/", "/dev/")
+
+
+class ExecutableConfig(msgspec.Struct):
+    """The `kind_config` of an executable."""
+
+    command: list[str] = []
+    """The program and its arguments. It is required."""
+    env: dict[str, str] = {}
+    """Environment variables."""
+    files: dict[str, str] = {}
+    """The initial contents of the disk: each path of the peer, with a real file or directory, or "" for an empty directory."""
+    setup: list[list[str]] = []
+    """Commands that prepare the disk, such as `initdb`. They run once, and their result is cached."""
+    preload: list[str] = []
+    """Modules that a Python command imports late. Its template imports them once, if the peers can share them."""
+    stop_signal: Literal["SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"] = "SIGTERM"
+    """The signal that the fault `process_signal` sends."""
+    python_path: list[str] = []
+    """Real directories in which the peer looks for Python modules first."""
+    writable: list[str] = []
+    """Real files and directories that the peer may change."""
+    thread_order: Literal["first", "drawn"] = "first"
+    """Which thread runs next: the one that has waited longest, or a random one."""
+    power_loss: bool = False
+    """Whether a kill is a loss of power, which takes content and names that were not synced."""
+    decoder: str = ""
+    """`module:function` that describes data of the peer in the picture of a run."""
+    tolerate: list[str] = []
+    """Failures that do not fail the run, such as `exit status 1`."""
+    turn_seconds: Annotated[int, msgspec.Meta(ge=1, le=3600)] = 60
+    """How long a thread may compute in real time without waiting."""
+
+
+class _Peer:
+    """What the hosts of one peer share during a run."""
+
+    def __init__(self, context: HostContext) -> None:
+        self.boots = Boots(context.disk)
+        self.tracer: TracerProcess = tracer()
+        self.image = command.image_of(context.config["files"])
+        if context.config["setup"]:
+            self.image = set_up.image_after(
+                context.host_id, context.config, lambda words: _boot(context, words, self.image, (context.host_id,))
+            )
+        self.disk = self.tracer.new_disk(context.disk)
+
+
+def _boot(context: HostContext, words: Sequence[str], image: Image, peers: tuple[str, ...]) -> Boot:
+    """Describe the start of a command in a network of these peers. The caller fills in disk, seed and times."""
+    config, name = context.config, context.host_id
+    program = command.find_program(words[0], config)
+    if program is None:
+        raise UnavailableError(
+            f"the command {words[0]!r} of {context.host_id} is not installed. Install it, or give its full path"
+        )
+    arguments = command.arguments_of(program, words, config)
+    python = python_command.parse(arguments)
+    return Boot(
+        disk=0,
+        image=image,
+        mounts=command.mounts_of(config),
+        template=command.template_for(program, config, python),
+        python=python,
+        peer=name,
+        peers=peers,
+        program=program,
+        command=arguments,
+        site_hook=site_hook.describe(),
+        env={"HOSTNAME": name, "PEER": name, "PEERS": ",".join(peers), **command.environment(program, config)},
+        seed=0,
+        now_ns=0,
+        boot_ns=0,
+        thread_order=config["thread_order"],
+        tolerate=tuple(config["tolerate"]),
+        stop_signal=int(signal.Signals[config["stop_signal"]]),
+        turn_seconds=config["turn_seconds"],
+    )
+
+
+class ExecutableHost(MachineHost):
+    """The processes of an executable, from `start` to `close`."""
+
+    kind_tag = EXECUTABLE_KIND
+
+    def __init__(self, context: HostContext, peer: _Peer, *, traces_calls: bool) -> None:
+        super().__init__(context, peer.boots, " ".join(context.config["command"]))
+        self._peer, self._traces_calls = peer, traces_calls
+        self._start = _boot(
+            context, context.config["command"], peer.image, tuple([other.id for other in context.peers])
+        )
+
+    def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
+        cut, peer = self._power_cut, self._peer
+        start = msgspec.structs.replace(
+            self._start,
+            disk=peer.disk,
+            seed=seed,
+            now_ns=now_ns,
+            boot_ns=boot_ns,
+            is_rebooted=self._is_rebooted,
+            power_cut=None if cut is None else (cut.kept_ppm, cut.rng.u64()),
+            traces_calls=self._traces_calls,
+            unused_disks=peer.tracer.take_unused_disks(),
+        )
+        end = self._ask(start, allow_change, now_ns)
+        if end.error:
+            raise self._abort("program-cannot-start", end.error, now_ns)
+        self._is_running = True
+        # Two runs are equal only with equal programs and files. With this event, a comparison shows that difference first.
+        digests = {"sha256": command.file_digest(start.program), "files_sha256": start.image.digest}
+        return [*end.events, {"kind": PROGRAM_STARTED, "program": Path(start.program).name, **digests}]
+
+    def _exchange(self, turn: TurnStart, before_change: Callable[[str], None]) -> TurnEnd:
+        end = self._ask(Turn(self._peer.disk, turn, before_change is not allow_change), before_change, turn.now_ns)
+        self._power_loss = self._peer.tracer.power_loss
+        return end
+
+    def _ask(self, request: Boot | Turn, before_change: Callable[[str], None], now_ns: int) -> TurnEnd:
+        try:
+            reply: Reply = self._peer.tracer.ask(request, before_change)
+        except DisconnectedError:
+            raise self._abort(
+                "program-crashed", "the tracer has ended. Its last output is on standard error", now_ns
+            ) from None
+        if reply.end is None:
+            detail = (
+                f"a thread has not waited for {self._context.config['turn_seconds']} s of real time: {reply.stuck}. It computes "
+                "without end, or spins while it waits for another thread. Raise `turn_seconds` if the work is that long"
+            )
+            raise self._abort("program-does-not-wait", detail, now_ns)
+        return reply.end
+
+    def close(self) -> None:
+        """Kill all processes."""
+        was_running, self._is_running = self._is_running, False
+        if was_running and self._peer.tracer.stop.alive:
+            self._peer.tracer.ask(Stop(self._peer.disk))
+
+
+class ExecutableKind(MachineKind):
+    """Runs any Linux executable."""
+
+    Config = ExecutableConfig
+    kind_tag = EXECUTABLE_KIND
+    table = EXECUTABLE_KIND
+    dispatch_cost = 20  # a dispatch costs more, but a system of seven servers needs a hundred runs to shrink
+    event_kinds = (*MachineKind.event_kinds, PROGRAM_STARTED)
+
+    def __init__(self) -> None:
+        self.traced: tuple[str, ...] = ()
+        """Peers whose system calls are written to standard error."""
+        self._peers: WeakKeyDictionary[Disk, _Peer] = WeakKeyDictionary()
+
+    def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
+        """Check a `kind_config`. Whether the command is installed shows when the run starts, so any machine can read the file."""
+        del facts
+        return Validated.of(config, _errors(config))
+
+    def new(self, context: HostContext) -> Host:
+        """Build the host of one start of the command."""
+        peer = self._peers.get(context.disk)
+        if peer is None:
+            peer = self._peers[context.disk] = _Peer(context)
+        return ExecutableHost(context, peer, traces_calls=context.host_id in self.traced)
+
+    def end_run(self, disk: Disk) -> None:
+        """Let the next run reuse the peer's directory. Until the garbage collector runs, it would need a new copy of the image."""
+        if (peer := self._peers.pop(disk, None)) is not None:
+            peer.tracer.unused_disks.append(peer.disk)
+
+
+def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield (field, rule) for each value that is wrong."""
+    commands = {
+        "command": config["command"],
+        **{f"setup[{index}]": words for index, words in enumerate(config["setup"])},
+    }
+    for field, words in commands.items():
+        if not words or not words[0] or any("\0" in word for word in words):
+            yield field, 'must name a program and its arguments, as in ["redis-server", "--port", "6379"]'
+    for name, value in config["env"].items():
+        if not name or "=" in name or "\0" in name + value:
+            yield f"env.{name}", "is not a valid environment variable"
+    for target, source in config["files"].items():
+        path = command.guest_path(target)
+        if "\0" in target or not path.strip("/") or f"{path}/".startswith(_FORBIDDEN_TARGETS):
+            yield f"files.{target}", "the key must be a path of the peer, outside of /proc, /sys and /dev"
+        elif source and not os.path.exists(source):  # noqa: PTH110  # it raises no error for any text
+            yield (
+                f"files.{target}",
+                f"there is no file or directory {source!r}. The value is the real path, and the key the peer's",
+            )
+        elif rule := command.objection_to_copy(target, config["files"]):
+            yield f"files.{target}", rule
+    yield from check_real_paths(config)
+    yield from wrong_preload(config["preload"])
+
+
+KIND: Final = ExecutableKind()

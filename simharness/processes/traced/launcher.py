@@ -1,0 +1,134 @@
+"""Starts a template under the tracer, and finds out whether this machine allows that."""
+
+import errno
+import os
+import resource
+import signal
+import sys
+import traceback
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NoReturn
+
+from simharness.processes.host import confinement
+from simharness.processes.host.confinement import ALLOW, FAIL, JUMP_IF_EQUAL, JUMP_IF_SET, RETURN, Instruction
+from simharness.processes.traced.calls import CONSTANT, HARMLESS
+from simharness.processes.traced.descriptors import PLAIN_COMMANDS
+from simharness.processes.traced.identity import OPEN_FILES, STACK_BYTES
+from simharness.processes.traced.machine import Machine, Shared
+from simharness.processes.traced.ptrace import seize, system_call
+from simharness.processes.traced.threads import Thread
+from simharness.processes.traced.x86_64 import ARCH_SET_CPUID, CALL_NUMBERS
+
+_TRACE: Final = 0x7FF00000
+_NO_MITIGATIONS: Final = 4
+"""SECCOMP_FILTER_FLAG_SPEC_ALLOW. Older kernels slow a filtered process down without it."""
+_NO_RANDOM_ADDRESSES: Final = 0x40000
+_SET_COUNTER, _COUNTER_TRAPS, _SET_SUBREAPER = 26, 2, 36
+_MAP_SHARED: Final = 1
+_WARM_BOOT: Final = (
+    "import sys; sys.path[0] = sys.argv.pop(); import simharness; del sys.path[0];"
+    "__import__('simharness.processes.python.object_hashes', fromlist=['install']).install();"
+    "from simharness.processes.traced.warm.template import main; main()"
+)
+"""This Python gets no options, because `multiprocessing` would pass them on to children."""
+_DOCKER: Final = "In Docker, run with `--security-opt seccomp=unconfined`"
+
+
+class UnavailableError(Exception):
+    """This machine does not allow what the tracer needs. The message is one sentence, with the remedy."""
+
+
+def prepare_tracer() -> None:
+    """Set what guests inherit, and try the calls that a sandbox may deny.
+
+    Raises:
+        UnavailableError: If one is denied.
+    """
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(resource.getrlimit(resource.RLIMIT_NOFILE)[1], OPEN_FILES),) * 2)
+    system_call("prctl", _SET_SUBREAPER, 1)
+    # Guests trap `cpuid`. A switch between a process with that trap and one without writes a register of the processor, which
+    # in a virtual machine takes as long as the rest of a stop. Libraries run `cpuid` when they load, and all are loaded by now.
+    with suppress(OSError):
+        system_call("arch_prctl", ARCH_SET_CPUID, 0)
+    call = "personality"
+    try:
+        system_call(call, _NO_RANDOM_ADDRESSES)
+        call = "pidfd_getfd"
+        os.close(system_call(call, pidfd := system_call("pidfd_open", os.getpid()), 0))
+        os.close(pidfd)
+    except OSError as error:
+        remedy = "Use Linux 5.6 or newer" if error.errno == errno.ENOSYS else _DOCKER
+        raise UnavailableError(f"executables need the system call {call}, which fails here. {remedy}") from None
+
+
+def launch(machine: Machine, shared: Shared) -> Thread:
+    """Start the first process of a template's machine.
+
+    Raises:
+        UnavailableError: If it cannot be traced.
+    """
+    is_traced, signal_traced = os.pipe()
+    pid = os.fork()
+    if not pid:
+        os.close(signal_traced)
+        _become_template(machine, shared, is_traced)
+    try:
+        seize(pid)
+    except OSError:
+        remedy = f"{_DOCKER}; elsewhere set kernel.yama.ptrace_scope to 1, and use no debugger that follows children"
+        raise UnavailableError(f"executables need ptrace, which is denied here. {remedy}") from None
+    else:
+        thread = machine.processes.add(pid)
+        os.write(signal_traced, b".")
+        return thread
+    finally:
+        os.close(is_traced)
+        os.close(signal_traced)
+
+
+def _become_template(machine: Machine, shared: Shared, is_traced: int) -> NoReturn:
+    try:
+        if not os.read(is_traced, 1):
+            os._exit(1)
+        os.setsid()
+        os.chdir(machine.disk.files / "peer")
+        for descriptor, path in enumerate((os.devnull, *shared.streams)):
+            os.dup2(os.open(path, os.O_WRONLY if descriptor else os.O_RDONLY), descriptor)
+        os.closerange(3, OPEN_FILES)
+        for number in sorted(signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}):  # the shell may ignore some
+            signal.signal(number, signal.SIG_DFL)
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        hard = resource.getrlimit(resource.RLIMIT_STACK)[1]  # the limit decides where Linux puts libraries
+        resource.setrlimit(resource.RLIMIT_STACK, (STACK_BYTES if hard < 0 else min(STACK_BYTES, hard), hard))
+        # The tracer checks each change itself. Landlock also stops what it might miss.
+        confinement.restrict_writes((shared.directory, "/proc", *machine.start.template.writable))
+        command = [sys.executable, "-P", str(Path(__file__).with_name("guest.py"))]
+        if machine.start.template.imports is not None:
+            command[1:] = "-c", _WARM_BOOT, str(Path(__file__).parents[3])
+        environment = dict(machine.start.template.env)
+        system_call("prctl", _SET_COUNTER, _COUNTER_TRAPS)
+        if confinement.install_filter(_filter(), _NO_MITIGATIONS, otherwise=_TRACE) == 0:
+            os.execve(command[0], command, environment)  # noqa: S606  # this Python
+    except BaseException:  # noqa: BLE001  # this copy of the tracer must not go on
+        traceback.print_exc()
+    finally:
+        os._exit(127)
+
+
+def _filter() -> list[Instruction]:
+    """Return the seccomp filter for the calls that need no stop."""
+    actions = dict.fromkeys(HARMLESS, ALLOW) | {name: FAIL | code for code, names in CONSTANT.items() for name in names}
+    bodies = {name: [(RETURN, 0, 0, action)] for name, action in actions.items()}
+    bodies["mmap"] = [
+        confinement.load_argument(3),
+        (JUMP_IF_SET, 1, 0, _MAP_SHARED),
+        (RETURN, 0, 0, ALLOW),
+        (RETURN, 0, 0, _TRACE),
+    ]
+    tests = [step for command in PLAIN_COMMANDS for step in ((JUMP_IF_EQUAL, 0, 1, command), (RETURN, 0, 0, ALLOW))]
+    bodies["fcntl"] = [confinement.load_argument(1), *tests, (RETURN, 0, 0, _TRACE)]
+    return [
+        step for name, body in bodies.items() for step in ((JUMP_IF_EQUAL, 0, len(body), CALL_NUMBERS[name]), *body)
+    ]

@@ -1,0 +1,336 @@
+"""The life of processes and threads, and their ids."""
+
+import errno
+import os
+import signal
+from typing import TYPE_CHECKING, Final
+
+from simharness.processes.net.errors import failure
+from simharness.processes.traced import futexes, instructions, signals
+from simharness.processes.traced.calls import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.ptrace import EXEC_STOP, EXIT_STOP, SIGNAL_INFO_BYTES, system_call
+from simharness.processes.traced.signals import INIT_ID
+from simharness.processes.traced.threads import Process, Thread, Wait, Waiting
+from simharness.processes.traced.x86_64 import ARGUMENTS, RESULT
+
+if TYPE_CHECKING:
+    from simharness.processes.traced.machine import Machine
+
+FIRST_ID: Final = 4_200_000
+"""Linux has no id above 4,194,304. So an id that a handler forgets to translate finds no real process."""
+_VM, _PIDFD, _VFORK, _PARENT, _THREAD = 0x100, 0x1000, 0x4000, 0x8000, 0x10000
+_PARENT_SET_TID, _CHILD_CLEAR_TID, _UNTRACED, _CHILD_SET_TID = 0x100000, 0x200000, 0x800000, 0x1000000
+_NAMESPACES: Final = 0x7E020000
+_USAGE_BYTES: Final = 144
+
+
+class Processes:
+    """The processes of one machine."""
+
+    def __init__(self, machine: "Machine", first_id: int) -> None:
+        self._machine, self._last_id = machine, first_id
+        self.alive: list[Process] = []
+        self.ends = 0
+        self._virtual: dict[int, int] = {}
+        self._real: dict[int, int] = {}
+        self._threads: dict[int, Thread] = {}
+        self._zombies: dict[int, int] = {}
+        """A pidfd of each process that has ended, and that its parent may not have waited for."""
+
+    def add(self, tid: int, creator: Thread | None = None, flags: int = 0) -> Thread:
+        """Add a new thread, with the flags of the `clone` by which `creator` has made it."""
+        self._machine.tracees.wait_for_new(tid)
+        if creator is not None and flags & _THREAD:
+            process = creator.process
+        else:
+            process = Process(tid, creator.process if creator else None)
+            process.start_ns = self._machine.scheduler.now_ns
+            self.alive.append(process)
+            if creator is not None and flags & _PARENT:
+                process.parent = creator.process.parent
+            if creator is not None and flags & _VM:
+                process.address_space = creator.process.address_space
+        self._last_id += 1
+        self._real.pop(self._virtual.get(tid, 0), None)  # Linux has reused the id
+        self._virtual[tid], self._real[self._last_id] = self._last_id, tid
+        thread = self._threads[self._last_id] = Thread(self._machine, process, tid)
+        self._machine.scheduler.runnable.append(thread)
+        return thread
+
+    def virtual_id(self, real: int) -> int:
+        """Return the id that guests know for a real one."""
+        return self._virtual.get(real, INIT_ID) if real else 0
+
+    def thread(self, virtual: int) -> Thread:
+        """Return the thread with this id. The id of a process is that of its main thread.
+
+        Raises:
+            OSError: ESRCH.
+        """
+        thread = self._threads.get(virtual)
+        if thread is None or thread.has_ended:
+            raise failure(errno.ESRCH)
+        return thread
+
+    def has_ended(self, virtual: int) -> bool:
+        """Tell whether this is the id of a thread that has ended."""
+        return virtual in self._real and virtual not in self._threads
+
+    def child_id(self, virtual: int) -> int:
+        """Return the real id for a call that waits. It may be stale, but such a call sees only children of the caller."""
+        if virtual not in self._real:
+            raise failure(errno.ECHILD)
+        return self._real[virtual]
+
+    def process_id(self, virtual: int) -> int:
+        """Return the real id of a process, which may be a zombie.
+
+        Raises:
+            OSError: ESRCH.
+        """
+        return self._real[virtual] if virtual in self.zombies() else self.thread(virtual).process.pid
+
+    def group(self, virtual: int) -> int:
+        """Return the real id of a process group that has a member.
+
+        Raises:
+            OSError: ESRCH.
+        """
+        real = self._real.get(virtual)
+        members = [*[process.pid for process in self.alive], *[self._real[zombie] for zombie in self.zombies()]]
+        if real is None or real not in map(os.getpgid, members):
+            raise failure(errno.ESRCH)
+        return real
+
+    def zombies(self) -> list[int]:
+        """Return the ids of the processes that have ended, and that their parents have not waited for."""
+        if self._zombies:
+            self._machine.tracees.reap_orphans()
+            self._forget_zombies()
+        return list(self._zombies)
+
+    def _forget_zombies(self) -> None:
+        for virtual, pidfd in list(self._zombies.items()):
+            try:
+                system_call("pidfd_send_signal", pidfd, 0)
+            except ProcessLookupError:
+                os.close(self._zombies.pop(virtual))
+
+    def take_main_id(self, thread: Thread) -> None:
+        """Give the only thread of a process the id of the process, after `execve`."""
+        self._threads = {virtual: other for virtual, other in self._threads.items() if other is not thread}
+        self._threads[self._virtual[thread.tid]] = thread
+
+    def reap(self, process: Process) -> None:
+        """Wait for the end of a process that is dying. Nothing else may run meanwhile, because it ends in real time."""
+        while process.threads:
+            self._machine.tracees.next_stop()
+
+    def kill_all(self) -> None:
+        """Kill all processes."""
+        dying = list(self.alive)
+        for process in dying:
+            process.parent, process.parent_death_signal = None, 0
+            system_call("pidfd_send_signal", process.pidfd, signal.SIGKILL)
+        for process in dying:
+            self.reap(process)
+        self._machine.tracees.reap_orphans()
+        for pidfd in self._zombies.values():
+            os.close(pidfd)
+        self._zombies.clear()
+
+    def thread_ended(self, thread: Thread, status: int) -> None:
+        """Remove a thread, and with the last one its process."""
+        process, scheduler = thread.process, self._machine.scheduler
+        scheduler.end_wait(thread)
+        if thread.call is not None and thread is not scheduler.running:
+            thread.call.close()
+        process.threads.remove(thread)
+        self._threads.pop(self._virtual[thread.tid], None)
+        if not process.threads:
+            self._process_ended(process, status)
+        elif thread.call_name == "exit" and thread.clear_tid_address:
+            futexes.wake_joiner(thread)
+
+    def _process_ended(self, process: Process, status: int) -> None:
+        self.alive.remove(process)
+        self.ends += 1
+        self._machine.scheduler.calls += 1  # its locks are free
+        os.close(process.memory)
+        os.close(process.directory)
+        self._forget_zombies()
+        self._zombies[self._virtual[process.pid]] = process.pidfd
+        release_vfork_parent(process)
+        self._machine.process_ended(process, status)
+        for child in [child for child in self.alive if child.parent is process]:
+            child.parent = None
+            if child.parent_death_signal and child.threads:
+                signals.send(child.threads[0], child.parent_death_signal)
+        if process.parent is not None:
+            signals.notify(process.parent)
+
+
+def release_vfork_parent(process: Process) -> None:
+    """Resume the thread that has created this process with `vfork`."""
+    parent, process.vfork_parent = process.vfork_parent, None
+    if parent is not None and not parent.has_ended:
+        parent.machine.scheduler.wake(parent)
+
+
+def clone_into(thread: Thread, machine: "Machine", flags: int) -> Thread | None:
+    """Run the `clone` or `fork` before which a thread has stopped, up to where the child exists. None if the call has failed."""
+    _, _, parent_word, child_word, *_ = thread.arguments
+    if (thread.enter(flags) if thread.call_name == "clone" else thread.enter()) == EXIT_STOP:
+        return None
+    child = machine.processes.add(thread.event_message(), thread, flags)
+    virtual = machine.processes.virtual_id(child.tid)
+    if flags & _PARENT_SET_TID:
+        thread.pack("i", parent_word, virtual)
+    if flags & _CHILD_SET_TID:
+        child.pack("i", child_word, virtual)
+    if flags & _CHILD_CLEAR_TID:
+        child.clear_tid_address = child_word
+    return child
+
+
+def fork_template(thread: Thread, machine: "Machine") -> Thread:
+    """Copy a template into a machine, and leave it before the same `clone` again. So all copies have the same memory."""
+    saved: list[int] = thread.registers[:]
+    child = clone_into(thread, machine, saved[ARGUMENTS[0]] | _PARENT)
+    if child is None:
+        raise failure(-thread.registers[RESULT])
+    thread.enter()
+    thread.rewind(saved)
+    return child
+
+
+@handles("clone", "fork", "vfork")
+def _clone(thread: Thread, flags: int) -> Waiting[int | None]:
+    flags = {"fork": 0, "vfork": _VM | _VFORK}.get(thread.call_name, flags)
+    if flags & _NAMESPACES:
+        raise failure(errno.EPERM)
+    if flags & (_PIDFD | _UNTRACED):
+        raise NotSimulatedCallError("clone with CLONE_PIDFD or CLONE_UNTRACED", errno.EINVAL)
+    if thread is thread.machine.ready_template:
+        yield Wait(is_interruptible=False)
+    child = clone_into(thread, thread.machine, flags)
+    if child is None:
+        return None
+    virtual = thread.machine.processes.virtual_id(child.tid)
+    if flags & _VFORK:
+        child.process.vfork_parent = thread
+        yield Wait(is_interruptible=False)
+    thread.enter()
+    return virtual
+
+
+def execute(thread: Thread, name: str, arguments: list[int]) -> None:
+    """Run `execve` with these arguments. `name` is that of the new program."""
+    saved: list[int] = thread.registers[:]
+    if thread.enter(*arguments) != EXEC_STOP:
+        result = thread.registers[RESULT]
+        thread.registers[:] = saved
+        thread.finish(result)
+        return
+    process = thread.process
+    while len(process.threads) > 1:
+        thread.tracees.next_stop()
+    process.replace_program(name)
+    thread.machine.processes.take_main_id(thread)
+    thread.clear_tid_address = 0
+    instructions.edit_auxiliary_vector(thread)
+    release_vfork_parent(process)
+
+
+@handles("exit")
+def _exit(thread: Thread) -> Waiting[None]:
+    process = thread.process
+    if thread.tid == process.pid and len(process.threads) > 1:
+        # Linux would report the end of the main thread only after the others, so it stays.
+        thread.pack("i", thread.clear_tid_address, 0)
+        futexes.wake_joiner(thread)
+        yield Wait(is_ready=lambda: len(process.threads) == 1, is_interruptible=False)
+    thread.resume()
+
+
+@handles("exit_group")
+def _exit_group(thread: Thread) -> Outcome:
+    return thread.resume()
+
+
+def _wait_for_child(thread: Thread, *arguments: int) -> Waiting[int | None]:
+    processes = thread.machine.processes
+    ends = processes.ends
+    return thread.block((), None, *arguments, is_ready=lambda: processes.ends != ends)
+
+
+@handles("wait4")
+def _wait4(thread: Thread, pid: Int, _status: int, _options: Int, usage: int) -> Waiting[int | None]:
+    processes = thread.machine.processes
+    real = pid if pid in {0, -1} else processes.child_id(pid) if pid > 0 else -processes.child_id(-pid)
+    result = yield from _wait_for_child(thread, real)
+    if result is None or result <= 0:
+        return result
+    if usage:
+        thread.write(usage, bytes(_USAGE_BYTES))
+    return processes.virtual_id(result)
+
+
+@handles("waitid")
+def _waitid(thread: Thread, kind: Int, pid: Int, info: int, _options: Int, usage: int) -> Waiting[int | None]:
+    real = thread.machine.processes.child_id(pid) if kind in {os.P_PID, os.P_PGID} and pid else pid
+    result = yield from _wait_for_child(thread, kind, real)
+    if result == 0 and info:
+        thread.write(info, signals.translated_info(thread, thread.read(info, SIGNAL_INFO_BYTES)))
+    if result == 0 and usage:
+        thread.write(usage, bytes(_USAGE_BYTES))
+    return result
+
+
+@handles("getrusage")
+def _getrusage(thread: Thread, _who: Int, usage: int) -> Outcome:
+    thread.write(usage, bytes(_USAGE_BYTES))
+    return 0
+
+
+@handles("getpid")
+def _getpid(thread: Thread) -> Outcome:
+    return thread.machine.processes.virtual_id(thread.process.pid)
+
+
+@handles("gettid")
+def _gettid(thread: Thread) -> Outcome:
+    return thread.machine.processes.virtual_id(thread.tid)
+
+
+@handles("getppid")
+def _getppid(thread: Thread) -> Outcome:
+    parent = thread.process.parent
+    return INIT_ID if parent is None else thread.machine.processes.virtual_id(parent.pid)
+
+
+@handles("set_tid_address")
+def _set_tid_address(thread: Thread, address: int) -> Outcome:
+    thread.clear_tid_address = address
+    thread.run()
+    return _gettid(thread)
+
+
+@handles("setsid", "getpgrp")
+def _own_group(thread: Thread) -> Outcome:
+    result = thread.run()
+    return result if result < 0 else thread.machine.processes.virtual_id(result)
+
+
+@handles("getpgid", "getsid")
+def _group_of(thread: Thread, pid: Int) -> Outcome:
+    processes = thread.machine.processes
+    real = processes.process_id(pid) if pid else thread.process.pid
+    return processes.virtual_id(os.getsid(real) if thread.call_name == "getsid" else os.getpgid(real))
+
+
+@handles("setpgid")
+def _setpgid(thread: Thread, pid: Int, group: Int) -> Outcome:
+    processes = thread.machine.processes
+    real = processes.process_id(pid) if pid else thread.process.pid
+    return thread.run(real, real if group in {0, processes.virtual_id(real)} else processes.group(group))

@@ -1,0 +1,125 @@
+"""The messages between the engine and the tracer. The tracer answers each request with a `Reply`."""
+
+from typing import Final, Literal
+
+import msgspec
+
+from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
+
+HOME: Final = "/peer"
+"""The working directory of a peer, as its guests see it."""
+
+
+class _Message(msgspec.Struct, array_like=True, tag=True, frozen=True):
+    pass
+
+
+class Template(_Message, frozen=True):
+    """A Python process from which peers are forked. Such a copy runs Python code, or replaces itself by another program."""
+
+    visible: tuple[str, ...]
+    """Real directories that stay visible although they are below a private one, such as a virtual environment in /tmp."""
+    writable: tuple[str, ...]
+    env: tuple[tuple[str, str], ...] = ()
+    imports: tuple[str, ...] | None = None
+    """The modules to import, as far as peers can share them. None if the copies run no Python code."""
+
+
+class PythonStart(_Message, frozen=True):
+    """The module, script or code that a Python command runs."""
+
+    kind: Literal["module", "script", "code"]
+    target: str
+    arguments: tuple[str, ...]
+
+
+class SiteHook(_Message, frozen=True):
+    """A `.pth` file that a peer sees in a real directory."""
+
+    directory: str
+    text: str
+
+
+class Image(_Message, frozen=True):
+    """The initial contents of a disk."""
+
+    copies: tuple[tuple[str, str], ...]
+    """Each path of the guest, with the real file or directory that is copied there. An empty source gives an empty directory."""
+    digest: str
+    attributes: str = ""
+    """For the result of `setup`: the real file with what a copy lacks. See `PeerDisk.save`."""
+
+
+class Boot(_Message, frozen=True):
+    """Starts the first process of a machine."""
+
+    disk: int
+    """The number of the machine's disk. It also names the machine in other requests."""
+    image: Image
+    mounts: tuple[str, ...]
+    """The paths of the guest that are on the disk."""
+    template: Template
+    peer: str
+    peers: tuple[str, ...]
+    program: str
+    command: tuple[str, ...]
+    env: dict[str, str]
+    seed: int
+    now_ns: int
+    boot_ns: int
+    python: PythonStart | None = None
+    """What the copy of the template runs in place of `program`."""
+    site_hook: SiteHook | None = None
+    """A template has none."""
+    is_rebooted: bool = False
+    power_cut: tuple[int, int] | None = None
+    """The `kept_ppm` and the seed of a loss of power since the last process."""
+    thread_order: str = "first"
+    tolerate: tuple[str, ...] = ()
+    stop_signal: int = 15
+    turn_seconds: int = 60
+    traces_calls: bool = False
+    unused_disks: tuple[int, ...] = ()
+    """Disks of runs that have ended."""
+
+
+class Turn(_Message, frozen=True):
+    """Runs a machine."""
+
+    disk: int
+    start: TurnStart
+    has_disk_faults: bool
+
+
+class Stop(_Message, frozen=True):
+    """Kills all processes of a machine. Its disk stays."""
+
+    disk: int
+    copy_to: str = ""
+    """A new real directory that gets the content of the disk."""
+
+
+class AskPaths(_Message, frozen=True):
+    """Asks for `Reply.real_paths`."""
+
+    disk: int
+
+
+class DiskAnswer(_Message, frozen=True):
+    """Answers `Reply.disk_change`."""
+
+    fault: Literal["", "full", "sync", "power"]
+
+
+class Reply(_Message, frozen=True):
+    """The result of a request, or a question in the middle of a turn."""
+
+    end: TurnEnd | None = None
+    disk_change: str = ""
+    """A guest is about to change its disk. The tracer waits for a `DiskAnswer`."""
+    stuck: str = ""
+    """The process that has not waited for `turn_seconds`."""
+    real_paths: tuple[str, ...] = ()
+    """The files of the real machine that the guests of a machine have looked at."""
+    unavailable: str = ""
+    """Why this machine cannot run executables, and what to do."""

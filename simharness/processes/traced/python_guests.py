@@ -1,0 +1,170 @@
+"""The tracer's side of Python commands that start warm. The other side is in `warm/`."""
+
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from simharness.model.program_events import PROGRAM_STALLED
+from simharness.processes.patched.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
+from simharness.processes.traced import signals
+from simharness.processes.traced.guest import CALL_GUEST
+from simharness.processes.traced.threads import Process, Thread
+
+if TYPE_CHECKING:
+    from simharness.processes.host.stall_faults import StallHit
+    from simharness.processes.traced.machine import Machine
+
+_SAME_ON_ALL_MACHINES: Final = frozenset(
+    {
+        *("getuid", "geteuid", "getgid", "getegid", "sysinfo", "prlimit64", "sched_getaffinity", "clock_getres"),
+        *("futex", "getcwd", "request"),
+        "gettid",  # each extension in Rust asks for it, and uses it only in messages
+    }
+)
+"""The calls that a shared import may make, besides reading installed files."""
+_GRND_INSECURE: Final = 4
+_ENDED_BY_ANY_SIGNAL: Final = ("pause", "rt_sigsuspend")
+"""Python repeats other calls after a signal, so the program does not notice `CALL_GUEST`."""
+
+
+class PythonGuests:
+    """Answers the requests of the Python processes of one machine. The first argument of each is the thread that asks."""
+
+    def __init__(self, machine: "Machine") -> None:
+        self._machine = machine
+        self.importing: Thread | None = None
+        """The thread of a template that imports modules for the peers."""
+        self.is_end_explained = False
+        """Whether the first process has reported the error with which it ends."""
+        self._reason = "stall"
+        self._hits: dict[Thread, StallHit] = {}
+        self._places: dict[Process, list[str]] = {}
+        self._holds_errors = False
+
+    # --- imports and events ----------------------------------------------------------------------------------------------
+
+    def watch_calls(self, thread: Thread, is_importing: bool) -> None:
+        """Begin or end the imports of a template."""
+        self.importing = thread if is_importing else None
+
+    def note_call(self, thread: Thread) -> None:
+        """Tell a template of a call that uses its machine. Only the template knows which module has made it."""
+        if thread is self.importing and _uses_machine(thread):
+            signals.send(thread, CALL_GUEST, to_process=False)
+
+    def begin_command(self, thread: Thread) -> None:
+        """Note that a process has a handler for `CALL_GUEST`."""
+        thread.process.is_warm, thread.process.stalls_itself = True, False
+        if self._machine.may_stall:
+            signals.send(thread, CALL_GUEST, to_process=False)
+
+    def event(self, _thread: Thread, kind: str, fields: dict[str, Any], even_if_closed: bool) -> None:
+        """Record an event."""
+        log = self._machine.log
+        (log.add_even_if_closed if even_if_closed else log.add)(kind, **fields)
+
+    def mute(self, thread: Thread, is_muted: bool) -> bool:
+        """Set `Thread.is_muted`, and return its old value."""
+        was_muted, thread.is_muted = thread.is_muted, is_muted
+        return was_muted
+
+    def is_first_process(self, thread: Thread) -> bool:
+        """Tell whether no parent can handle the exit status of a process."""
+        return thread.process is self._machine.main
+
+    def explain_end(self, thread: Thread) -> None:
+        """Note that a process has reported the error with which it ends."""
+        self.is_end_explained |= thread.process is self._machine.main
+
+    # --- stalls ----------------------------------------------------------------------------------------------------------
+
+    def begin_stalls(self) -> None:
+        """Let each process find its own points for stalls. Until it has run its handler, it stalls at calls."""
+        for process in self._machine.processes.alive:
+            if not process.stalls_itself:
+                _call_guest(process)
+
+    def reason(self, thread: Thread) -> str:
+        """Return why the tracer has sent `CALL_GUEST`: `stall`, or a reason of `inspect`."""
+        thread.process.stalls_itself |= self._reason == "stall"
+        return self._reason
+
+    def visit(self, thread: Thread, line: str) -> int | None:
+        """Count a point. Return the longest time of a stall that occurs there, or 0; None if no fault lasts."""
+        if not self._machine.may_stall:
+            thread.process.stalls_itself = False
+            return None
+        if (hit := self._machine.stalls.visit(line)) is None:
+            return 0
+        self._hits[thread] = hit
+        return hit.fault.fault.delay_ns
+
+    def stall(self, thread: Thread, fields: dict[str, str], loop_timers_ns: list[int] | None) -> int:
+        """Record the stall that `visit` has announced, and return its length. An event loop gives the times of its timers."""
+        scheduler, hit = self._machine.scheduler, self._hits.pop(thread)
+        if loop_timers_ns is None:
+            delay_ns = hit.fault.length_ns(scheduler.timers_ns(), needs_timer=False)
+        else:
+            delay_ns = hit.fault.length_ns([at_ns - scheduler.now_ns for at_ns in loop_timers_ns], needs_timer=True)
+        self._machine.log.add(PROGRAM_STALLED, **fields, nth=hit.nth, delay_ns=delay_ns)
+        return delay_ns
+
+    # --- the end ---------------------------------------------------------------------------------------------------------
+
+    def inspect(self, reason: str) -> dict[Process, list[str]]:
+        """Let each process report the errors that no code has read. At `end`, return where its threads and tasks wait.
+
+        A process whose main thread is not in a wait that a signal ends does not answer.
+        """
+        self._reason, self._places = reason, {}
+        for process in list(self._machine.processes.alive):
+            if _call_guest(process) and (thread := process.threads[0]) in self._machine.scheduler.runnable:
+                self._machine.scheduler.run_alone(thread, partial(self._places.__contains__, process))
+        return self._places
+
+    def inspected(self, thread: Thread, places: list[str], holds_errors: bool) -> None:
+        """Take the answer for `inspect`."""
+        self._places[thread.process] = places
+        self._holds_errors |= holds_errors
+
+    def judge_held_errors(self, turn: TurnStart) -> list[dict[str, Any]]:
+        """After the end of the run, return the events for the errors that stay unread while the machine runs alone (ruling PG7)."""
+        if not self._holds_errors:
+            return []
+        machine, now_ns, events = self._machine, turn.now_ns, []
+        machine.log.is_closed = True
+        for resets in (False, True):
+            end_ns = now_ns + ALONE_NS
+            for _ in range(MAX_TURNS_ALONE):
+                end = machine.run_turn(TurnStart(now_ns, turn.wall_ns + now_ns - turn.now_ns))
+                events += end.events
+                if now_ns >= end_ns:
+                    break
+                # The program may wait for an answer without a timeout. A reset lets it go on.
+                if not (resets and machine.stack.reset_remote_connections()):
+                    now_ns = end_ns if end.wake_ns is None else max(now_ns, min(end.wake_ns, end_ns))
+        self.inspect("exit")
+        return events + machine.log.take()
+
+
+def _uses_machine(thread: Thread) -> bool:
+    """Tell whether the current call of a template keeps the peers from sharing an import."""
+    if thread.call_name == "clock_gettime":
+        # Python reads the steady clock whenever it takes a lock. That of a template is behind those of all peers.
+        return thread.arguments[0] != time.CLOCK_MONOTONIC
+    if thread.call_name == "getrandom":
+        # Rust seeds its hash tables so. All peers may have the same seed, as they do for the tables of Python.
+        return not thread.arguments[2] & _GRND_INSECURE
+    return thread.call_name not in _SAME_ON_ALL_MACHINES
+
+
+def _call_guest(process: Process) -> bool:
+    """Send `CALL_GUEST` to the main thread of a process if that is harmless, and return whether it is."""
+    if not process.is_warm or not process.threads:
+        return False
+    thread = process.threads[0]
+    masks = thread.signal_masks()
+    if not masks.caught & ~masks.blocked & 1 << CALL_GUEST - 1 or thread.call_name in _ENDED_BY_ANY_SIGNAL:
+        return False
+    signals.send(thread, CALL_GUEST, to_process=False)
+    return True

@@ -1,0 +1,153 @@
+"""Signals. They are real, so the tracer only translates ids, and wakes the threads that can take one."""
+
+import ctypes
+import errno
+import os
+import signal
+import struct
+from typing import Final
+
+from simharness.processes.net.errors import failure
+from simharness.processes.traced.calls import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.instructions import USER_ID
+from simharness.processes.traced.ptrace import SIGNAL_INFO_BYTES, ThreadEndedError, system_call
+from simharness.processes.traced.threads import TIMED_OUT, Process, Thread, Wait, Waiting, Woken
+
+INIT_ID: Final = 1
+"""The parent of the first process and of orphans. It belongs to root."""
+_STOPS: Final = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
+_HEAD: Final = struct.Struct("iii4xiI")
+"""The signal, an errno and the code of a `siginfo_t`, then the process and the user if it has a sender."""
+_FROM_USER: Final = (0, -1, -6)
+"""SI_USER, SI_QUEUE and SI_TKILL."""
+_CHILD_TIMES: Final = slice(32, 48)
+
+
+def send(thread: Thread, number: int, info: bytes = b"", *, to_process: bool = True) -> None:
+    """Send a signal from the machine's kernel to the process of a thread, or to that thread. `info` is a `siginfo_t`."""
+    buffer, pid = (
+        ctypes.create_string_buffer(info),
+        thread.process.pid,
+    )  # the id stays its own until the tracer reaps it
+    if to_process:
+        system_call("rt_sigqueueinfo" if info else "kill", pid, number, ctypes.addressof(buffer))
+    else:
+        system_call("rt_tgsigqueueinfo" if info else "tgkill", pid, thread.tid, number, ctypes.addressof(buffer))
+    notify(thread.process, number)
+
+
+def notify(process: Process, number: int = 0) -> None:
+    """Act on a signal that a process may have got. Linux wakes no stopped thread for it, except for SIGKILL."""
+    if not process.threads:
+        return
+    machine = process.threads[0].machine
+    if number == signal.SIGKILL:
+        machine.processes.reap(process)
+        return
+    process.may_have_signal = True
+    taken = 0
+    for thread in process.threads:  # as on Linux, the main thread is preferred
+        wait, masks = thread.wait, thread.signal_masks()
+        if wait is not None and not wait.is_interruptible:
+            continue
+        pending = masks.own | masks.shared & ~taken
+        taken |= pending & ~masks.blocked
+        if wait is not None and pending:
+            # A poll by the tracer would erase the event of a signalfd, so the guest has to look first.
+            reads_signals = thread.call_name == "rt_sigtimedwait" or (process.has_signalfd and wait.descriptors)
+            if pending & masks.interrupting or reads_signals:
+                machine.scheduler.wake(thread, Woken.SIGNAL)
+
+
+def deliver(thread: Thread, number: int) -> None:
+    """Let a thread that has stopped for a signal receive it."""
+    if number in _STOPS or thread.restart is not None:
+        masks, bit = thread.signal_masks(), 1 << number - 1
+        if masks.caught & bit:
+            thread.restart = None  # its call fails with EINTR
+        elif number in _STOPS and not masks.ignored & bit:
+            thread.machine.report_not_simulated(thread, f"signal {signal.Signals(number).name}")
+            return
+    thread.set_signal_info(translated_info(thread, thread.signal_info()))
+    thread.signal = number
+
+
+def translated_info(thread: Thread, info: bytes) -> bytes:
+    """Return a `siginfo_t` with the ids of the machine, and without processor times."""
+    number, error, code, pid, _ = _HEAD.unpack_from(info)
+    if (number != signal.SIGCHLD and code not in _FROM_USER) or not number:
+        return info
+    changed = bytearray(info)
+    _HEAD.pack_into(changed, 0, number, error, code, thread.machine.processes.virtual_id(pid), USER_ID)
+    if number == signal.SIGCHLD:
+        changed[_CHILD_TIMES] = bytes(16)
+    return bytes(changed)
+
+
+@handles("kill", "rt_sigqueueinfo")
+def _kill(thread: Thread, pid: Int, number: Int) -> Outcome:
+    """Only a process that the tracer has not reaped can be a target: the real id of any other may belong to a stranger."""
+    processes = thread.machine.processes
+    if pid == -1:
+        raise NotSimulatedCallError("a signal to all processes", errno.EPERM)
+    if pid == INIT_ID:
+        raise failure(errno.EPERM)
+    if pid > 0:
+        targets = [] if pid in processes.zombies() else [processes.thread(pid).process]
+        real = targets[0].pid if targets else 0
+    else:
+        real = -processes.group(-pid) if pid else -os.getpgid(thread.process.pid)
+        targets = [process for process in processes.alive if os.getpgid(process.pid) == -real]
+    return _signal(thread, targets, number, real) if targets else 0
+
+
+@handles("tgkill", "rt_tgsigqueueinfo")
+def _tgkill(thread: Thread, pid: Int, tid: Int, number: Int) -> Outcome:
+    target = thread.machine.processes.thread(tid)
+    if thread.machine.processes.virtual_id(target.process.pid) != pid:
+        raise failure(errno.ESRCH)
+    return _signal(thread, [target.process], number, target.process.pid, target.tid)
+
+
+@handles("tkill")
+def _tkill(thread: Thread, tid: Int, number: Int) -> Outcome:
+    target = thread.machine.processes.thread(tid)
+    return _signal(thread, [target.process], number, target.tid)
+
+
+def _signal(thread: Thread, targets: list[Process], number: int, *ids: int) -> Waiting[int]:
+    if number == signal.SIGKILL:
+        # One after the other, the sender last. If the kernel killed them all, they would end in any order.
+        for process in sorted(targets, key=lambda process: process is thread.process):
+            if process.threads:
+                send(process.threads[0], number)
+        if thread.has_ended:
+            raise ThreadEndedError
+        return 0
+    result = thread.run(*ids)
+    if not result and number:
+        for process in targets:
+            notify(process, number)
+        if any(other.woken is Woken.SIGNAL for other in thread.process.threads):  # else the sender would take it
+            yield Wait(thread.machine.scheduler.now_ns, is_interruptible=False)
+    return result
+
+
+@handles("signalfd", "signalfd4")
+def _signalfd(thread: Thread) -> Outcome:
+    thread.process.has_signalfd = True
+    return None
+
+
+@handles("pause", "rt_sigsuspend")
+def _pause(thread: Thread) -> Outcome:
+    thread.process.may_have_signal = True  # the kernel sends SIGPIPE by itself, and it may be pending
+    return thread.block(())
+
+
+@handles("rt_sigtimedwait")
+def _sigtimedwait(thread: Thread, _signals: int, info: int, timeout: int) -> Waiting[int | None]:
+    result = yield from thread.block((), thread.deadline_after(thread.read_time(timeout) if timeout else None))
+    if result is not None and result > 0 and info:
+        thread.write(info, translated_info(thread, thread.read(info, SIGNAL_INFO_BYTES)))
+    return -errno.EAGAIN if result == TIMED_OUT else result

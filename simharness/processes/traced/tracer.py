@@ -1,0 +1,248 @@
+"""The tracer: one process that holds the machines of one engine, and answers its requests.
+
+One process serves all peers, because only the tracer of a template can trace its copies from their first instruction.
+"""
+
+import gc
+import os
+import select
+import signal
+import socket
+import sys
+import traceback
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from simharness.model.disk import DiskFullError, PowerLostError, SyncFailedError, allow_change
+from simharness.model.program_events import data_lost_event
+from simharness.processes.host.write_access import describe_escape
+from simharness.processes.patched.call_monitor import EscapeError
+from simharness.processes.patched.process_protocol import Channel, DisconnectedError, TurnEnd, TurnStart
+from simharness.processes.traced import launcher, peer_disk
+from simharness.processes.traced.machine import Machine, Shared
+from simharness.processes.traced.peer_disk import PeerDisk
+from simharness.processes.traced.processes import fork_template
+from simharness.processes.traced.protocol import (
+    HOME,
+    AskPaths,
+    Boot,
+    DiskAnswer,
+    Image,
+    Reply,
+    Stop,
+    Template,
+    Turn,
+)
+from simharness.processes.traced.ptrace import LIBC, Tracees, system_call
+from simharness.processes.traced.threads import Thread
+
+_MAX_TEMPLATES: Final = 16
+_MAX_SPARE_DISKS: Final = 16
+_TEMPLATE_NS: Final = -60 * 1_000_000_000
+_TEMPLATE_UPTIME_NS: Final = 1_000_000_000
+"""A template starts a minute before the run. Its steady clock is behind that of any peer, so no copy sees time go back."""
+_EMPTY: Final = Image(((HOME, ""),), "")
+_FAULTS: Final = {"full": DiskFullError, "sync": SyncFailedError, "power": PowerLostError}
+
+
+class Tracer:
+    """Serves one engine.
+
+    Args:
+        channel: The connection to the engine.
+        directory: An empty real directory for all private files.
+    """
+
+    def __init__(self, channel: Channel, directory: Path) -> None:
+        self._channel, self._directory = channel, directory
+        door = socket.socket(socket.AF_UNIX)
+        door_path = f"/proc/self/fd/{os.open(directory, os.O_PATH)}/door"  # short, whatever TMPDIR is
+        door.bind(door_path)
+        door.listen()
+        streams = {str(directory / name): name for name in ("stdout", "stderr")}
+        for path in streams:
+            Path(path).touch()
+        self._shared = Shared(Tracees(), str(directory), door, door_path, streams)
+        self._machines: dict[int, Machine] = {}
+        self._disks: dict[int, PeerDisk] = {}
+        self._spare_disks: list[PeerDisk] = []
+        self._disks_made = 0
+        self._templates: dict[Template, Thread] = {}
+        self._processors = os.sched_getaffinity(0)
+        self._running: Machine | None = None
+        self._seconds = 0
+        self._stuck = ""
+
+    def serve(self) -> None:
+        """Answer requests until the engine has ended."""
+        decode = msgspec.msgpack.Decoder(Boot | Turn | Stop | AskPaths).decode
+        signal.signal(signal.SIGALRM, self._each_second)
+        signal.setitimer(signal.ITIMER_REAL, 1, 1)
+        while True:
+            request = decode(self._channel.receive())
+            if isinstance(request, AskPaths):
+                self._channel.send(Reply(real_paths=tuple(self._machines[request.disk].files.real_paths)))
+                continue
+            self._stuck = ""
+            try:
+                reply = Reply(self._answer(request))
+            except launcher.UnavailableError as error:
+                reply = Reply(unavailable=str(error))
+            except DisconnectedError:
+                raise
+            except Exception:  # noqa: BLE001  # a fault of ours. The engine ends this process
+                reply = Reply(TurnEnd([], [], None, error=traceback.format_exc()))
+            self._running = None
+            self._channel.send(Reply(stuck=self._stuck) if self._stuck else reply)
+
+    def _answer(self, request: Boot | Turn | Stop) -> TurnEnd | None:
+        if isinstance(request, Turn):
+            machine = self._machines[request.disk]
+            machine.disk.calls.before_change = self._ask_engine if request.has_disk_faults else allow_change
+            return self._run(machine, request.start)
+        if isinstance(request, Boot):
+            return self._boot(request)
+        self._machines.pop(request.disk).close()
+        if request.copy_to:
+            self._disks[request.disk].save(Path(request.copy_to))
+        if not self._machines:
+            os.sched_setaffinity(0, self._processors)
+        return None
+
+    def _run(self, machine: Machine, turn: TurnStart) -> TurnEnd:
+        self._running, self._seconds = machine, 0
+        try:
+            return machine.run_turn(turn)
+        except PowerLostError:
+            machine.output.finish_lines()
+            return TurnEnd(machine.stack.take_outgoing(), machine.log.take(), None)
+        except EscapeError as escape:
+            return TurnEnd([], machine.log.take(), None, escaped=describe_escape(escape.call, "", escape.objection))
+
+    def _ask_engine(self, change: str) -> None:
+        self._channel.send(Reply(disk_change=change))
+        if fault := msgspec.msgpack.decode(self._channel.receive(), type=DiskAnswer).fault:
+            raise _FAULTS[fault]
+
+    def _each_second(self, *_: object) -> None:
+        """End a turn that takes too long, or whose engine has ended. Killing the guests lets the tracer's wait return."""
+        machine, self._seconds = self._running, self._seconds + 1
+        poll = select.poll()
+        poll.register(self._channel.descriptor, 0)
+        if machine is not None and (self._seconds > machine.start.turn_seconds or poll.poll(0)):
+            thread = machine.scheduler.running
+            self._stuck = self._stuck or (
+                f"{thread.process.name}, after {thread.call_name}" if thread else "the tracer"
+            )
+            for process in machine.processes.alive:
+                with suppress(OSError):
+                    system_call("pidfd_send_signal", process.pidfd, signal.SIGKILL)
+
+    def _boot(self, start: Boot) -> TurnEnd | None:
+        if not self._machines:
+            # Tracer and guests take turns. On one processor a stop costs a fraction, because no other has to be woken.
+            os.sched_setaffinity(0, {LIBC.sched_getcpu()})
+        for number in start.unused_disks:
+            self._release(self._disks.pop(number, None))
+        template = self._templates.pop(start.template, None) or self._start_template(start)
+        if isinstance(template, TurnEnd):
+            return template
+        self._templates[start.template] = template
+        if len(self._templates) > _MAX_TEMPLATES:
+            self._close_template(self._templates.pop(next(iter(self._templates))).machine)
+        disk = self._disks.get(start.disk) or self._disks.setdefault(start.disk, self._disk_with(start.image))
+        losses = disk.lose_power(*start.power_cut) if start.power_cut else []
+        if start.is_rebooted:
+            disk.calls.log.restart()
+        disk.clear_volatile()
+        machine = self._machines[start.disk] = Machine(start, disk, self._shared)
+        os.sched_setaffinity(template.tid, os.sched_getaffinity(0))
+        machine.main = fork_template(template, machine).process
+        machine.main.name = Path(start.command[0]).name
+        return TurnEnd([], [data_lost_event(losses)] if losses else [], None)
+
+    def _start_template(self, start: Boot) -> Thread | TurnEnd:
+        """Return the thread of a new template, before its `fork`; or the report of why it has not got there."""
+        boot = Boot(
+            disk=-1 - self._disks_made,
+            image=_EMPTY,
+            mounts=(HOME,),
+            template=start.template,
+            peer="template",
+            peers=("template",),
+            program="",
+            command=(),
+            env={},
+            seed=0,
+            now_ns=_TEMPLATE_NS,
+            boot_ns=_TEMPLATE_NS - _TEMPLATE_UPTIME_NS,
+            turn_seconds=start.turn_seconds,
+        )
+        disk = self._disk_with(_EMPTY)
+        disk.clear_volatile()
+        machine = Machine(boot, disk, self._shared)
+        machine.main = launcher.launch(machine, self._shared).process
+        end, events = TurnEnd([], [], _TEMPLATE_NS), []
+        while end.wake_ns is not None and end.wake_ns < 0:
+            end = self._run(machine, TurnStart(end.wake_ns, end.wake_ns))
+            events += end.events
+        if machine.ready_template is not None and not machine.ready_template.has_ended:
+            return machine.ready_template
+        self._close_template(machine)
+        if start.template.imports:  # one of them has left the simulation, or waits for ever. The peer will report that
+            return self._start_template(replace(start, template=replace(start.template, imports=())))
+        details = "\n".join([end.escaped, *[str(event.get("text", event)) for event in events]])
+        return TurnEnd([], [], None, error=f"Python has not started under the tracer: {details}")
+
+    def _close_template(self, machine: Machine) -> None:
+        machine.close()
+        self._release(machine.disk)
+
+    def _disk_with(self, image: Image) -> PeerDisk:
+        disk = next((disk for disk in self._spare_disks if disk.image == image), None)
+        if disk is None:
+            self._disks_made += 1
+            disk = PeerDisk(self._directory / f"{self._disks_made:04x}", image)
+        else:
+            self._spare_disks.remove(disk)
+        disk.restore()
+        return disk
+
+    def _release(self, disk: PeerDisk | None) -> None:
+        if disk is not None:
+            self._spare_disks.append(disk)
+        if len(self._spare_disks) > _MAX_SPARE_DISKS:
+            peer_disk.remove(str(self._spare_disks.pop(0).root))
+
+    def close(self) -> None:
+        """Kill all guests."""
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        for machine in (*self._machines.values(), *[thread.machine for thread in self._templates.values()]):
+            machine.close()
+
+
+def main() -> None:
+    """Run as the tracer. Arguments: the descriptor of the engine's socket, and a directory, which is removed at the end."""
+    channel, directory = Channel(int(sys.argv[1])), Path(sys.argv[2])
+    os.set_inheritable(channel.descriptor, False)  # noqa: FBT003  # it has no keyword
+    tracer = Tracer(channel, directory)
+    gc.freeze()
+    try:
+        try:
+            launcher.prepare_tracer()
+        except launcher.UnavailableError as error:
+            channel.send(Reply(unavailable=str(error)))
+        else:
+            channel.send(Reply())
+            tracer.serve()
+    except DisconnectedError:
+        pass
+    finally:
+        try:
+            tracer.close()
+        finally:
+            peer_disk.remove(str(directory))

@@ -1,0 +1,96 @@
+"""Stalls the threads of a Python command at lines of code. The tracer decides, so all processes of a peer share one fault."""
+
+import asyncio
+import ctypes
+import sys
+import threading
+from time import monotonic_ns, sleep
+from types import FrameType
+from typing import Any, Final
+
+from simharness.processes.python import frames, stalls, waiters
+from simharness.processes.python.frames import CodeOrigin, SourceLine
+from simharness.processes.traced.guest import request
+
+_NS: Final = 1_000_000_000
+_TRACE_FUNCTION: Final = ctypes.PYFUNCTYPE(
+    ctypes.c_int, ctypes.c_void_p, ctypes.py_object, ctypes.c_int, ctypes.c_void_p
+)
+
+
+class GuestStalls(stalls.StallPoints):
+    """The stalls of one process. Until `begin`, nothing is watched."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._is_active = self._watches_loops = False
+        self._in_calls: dict[int, tuple[FrameType, SourceLine]] = {}
+        """Where each thread was at `begin`, until it runs again."""
+        self._c_function = _TRACE_FUNCTION(self._on_first_event_in_c)
+
+    def begin(self, interrupted: FrameType | None) -> None:
+        """Watch all threads. A thread can only set its own profile function, so each gets a trace function that does so."""
+        if not self._watches_loops:
+            self._watches_loops = True
+            self.watch_loops()
+        self._is_active = True
+        innermost = {**sys._current_frames(), threading.get_ident(): interrupted}
+        self._in_calls = {ident: (frame, SourceLine.of(frame)) for ident, frame in innermost.items() if frame}
+        for frame, _ in self._in_calls.values():
+            frame.f_trace, frame.f_trace_opcodes = self._on_first_event, True
+        if sys.version_info >= (3, 12):
+            threading.settrace_all_threads(self._on_first_event)
+            return
+        threading.settrace(self._on_first_event)
+        python = ctypes.PyDLL(None)
+        for function in (
+            python.PyInterpreterState_Get,
+            python.PyInterpreterState_ThreadHead,
+            python.PyThreadState_Next,
+        ):
+            function.restype = ctypes.c_void_p
+        state = python.PyInterpreterState_ThreadHead(ctypes.c_void_p(python.PyInterpreterState_Get()))
+        while state:
+            python._PyEval_SetTrace(ctypes.c_void_p(state), self._c_function, None)
+            state = python.PyThreadState_Next(ctypes.c_void_p(state))
+
+    def _on_first_event_in_c(self, _argument: object, frame: FrameType, *_: object) -> int:
+        self._on_first_event(frame)
+        return 0
+
+    def _on_first_event(self, frame: FrameType, *_: object) -> None:
+        stack = frames.frames_of(frame)
+        if any(outer.f_code.co_qualname == "PythonProcess._on_signal" for outer in stack):
+            return
+        sys.settrace(None)
+        caller, line = self._in_calls.pop(threading.get_ident(), (None, None))
+        if caller is not None:
+            caller.f_trace, caller.f_trace_opcodes = None, False
+        self.start_watching(stack)
+        # No profile function is told of the end of a call that has begun without it.
+        if line is not None and caller is frame and line.origin < CodeOrigin.STANDARD_LIBRARY:
+            self.visit(line, profiled=frame)
+
+    def may_stall(self) -> bool:
+        """Tell whether a fault lasted at the last point."""
+        return self._is_active
+
+    def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
+        """Ask the tracer. If the only thread runs an event loop of asyncio, the stalls of the loop are enough."""
+        is_single = len(threading._active) == 1  # type: ignore[attr-defined]  # `active_count` would take a lock
+        if loop is None and is_single and isinstance(asyncio._get_running_loop(), asyncio.BaseEventLoop):
+            return
+        label = stalls.label_of(line)
+        longest_ns = request("visit", label)
+        if longest_ns is None:
+            self._is_active = False
+            threading.settrace(None)
+            self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=True)
+        elif longest_ns:
+            timers_ns = None if loop is None else stalls.timers_of(loop, monotonic_ns() + longest_ns)
+            name = waiters.name_of(
+                "thread" if loop is None else "the event loop of thread", threading.current_thread().name
+            )
+            delay_ns = request("stall", {"thread": name, "line": label, "code": line.quoted()}, timers_ns)
+            stalls.store_locals(profiled)
+            sleep(delay_ns / _NS)

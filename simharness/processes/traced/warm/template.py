@@ -1,0 +1,122 @@
+"""The template of a Python command. It imports the modules that peers can share, and each copy runs the command in place.
+
+The rule of `python/sharing.py` applies, with one more way to use a peer: a system call whose result may differ between machines.
+"""
+
+import gc
+import importlib
+import json
+import logging
+import os
+import pkgutil
+import platform
+import random
+import signal
+import sys
+import sysconfig
+import threading
+from contextlib import suppress
+from types import FrameType
+from typing import NoReturn
+
+from simharness.processes.python import frames, object_hashes, randomness, sharing
+from simharness.processes.traced.guest import CALL_GUEST, LIBC, enter_machine, request
+from simharness.processes.traced.warm.process import PythonProcess
+
+
+class _MachineRandomness(randomness.SystemRandomness):
+    """Seeds generators from the machine. A source in this process would give all its forked workers the same numbers."""
+
+    def urandom(self, size: int) -> bytes:
+        return os.urandom(size)
+
+
+def main() -> None:
+    """Become a template, and in each copy run the command of a peer."""
+    gc.disable()
+    source = _MachineRandomness()
+    randomness.defer_seeds(source)
+    sysconfig.get_config_vars()  # it reads HOME, which would keep each package that calls it from being shared
+    logging.getLogger().setLevel(logging.INFO)  # as for programs
+    _Importer(source).import_shared(request("start")["imports"])
+    sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
+    process = PythonProcess()
+    importlib.invalidate_caches()  # else a copy would list a directory only if that has changed since
+    gc.collect()
+    gc.freeze()
+    start = enter_machine()
+    os.environ.update(start["env"])
+    object_hashes.start_program()
+    source.reseed(random.SystemRandom().getrandbits(64))
+    vars(platform)["_uname_cache"] = None
+    threading.main_thread()._set_native_id()  # type: ignore[attr-defined]  # private, so it has no stub
+    gc.enable()
+    process.run(*start["python"][1:], command=start["command"], tolerate=start["tolerate"])
+
+
+class _Importer:
+    """Imports modules as far as peers can share them.
+
+    An import cannot be undone. So a child tries the imports. If all can be shared, it takes the place of its parent. Else the
+    parent repeats those before the first that cannot, and forks again for the rest.
+    """
+
+    def __init__(self, source: randomness.SystemRandomness) -> None:
+        # `platform.system()` is the same in all peers. Each use of the whole tuple reads `processor`.
+        self._watch = sharing.ImportWatch(((platform.uname(), ("node", "processor")),), source)
+        self._environment = dict(os.environb)
+        self._names: list[str] = []
+        self._known: list[str] = []
+        self._index = 0
+        self._parent = -1
+        """The pipe on which a child answers."""
+
+    def import_shared(self, names: list[str]) -> None:
+        """Import these modules, or attributes of modules. This may return in another process."""
+        signal.signal(CALL_GUEST, self._after_call)
+        with self._watch.watching((), self._give_up, watches_directory=False):
+            while names:
+                answer, self._parent = os.pipe()
+                if not LIBC.fork():  # `os.fork` would run the hooks that modules have registered for real children
+                    os.close(answer)
+                    self._import(names)
+                    self._answer(None)
+                    return
+                os.close(self._parent)
+                with open(answer, "rb") as pipe:  # noqa: PTH123  # a descriptor
+                    outcome = json.loads(pipe.readline() or b"[[], []]")  # an import may have ended the child
+                if outcome is None:
+                    os._exit(0)
+                os.wait()
+                shared, names = outcome
+                self._import(shared)
+
+    def _import(self, names: list[str]) -> None:
+        self._names = names
+        request("watch_calls", True)
+        for self._index, name in enumerate(names):  # `_give_up` needs it
+            self._known = list(sys.modules)
+            with (
+                self._watch.importing(),
+                suppress(BaseException),
+            ):  # each peer gets the error when it imports the module
+                pkgutil.resolve_name(name)
+        request("watch_calls", False)
+
+    def _after_call(self, _number: int, frame: FrameType | None) -> None:
+        # Calls outside of an import are those of the watch itself.
+        if frame is not None and any(outer.f_code.co_name == "resolve_name" for outer in frames.frames_of(frame)):
+            self._watch.use("a system call")
+
+    def _give_up(self, _reason: str) -> NoReturn:
+        names, index = self._names, self._index
+        running, finished = sharing.progress_of_import(self._known, self._environment)
+        # The packages that it has imported up to that point can still be shared.
+        dropped = tuple(f"{name}." for name in (names[index], *running))
+        rest = [name for name in dict.fromkeys((*finished, *names[index:])) if not f"{name}.".startswith(dropped)]
+        self._answer([names[:index], rest])
+        os._exit(0)
+
+    def _answer(self, outcome: list[list[str]] | None) -> None:
+        with open(self._parent, "w", encoding="utf-8") as pipe:  # noqa: PTH123  # a descriptor
+            pipe.write(f"{json.dumps(outcome)}\n")

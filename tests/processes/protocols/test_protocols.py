@@ -1,0 +1,166 @@
+"""The requests that are read from the bytes of real drivers and servers, however TCP cuts them."""
+
+import gzip
+import json
+import random
+from pathlib import Path
+
+import pytest
+
+from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
+from simharness.processes.protocols.connections import read_packets
+from tests.processes.protocols.support import described, packet, packets
+
+S = 1_000_000_000
+STREAMS = {
+    name: [text.encode("latin-1") for text in texts]
+    for name, texts in json.loads(Path(__file__).with_name("recorded.json").read_text("utf-8")).items()
+}
+_ZIPPED = gzip.compress(b"hello", mtime=0)
+STREAMS["http"] = [
+    (
+        b'PUT /orders/1 HTTP/1.1\r\nIdempotency-Key: k\r\nExpect: 100-continue\r\ncontent-length: 8\r\n\r\n{"n": 2}'
+        b"HEAD / HTTP/1.1\r\n\r\n"
+        b"POST /log HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n1;x=y\r\nc\r\n0\r\nTrailer: 1\r\n\r\n"
+        b"GET /zip HTTP/1.1\r\n\r\n"
+        b"GET /last HTTP/1.0\r\n\r\n"
+    ),
+    b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 201 Created\r\nContent-Length: 3\r\n\r\n[1]"
+    b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n"
+    b"HTTP/1.1 204 No Content\r\n\r\n"
+    b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s"
+    b"HTTP/1.0 503 Busy\r\n\r\nuntil the end" % (len(_ZIPPED), _ZIPPED),
+]
+_DUPLICATE = 'ERROR 23505: duplicate key value violates unique constraint "t_pkey"'
+_REDIS = [
+    "SET job {order=1} -> OK",
+    "tx1 MULTI -> OK",
+    "tx1 HSET user name 'A B' -> QUEUED",
+    "tx1 EXEC -> [1, 1]",
+    "HGETALL user -> [name, 'A B']",
+    "BLPOP jobs 1 -> nil",
+    "INCRBY user 1 -> WRONGTYPE Operation against a key holding the wrong kind of value",
+    "SUBSCRIBE news -> sent",
+]
+EXPECTED = {
+    "http": [
+        "PUT /orders/1 [idempotency-key: k] n=2 -> 201 Created [1]",
+        "HEAD / -> 200 OK",
+        "POST /log 'abc' -> 204 No Content",
+        "GET /zip -> 200 OK 'hello'",
+        "GET /last -> 503 Busy 'until the end'",
+    ],
+    "psycopg": [
+        "connect -> ready",
+        "CREATE TABLE t (id int PRIMARY KEY, name text); SELECT 2 -> CREATE TABLE; SELECT 1 (2)",
+        "tx1 BEGIN -> BEGIN",
+        "tx1 INSERT INTO t VALUES (1, 'it''s $1') -> INSERT 0 1",
+        "tx1 INSERT INTO t VALUES (2, 'it''s $1') -> INSERT 0 1",
+        "tx1 COMMIT -> COMMIT",
+        f"tx2 INSERT INTO t VALUES (1) -> {_DUPLICATE}",  # noqa: S608  # it is never run
+        "tx2 ROLLBACK -> ROLLBACK",
+        "INSERT INTO t VALUES (3) -> INSERT 0 1",
+        f"INSERT INTO t VALUES (3) -> {_DUPLICATE}",  # noqa: S608  # as above
+        "INSERT INTO t VALUES (4) -> skipped after an error",
+        "COPY t (id) FROM STDIN -> COPY 1",
+        "LISTEN news; NOTIFY news, 'hello' -> LISTEN; NOTIFY; notification news 'hello'",
+        "SELECT * FROM t WHERE id < 3 ORDER BY id -> SELECT 2 (id=1, name='it''s $1') (id=2, name='it''s $1')",
+        "SELECT pg_terminate_backend(pg_backend_pid()) -> FATAL 57P01: terminating connection due to administrator command",
+    ],
+    "asyncpg": [
+        (
+            "SELECT true a, -12.50 b, 1.5 c, '2024-05-06 07:08:09+00' d, '00000000-0000-0000-0000-000000000001' e, '\\x00ff' f, "
+            "NULL g -> SELECT 1 (a=true, b=-12.50, c=1.5, d='2024-05-06 07:08:09+00', e='00000000-0000-0000-0000-000000000001', "
+            "f='\\x00ff', g=NULL)"
+        ),
+        "tx1 UPDATE t SET name = '7' WHERE id = 1 -> UPDATE 1",
+        "tx1 UPDATE t SET name = 'x' WHERE id = 9 -> UPDATE 0",
+        "tx1 COMMIT -> COMMIT",
+        'prepare SELECT * FROM missing -> ERROR 42P01: relation "missing" does not exist',
+    ],
+    "pg8000": [
+        "SELECT name FROM t WHERE id = 1 -> SELECT 1 ('7')",
+        "COPY t (id) FROM STDIN -> COPY 1",
+        "DELETE FROM t WHERE id > 4 -> DELETE 2",
+    ],
+    "resp2": _REDIS,
+    "resp3": _REDIS,
+}
+
+
+@pytest.mark.parametrize("size", [7, 1 << 20])
+@pytest.mark.parametrize("name", EXPECTED)
+def test_requests_with_their_replies(name, size):
+    """Messages span small segments, and share a large one."""
+    requests = described(packets(*STREAMS[name], size))
+    assert [text for text in requests if text in EXPECTED[name]] == EXPECTED[name]
+
+
+@pytest.mark.parametrize("name", ["resp2", "resp3"])
+def test_a_published_message_is_no_reply(name):
+    sent, received = STREAMS[name]
+    messages = packets(sent + b"*1\r\n$4\r\nPING\r\n", received + b"+PONG\r\n")
+    assert described(messages)[-1] == "PING -> PONG"
+    assert "[message, news, hello]" in messages[-2].reading.text
+
+
+def test_a_picture_has_one_arrow_for_a_message():
+    """Parts of messages are minor, and so is what the driver sends by itself."""
+    messages = packets(*STREAMS["pg8000"], size=5)
+    read_packets(messages, {})
+    assert [one.reading.text for one in messages if not one.reading.is_minor] == [
+        *("SELECT name FROM t WHERE id = 1", "COPY t (id) FROM STDIN", "DELETE FROM t WHERE id > 4"),
+        *("SELECT 1 ('7')", "COPY 1", "DELETE 2"),
+    ]
+
+
+def test_an_own_decoder_comes_before_a_protocol():
+    messages = packets(*STREAMS["resp2"])
+    read_packets(messages, {"a": lambda _: "mine"})
+    assert (messages[2].reading.text, messages[2].reading.requests) == ("mine", None)
+
+
+def test_after_an_upgrade_the_bytes_are_not_http():
+    head = b"GET /chat HTTP/1.1\r\nUpgrade: websocket\r\n\r\n"
+    messages = packets(head + b"GET /x HTTP/1.1\r\n\r\n", b"HTTP/1.1 101 Switching\r\n\r\n", size=len(head))
+    assert described(messages) == ["GET /chat [upgrade: websocket] -> 101 Switching"]
+    assert "GET /x" in messages[3].reading.text
+
+
+_GET, _OK = b"GET / HTTP/1.1\r\n\r\n", b"HTTP/1.1 204 OK\r\n\r\n"
+_ARRIVES, _REPLY = Segment(80, 9, 1, 1 + len(_GET), ACK, 0), Segment(80, 9, 1, 1 + len(_GET), ACK, 0, _OK)
+_REPLY_ARRIVES = Segment(9, 80, 1 + len(_GET), 1 + len(_OK), ACK, 0)
+
+
+@pytest.mark.parametrize(
+    ("later", "outcome"),
+    [
+        ([], "never arrives"),
+        ([(0, _ARRIVES)], "no reply"),
+        ([(0, _ARRIVES), (2, Segment(9, 80, 1, 1, FIN | ACK, 0))], "no reply (a closes the connection at 2.000 s)"),
+        ([(1, Segment(80, 9, 1, 1 + len(_GET), RST | ACK, 0))], "never arrives (b resets the connection at 1.000 s)"),
+        ([(0, _REPLY)], "204 OK (the reply never arrives)"),
+        ([(0, _REPLY), (3, _REPLY_ARRIVES)], "204 OK (reply at 3.000 s)"),
+        ([(3, _REPLY), (3, _REPLY_ARRIVES)], "204 OK (arrives at 3.000 s)"),
+    ],
+)
+def test_what_became_of_a_request(later, outcome):
+    opening = [Segment(9, 80, 0, 0, SYN, 0), Segment(80, 9, 0, 1, SYN | ACK, 0), Segment(9, 80, 1, 1, ACK, 0, _GET)]
+    messages = [*map(packet, opening), *(packet(segment, second * S) for second, segment in later)]
+    assert described(messages) == [f"GET / -> {outcome}"]
+
+
+def test_a_refused_connection_to_a_known_service():
+    refused = [packet(Segment(8, 80, 0, 0, SYN, 0)), packet(Segment(80, 8, 0, 1, RST | ACK, 0))]
+    assert described(refused) == []
+    assert described([*refused, *packets(_GET, _OK)]) == ["connect to port 80 -> refused", "GET / -> 204 OK"]
+
+
+@pytest.mark.parametrize("name", EXPECTED)
+def test_cut_and_malformed_streams_raise_nothing(name):
+    rng = random.Random(0)  # noqa: S311  # it is seeded
+    for _ in range(40):
+        streams = [bytearray(data[: rng.randrange(1, 2 * len(data))]) for data in STREAMS[name]]
+        for data in streams * rng.randrange(4):
+            data[rng.randrange(len(data))] = rng.choice(b"\0\xff-19*EZ\r")
+        described(packets(*map(bytes, streams), size=500))

@@ -1,0 +1,50 @@
+"""Linux is the oracle: each probe runs on the real kernel and in a peer."""
+
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from simharness.processes.net.socket_options import SIMULATED, UNOBSERVABLE
+from tests.documents import ROOT
+from tests.processes.apps import kernel_probes
+from tests.processes.apps.kernel_probes import LIMITS, PROBES
+from tests.processes.running import run
+
+SLOW = ("linger_waits", "user_timeout_with_a_closed_window")
+PAGE = " ".join(ROOT.joinpath("docs/reference/programs.md").read_text("utf-8").split())
+
+
+def has_ipv6_loopback() -> bool:
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        return False
+    return True
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the oracle is Linux")
+@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.slow] * (name in SLOW)) for name in PROBES])
+def test_a_peer_answers_as_linux_does(name: str, tmp_path: Path) -> None:
+    """NW2: a probe differs only if the page of limits says so, and a limit that is gone leaves that page."""
+    command = [sys.executable, "-I", "-S", kernel_probes.__file__, name]
+    if "ipv6" in name and not has_ipv6_loopback():
+        pytest.skip("this machine lacks ::1")
+    real = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True, timeout=300).stdout
+    ran = run("kernel_probes:main", args=[name], seconds=600)
+    assert ran.failures() == []
+    (simulated,) = ran.printed()
+    if name in LIMITS:
+        assert simulated != real.strip()
+        assert LIMITS[name] in PAGE
+    else:
+        assert simulated == real.strip()
+
+
+def test_the_page_lists_the_options() -> None:
+    """NW2: each option that a program may set is named. One that is not simulated has its reason."""
+    assert [name for name in SIMULATED if f"`{name}`" not in PAGE] == []
+    rows = [f"| `{'`, `'.join(names)}` | {reason} |" for reason, names in UNOBSERVABLE.items()]
+    assert [row for row in rows if row not in PAGE] == []
