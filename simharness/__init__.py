@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from simharness.checks.templates import Facts as Facts
     from simharness.checks.templates import Template as Template
     from simharness.extension import Option as Option
+    from simharness.extension import Plugin as Plugin
     from simharness.extension import Subcommand as Subcommand
-    from simharness.extension import System as System
     from simharness.model import mutations as mutations
     from simharness.model.assertions import Assertion as Assertion
     from simharness.model.assertions import Outcome as Outcome

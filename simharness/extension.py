@@ -1,4 +1,4 @@
-"""`System`: everything that a package adds to simharness, behind one entry point.
+"""`Plugin`: everything that a package adds to simharness, behind one entry point.
 
 This module imports nothing large. A declaration names its code as `module:attribute`, and each part is imported on first use.
 """
@@ -19,7 +19,7 @@ class Subcommand(NamedTuple):
 
     Example:
         >>> dump = sim.Subcommand("kv.dump", "print the keys in a bundle")
-        >>> SYSTEM = sim.System(commands={"kv-dump": dump})  # simharness kv-dump
+        >>> SYSTEM = sim.Plugin(commands={"kv-dump": dump})  # simharness kv-dump
     """
 
     module: str
@@ -38,7 +38,7 @@ class Option(NamedTuple):
 
     Example:
         >>> sync = sim.Option({"kv": "sync"}, choices=("always", "never"))
-        >>> SYSTEM = sim.System(options={"sync": sync})  # --option kv.sync=never
+        >>> SYSTEM = sim.Plugin(options={"sync": sync})  # --option kv.sync=never
     """
 
     fields: Mapping[str, str]
@@ -46,7 +46,7 @@ class Option(NamedTuple):
     is_list: bool = False
 
 
-class System(NamedTuple):
+class Plugin(NamedTuple):
     """The parts that a package adds. Name it in the entry-point group `simharness.systems`, under the system's name.
 
     Attributes:
@@ -59,7 +59,7 @@ class System(NamedTuple):
         commands: Commands of `simharness` by name.
 
     Example:
-        >>> SYSTEM = sim.System(
+        >>> SYSTEM = sim.Plugin(
         ...     kinds={"kv": "kv:SERVER"},
         ...     properties={"kv_store": "kv:Store"},
         ...     options={"bug": sim.Option({"kv": "bugs"}, ("no_sync",), is_list=True)},

@@ -9,7 +9,7 @@ import sys
 from functools import cache
 from typing import Final, Literal
 
-from simharness.extension import System
+from simharness.extension import Plugin
 from simharness.model.assertions import Assertion
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import InputError
@@ -18,7 +18,7 @@ from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
 
 GROUP: Final = "simharness.systems"
 Table = Literal["kinds", "assertions", "properties", "targets", "commands"]
-"""The fields of `System` whose names all systems share."""
+"""The fields of `Plugin` whose names all systems share."""
 
 _PACKAGE: Final = os.path.dirname(__file__)
 _IN_WHEEL: Final = f"{_PACKAGE}/_library"
@@ -42,11 +42,11 @@ GENERIC_ASSERTIONS: Final = {
 }
 
 
-def systems() -> dict[str, System]:
+def systems() -> dict[str, Plugin]:
     """Return all systems by name: ours, then the installed ones.
 
     Raises:
-        InputError: If one cannot be imported, or is not a `System`.
+        InputError: If one cannot be imported, or is not a `Plugin`.
     """
     return {name: _load_system(name, reference) for name, reference in {**_our_systems(), **_installed()}.items()}
 
@@ -56,7 +56,7 @@ def names(table: Table) -> list[str]:
     return sorted({name for system in systems().values() for name in getattr(system, table)})
 
 
-def system_with(table: Table, name: str) -> System | None:
+def system_with(table: Table, name: str) -> Plugin | None:
     """Return the system that has a name in one of its tables; None if there is none.
 
     Raises:
@@ -79,11 +79,11 @@ def system_with(table: Table, name: str) -> System | None:
     return next((system for system in candidates if name in getattr(system, table)), None)
 
 
-def _load_system(name: str, reference: str) -> System:
+def _load_system(name: str, reference: str) -> Plugin:
     # Not from the working directory: `eval` also looks up names, and a bundle must bring no code.
     system = load_reference(reference, field=f"system {name}", installed_only=True)
-    if not isinstance(system, System):
-        raise InputError(file=reference, field=f"system {name}", rule="must be an instance of simharness.System")
+    if not isinstance(system, Plugin):
+        raise InputError(file=reference, field=f"system {name}", rule="must be an instance of simharness.Plugin")
     return system
 
 

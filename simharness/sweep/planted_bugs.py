@@ -1,6 +1,6 @@
 """Planted bugs: systems contain bugs that a scenario can switch on. `simharness bugs` checks that each one is found (ruling K1).
 
-A property that never fails may be unable to find anything. `System.bugs` names the planted bugs of a system.
+A property that never fails may be unable to find anything. `Plugin.bugs` names the planted bugs of a system.
 """
 
 from collections.abc import Iterable
@@ -60,7 +60,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
         ...     found_by=("linearizable",),
         ...     budget=50,
         ... )
-        >>> BUGS = [no_sync]  # sim.System(bugs="kv:BUGS")
+        >>> BUGS = [no_sync]  # sim.Plugin(bugs="kv:BUGS")
     """
 
     name: str

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness import registry
-from simharness.extension import System
+from simharness.extension import Plugin
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import InputError, UsageError, choose
 from simharness.model.safe_repr import printable
@@ -95,7 +95,7 @@ def _target(task: Task) -> SweepTarget:
     return FileTarget(name, overrides, load(name, registry.KINDS, reconfigure=overrides.reconfigure).scenario)
 
 
-def _registered_target(task: Task, system: System) -> SweepTarget:
+def _registered_target(task: Task, system: Plugin) -> SweepTarget:
     """Build a target of a system. It gets its own options; all others must be options of its system."""
     reference = system.targets[task.name]
     target_class = load_reference(reference, field=f"target {task.name}")

@@ -79,7 +79,7 @@ class ShrinkInterrupted(KeyboardInterrupt):
 class SweepTarget:
     """A custom target of `simharness sweep NAME`, for runs that no property draws.
 
-    Name a subclass in the `targets` of a `System`. Only `run` is required.
+    Name a subclass in the `targets` of a `Plugin`. Only `run` is required.
 
     Each process builds its own instance, so a row must depend on the seed, the case and the options alone.
 

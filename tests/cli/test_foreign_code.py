@@ -92,7 +92,7 @@ def scenario(simharness: Terminal, monkeypatch: pytest.MonkeyPatch, request: pyt
     simharness.directory.joinpath("foreign_x.py").write_text(_KIND.format(**(_SOUND | wrong)), encoding="utf-8")
     monkeypatch.syspath_prepend(simharness.directory)
     monkeypatch.delitem(sys.modules, "foreign_x", raising=False)
-    install(simharness.directory, monkeypatch, foreign='System(kinds={"foreign": "foreign_x:KIND"})')
+    install(simharness.directory, monkeypatch, foreign='Plugin(kinds={"foreign": "foreign_x:KIND"})')
     monkeypatch.setattr(KINDS, "_by_name", {})  # an earlier test may have loaded a kind of this name
     return simharness.write("x.toml", _PEER, HOLDS)
 

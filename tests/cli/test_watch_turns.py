@@ -28,7 +28,7 @@ def one_turn(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Let the watcher see no change; a kind `boom` is installed for the processes that it starts."""
     root = simharness.directory
     root.joinpath("boom.py").write_text(_BOOM, encoding="utf-8")
-    site = install(root, monkeypatch, boom='System(kinds={"boom": "boom:KIND"})')
+    site = install(root, monkeypatch, boom='Plugin(kinds={"boom": "boom:KIND"})')
     monkeypatch.setenv("PYTHONPATH", f"{ROOT}:{site}")
     monkeypatch.setattr(watch_command, "_changes", lambda _: iter([()]))
     return root

@@ -149,7 +149,7 @@ def test_pytest_refuses_a_bug_that_no_test_had(tmp_path: Path, site: Path, worke
 
 def test_an_installed_kind_may_have_the_name_of_ours(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It wins. Our other kinds stay."""
-    install(tmp_path, monkeypatch, mine='System(kinds={"raft": "turnstile.host:KIND"})')
+    install(tmp_path, monkeypatch, mine='Plugin(kinds={"raft": "turnstile.host:KIND"})')
     kinds = registry.Kinds()
     assert kinds.get("raft") is sys.modules["turnstile.host"].KIND
     assert (kinds.is_built_in("raft"), kinds.is_built_in("raft_client")) == (False, True)
@@ -170,8 +170,8 @@ def test_a_kind_of_a_test_may_have_the_name_of_ours(simharness: Terminal) -> Non
     ("declaration", "rule"),
     [
         ("1 / 0", "cannot be loaded: ZeroDivisionError"),
-        ("{}", "must be an instance of simharness.System"),
-        ('System(kinds={"turnstile": "a:b"})', "both have this name"),
+        ("{}", "must be an instance of simharness.Plugin"),
+        ('Plugin(kinds={"turnstile": "a:b"})', "both have this name"),
     ],
 )
 def test_a_broken_system_is_bad_input(

@@ -2,6 +2,6 @@
 
 from typing import Final
 
-from simharness.extension import System
+from simharness.extension import Plugin
 
-SYSTEM: Final = System(kinds={"echo": "simharness.systems.echo.kind:KIND"})
+SYSTEM: Final = Plugin(kinds={"echo": "simharness.systems.echo.kind:KIND"})

@@ -2,6 +2,6 @@
 
 from typing import Final
 
-from simharness.extension import System
+from simharness.extension import Plugin
 
-SYSTEM: Final = System(kinds={"parity_stub": "simharness.systems.parity_stub.kind:KIND"})
+SYSTEM: Final = Plugin(kinds={"parity_stub": "simharness.systems.parity_stub.kind:KIND"})

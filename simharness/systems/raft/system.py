@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from simharness.extension import Option, System
+from simharness.extension import Option, Plugin
 from simharness.registry import LIBRARY
 
-SYSTEM: Final = System(
+SYSTEM: Final = Plugin(
     kinds={
         "raft": "simharness.systems.raft.kind:KIND_SERVER",
         "raft_client": "simharness.systems.raft.kind:KIND_CLIENT",

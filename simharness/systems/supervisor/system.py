@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from simharness.extension import Option, Subcommand, System
+from simharness.extension import Option, Plugin, Subcommand
 
-SYSTEM: Final = System(
+SYSTEM: Final = Plugin(
     kinds={"supervisor": "simharness.systems.supervisor.host:KIND"},
     assertions={
         "supervisor_invariants_hold": "simharness.systems.supervisor.assertions:SupervisorInvariantsHold",

@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from simharness.extension import Option, Subcommand, System
+from simharness.extension import Option, Plugin, Subcommand
 from simharness.registry import LIBRARY
 
-SYSTEM: Final = System(
+SYSTEM: Final = Plugin(
     kinds={"stage": "simharness.systems.swim.stage.kind:KIND", "swim": "simharness.systems.swim.kind:KIND"},
     assertions={
         "all_alive_at": "simharness.systems.swim.assertions:AllAliveAt",

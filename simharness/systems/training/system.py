@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from simharness.extension import Option, Subcommand, System
+from simharness.extension import Option, Plugin, Subcommand
 from simharness.registry import LIBRARY
 
-SYSTEM: Final = System(
+SYSTEM: Final = Plugin(
     kinds={
         "train_hub": "simharness.systems.training.kind:KIND_HUB",
         "train_worker": "simharness.systems.training.kind:KIND_WORKER",

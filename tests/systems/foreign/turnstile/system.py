@@ -1,6 +1,6 @@
 import simharness as sim
 
-SYSTEM = sim.System(
+SYSTEM = sim.Plugin(
     kinds={"turnstile": "turnstile.host:KIND"},
     assertions={"within_capacity": "turnstile.assertions:WithinCapacity"},
     properties={"never_overfull": "turnstile.properties:NeverOverfull"},
