@@ -12,11 +12,11 @@ from simharness.processes.host.write_access import DEVICES, Change, WriteAccess
 from simharness.processes.net.errors import failure
 from simharness.processes.patched.call_monitor import EscapeError
 from simharness.processes.traced import site_hook, system_files
-from simharness.processes.traced.calls import FREE
+from simharness.processes.traced.abi.x86_64 import ARCHITECTURE, NUMBER
+from simharness.processes.traced.calls.handler import FREE
 from simharness.processes.traced.peer_disk import VOLATILE
 from simharness.processes.traced.threads import Thread
 from simharness.processes.traced.virtual_files import link_of
-from simharness.processes.traced.x86_64 import ARCHITECTURE, NUMBER
 
 if TYPE_CHECKING:
     from simharness.processes.traced.machine import Machine

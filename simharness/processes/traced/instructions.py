@@ -5,9 +5,8 @@ import signal
 import struct
 from typing import Final
 
-from simharness.processes.traced import x86_64
-from simharness.processes.traced.threads import Thread
-from simharness.processes.traced.x86_64 import (
+from simharness.processes.traced.abi import x86_64
+from simharness.processes.traced.abi.x86_64 import (
     INSTRUCTION,
     NUMBER,
     RAX,
@@ -19,6 +18,7 @@ from simharness.processes.traced.x86_64 import (
     SCRATCH_ADDRESS,
     STACK,
 )
+from simharness.processes.traced.threads import Thread
 
 USER_ID: Final = 1_000
 """The id of the user and the group of a machine."""

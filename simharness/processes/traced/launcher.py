@@ -12,13 +12,13 @@ from typing import Final, NoReturn
 
 from simharness.processes.host import confinement
 from simharness.processes.host.confinement import ALLOW, FAIL, JUMP_IF_EQUAL, JUMP_IF_SET, RETURN, Instruction
-from simharness.processes.traced.calls import CONSTANT, HARMLESS
-from simharness.processes.traced.descriptors import PLAIN_COMMANDS
-from simharness.processes.traced.identity import OPEN_FILES, STACK_BYTES
+from simharness.processes.traced.abi.x86_64 import ARCH_SET_CPUID, CALL_NUMBERS
+from simharness.processes.traced.calls.descriptors import PLAIN_COMMANDS
+from simharness.processes.traced.calls.handler import CONSTANT, HARMLESS
+from simharness.processes.traced.calls.identity import OPEN_FILES, STACK_BYTES
 from simharness.processes.traced.machine import Machine, Shared
 from simharness.processes.traced.ptrace import seize, system_call
 from simharness.processes.traced.threads import Thread
-from simharness.processes.traced.x86_64 import ARCH_SET_CPUID, CALL_NUMBERS
 
 _TRACE: Final = 0x7FF00000
 _NO_MITIGATIONS: Final = 4

@@ -18,28 +18,28 @@ from simharness.processes.host.stall_faults import StallFaults
 from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
 from simharness.processes.patched.process_protocol import WALL_START_NS, TurnEnd, TurnStart
-from simharness.processes.traced import signals
-from simharness.processes.traced.calls import FREE, Outcome, handles
+from simharness.processes.traced.calls import signals
+from simharness.processes.traced.calls.handler import FREE, Outcome, handles
+from simharness.processes.traced.calls.processes import FIRST_ID, Processes
+from simharness.processes.traced.calls.semaphores import Semaphores
+from simharness.processes.traced.calls.shared_memory import SharedMemory
 from simharness.processes.traced.file_system import FileSystem
 from simharness.processes.traced.interfaces import Interfaces
 from simharness.processes.traced.name_server import NameServer
 from simharness.processes.traced.output import Output
 from simharness.processes.traced.peer_disk import PeerDisk
-from simharness.processes.traced.processes import FIRST_ID, Processes
 from simharness.processes.traced.protocol import HOME, Boot
 from simharness.processes.traced.ptrace import Tracees
 from simharness.processes.traced.python_guests import PythonGuests
 from simharness.processes.traced.scheduler import Scheduler
-from simharness.processes.traced.semaphores import Semaphores
-from simharness.processes.traced.shared_memory import SharedMemory
 from simharness.processes.traced.threads import Process, Thread
 from simharness.processes.traced.virtual_files import VirtualFiles
 
 if TYPE_CHECKING:
-    from simharness.processes.traced.futexes import Queues
+    from simharness.processes.traced.calls.futexes import Queues
 
-for _name in ("clocks", "descriptors", "file_calls", "futexes", "identity", "sockets"):  # they register their handlers
-    importlib.import_module(f"{__package__}.{_name}")
+for _name in ("clocks", "descriptors", "files", "futexes", "identity", "sockets"):  # they register their handlers
+    importlib.import_module(f"{__package__}.calls.{_name}")
 
 AHEAD_NS: Final = 1_000_000
 """A machine may run so far ahead of the engine. Else each short sleep would cost a turn."""

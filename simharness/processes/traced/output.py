@@ -9,8 +9,8 @@ from typing import Final
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.model.records import ENGINE_EVENTS
 from simharness.processes.host.event_log import EventLog
+from simharness.processes.traced.abi.x86_64 import RESULT
 from simharness.processes.traced.threads import Thread
-from simharness.processes.traced.x86_64 import RESULT
 
 _LAST_LINES: Final = 12
 _PATH_ARGUMENTS: Final = {

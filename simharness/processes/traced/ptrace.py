@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.x86_64 import (
+from simharness.processes.traced.abi.x86_64 import (
     ARGUMENTS,
     CALL_LENGTH,
     CALL_NUMBERS,

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from simharness.model.program_events import PROGRAM_STALLED
 from simharness.processes.patched.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
-from simharness.processes.traced import signals
+from simharness.processes.traced.calls import signals
 from simharness.processes.traced.guest import CALL_GUEST
 from simharness.processes.traced.threads import Process, Thread
 

@@ -7,12 +7,13 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.processes.traced import instructions, signals
-from simharness.processes.traced.calls import FREE, HANDLERS, NotSimulatedCallError
+from simharness.processes.traced import instructions
+from simharness.processes.traced.abi.x86_64 import CALL_NAMES, NUMBER
+from simharness.processes.traced.calls import signals
+from simharness.processes.traced.calls.handler import FREE, HANDLERS, NotSimulatedCallError
 from simharness.processes.traced.output import trace_call
 from simharness.processes.traced.ptrace import CALL_STOP, ThreadEndedError
 from simharness.processes.traced.threads import CallInterruptedError, Process, Thread, Wait, Woken
-from simharness.processes.traced.x86_64 import CALL_NAMES, NUMBER
 
 if TYPE_CHECKING:
     from simharness.processes.traced.machine import Machine

@@ -102,7 +102,7 @@ def _content(path: str) -> object:
 @cache
 def _tracer_digest() -> list[str]:
     """Return the digests of the tracer's code. Another version may leave other bytes."""
-    return [file_digest(str(path)) for path in sorted(Path(__file__).parent.glob("*.py"))]
+    return [file_digest(str(path)) for path in sorted(Path(__file__).parent.rglob("*.py"))]
 
 
 def _run(peer: str, boots: list[Boot], result: Path) -> list[str]:

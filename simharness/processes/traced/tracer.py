@@ -23,9 +23,9 @@ from simharness.processes.host.write_access import describe_escape
 from simharness.processes.patched.call_monitor import EscapeError
 from simharness.processes.patched.process_protocol import Channel, DisconnectedError, TurnEnd, TurnStart
 from simharness.processes.traced import launcher, peer_disk
+from simharness.processes.traced.calls.processes import fork_template
 from simharness.processes.traced.machine import Machine, Shared
 from simharness.processes.traced.peer_disk import PeerDisk
-from simharness.processes.traced.processes import fork_template
 from simharness.processes.traced.protocol import (
     HOME,
     AskPaths,

@@ -10,9 +10,9 @@ import pytest
 
 from simharness.cli.main import main
 from simharness.model.errors import InputError, UnavailableError
+from simharness.processes.traced.abi.x86_64 import CALL_NUMBERS
 from simharness.processes.traced.kind import KIND
 from simharness.processes.traced.tracer_process import TracerProcess
-from simharness.processes.traced.x86_64 import CALL_NUMBERS
 from tests.documents import block
 from tests.processes.traced.support import needs, python, run, shell
 

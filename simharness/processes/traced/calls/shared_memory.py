@@ -5,7 +5,7 @@ import struct
 from typing import Final, NamedTuple
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.calls import Int, Outcome, handles
+from simharness.processes.traced.calls.handler import Int, Outcome, handles
 from simharness.processes.traced.instructions import USER_ID
 from simharness.processes.traced.ptrace import system_call
 from simharness.processes.traced.threads import Thread

@@ -13,14 +13,15 @@ from typing import Final
 from simharness.processes.host.system_calls import WRITE_FLAGS, PathArgument
 from simharness.processes.host.write_access import DEVICES, Change
 from simharness.processes.net.errors import failure
-from simharness.processes.traced import bytecode, processes, site_hook
-from simharness.processes.traced.calls import FREE, Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced import bytecode, site_hook
+from simharness.processes.traced.abi.x86_64 import NUMBER, SCRATCH_ADDRESS, STAT
+from simharness.processes.traced.calls import processes
+from simharness.processes.traced.calls.handler import FREE, Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.identity import keep_user
 from simharness.processes.traced.file_system import CHANGING_CALLS, WORKING_DIRECTORY, Location
-from simharness.processes.traced.identity import keep_user
 from simharness.processes.traced.instructions import SCRATCH_BYTES, USER_ID
 from simharness.processes.traced.threads import Thread, Waiting
 from simharness.processes.traced.virtual_files import link_of
-from simharness.processes.traced.x86_64 import NUMBER, SCRATCH_ADDRESS, STAT
 
 _NO_FOLLOW, _FOLLOW, _EMPTY_PATH = 0x100, 0x400, 0x1000
 _IN_DONT_FOLLOW: Final = 0x200_0000

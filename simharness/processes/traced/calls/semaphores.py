@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.calls import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.instructions import USER_ID
 from simharness.processes.traced.threads import Process, Thread, Waiting
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Annotated, Any, Final, NamedTuple, TypeAlias, TypeVar
 
+from simharness.processes.traced.abi.x86_64 import ARGUMENTS, CALL_NUMBERS
 from simharness.processes.traced.threads import Waiting
-from simharness.processes.traced.x86_64 import ARGUMENTS, CALL_NUMBERS
 
 Int: TypeAlias = Annotated[int, "32 bits"]
 """An argument of the C type `int`. The other half of its register is undefined."""

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.calls import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.threads import Process, Thread, Waiting
 
 Key = tuple[Any, int]

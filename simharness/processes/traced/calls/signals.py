@@ -8,7 +8,7 @@ import struct
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.calls import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.instructions import USER_ID
 from simharness.processes.traced.ptrace import SIGNAL_INFO_BYTES, ThreadEndedError, system_call
 from simharness.processes.traced.threads import TIMED_OUT, Process, Thread, Wait, Waiting, Woken

@@ -13,8 +13,8 @@ from typing import Final
 
 from simharness.processes.host.write_access import Change
 from simharness.processes.net.errors import failure
-from simharness.processes.traced import sockets
-from simharness.processes.traced.calls import FREE, Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls import sockets
+from simharness.processes.traced.calls.handler import FREE, Int, NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.instructions import USER_ID
 from simharness.processes.traced.threads import TIMED_OUT, Thread, Wait, Waiting, Woken
 from simharness.processes.traced.virtual_files import guest_socket, link_of

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 
 from simharness.processes.net.errors import failure
 from simharness.processes.net.open_file import READABLE, OpenFile
-from simharness.processes.traced import signals
-from simharness.processes.traced.calls import Int, Outcome, handles
+from simharness.processes.traced.calls import signals
+from simharness.processes.traced.calls.handler import Int, Outcome, handles
 from simharness.processes.traced.threads import CallInterruptedError, Thread, Wait, Waiting
 
 if TYPE_CHECKING:

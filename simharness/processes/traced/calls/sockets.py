@@ -16,13 +16,13 @@ from simharness.processes.net.names import MAPPED_PREFIX, as_ipv6
 from simharness.processes.net.open_file import FAILED, HUNG_UP, READABLE, WRITABLE, OpenFile
 from simharness.processes.net.socket_files import DatagramSocket, InternetSocket, StreamSocket
 from simharness.processes.net.stream import Endpoint, TcpState
-from simharness.processes.traced import signals
-from simharness.processes.traced.calls import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.abi.x86_64 import SCRATCH_ADDRESS
+from simharness.processes.traced.calls import signals
+from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.instructions import USER_ID
 from simharness.processes.traced.interfaces import NetlinkSocket
 from simharness.processes.traced.threads import TIMED_OUT, Thread, Wait, Waiting, Woken
 from simharness.processes.traced.virtual_files import VirtualFile, guest_socket
-from simharness.processes.traced.x86_64 import SCRATCH_ADDRESS
 
 _TYPE_MASK: Final = 15
 _MAX_ADDRESS_BYTES: Final = 128

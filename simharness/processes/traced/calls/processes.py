@@ -6,12 +6,13 @@ import signal
 from typing import TYPE_CHECKING, Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced import futexes, instructions, signals
-from simharness.processes.traced.calls import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced import instructions
+from simharness.processes.traced.abi.x86_64 import ARGUMENTS, RESULT
+from simharness.processes.traced.calls import futexes, signals
+from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.signals import INIT_ID
 from simharness.processes.traced.ptrace import EXEC_STOP, EXIT_STOP, SIGNAL_INFO_BYTES, system_call
-from simharness.processes.traced.signals import INIT_ID
 from simharness.processes.traced.threads import Process, Thread, Wait, Waiting
-from simharness.processes.traced.x86_64 import ARGUMENTS, RESULT
 
 if TYPE_CHECKING:
     from simharness.processes.traced.machine import Machine

@@ -1,0 +1,1 @@
+"""The handlers of system calls, one module for each subject."""
