@@ -142,7 +142,9 @@ def is_uncollected_property(obj: object, collector: pytest.Collector) -> bool:
 
 def collector_of(machine: type[SimulationMachine], parent: pytest.Collector, name: str) -> pytest.Collector:
     """Return the collector of a property's `TestCase`, under the name of the property and with its markers."""
-    collector: pytest.Class = parent.ihook.pytest_pycollect_makeitem(collector=parent, name=name, obj=machine.TestCase)
+    made = parent.ihook.pytest_pycollect_makeitem(collector=parent, name=name, obj=machine.TestCase)
+    # The hook may return one node or a list. The wrapper of pytest-asyncio always makes a list.
+    collector: pytest.Class = made[0] if isinstance(made, list) else made
     collector.obj = machine.TestCase
     collector.own_markers += [mark for owner in machine.__mro__ for mark in owner.__dict__.get("pytestmark", ())]
     return collector
