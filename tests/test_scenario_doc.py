@@ -15,7 +15,7 @@ from simharness.model.links import LinkPolicy, RelayDecl
 from simharness.model.mutations import MUTATION_TYPES, kind_of
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, SnapshotDecl
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.kinds import FAULTS
 from simharness.registry import Kinds
 from simharness.run import run_to_bundle, simulate
 from simharness.scenario.emit import emit

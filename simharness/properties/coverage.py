@@ -21,7 +21,7 @@ from simharness.model.mutations import Restart, kind_of
 from simharness.model.records import EventRecord, MutationRecord, Record
 from simharness.model.scenario import Scenario
 from simharness.properties.effects import Effects
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.kinds import FAULTS
 from simharness.registry import assertion_table
 
 _OPEN: Final = ("drop:", "event:", "transition:")

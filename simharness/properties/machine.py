@@ -14,15 +14,13 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, ClassVar, Final, Self
 
-from hypothesis import event, settings
+from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.errors import StopTest, UnsatisfiedAssumption
-from hypothesis.reporting import verbose_report
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from msgspec.structs import replace
 
 from simharness import registry
-from simharness.checks.typo_hint import bounded_kind, recordable
 from simharness.model.assertions import worst_outcome
 from simharness.model.canonical_json import unwritable
 from simharness.model.code_reference import load_reference
@@ -38,20 +36,21 @@ from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.properties import _hypothesis, session_options
 from simharness.properties._hypothesis import Draws, Rules, composite, is_possible, rules_of
-from simharness.properties.allowed_faults import Faults
 from simharness.properties.coverage import needs_observer
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
-from simharness.properties.failures import Failure, failure_error, of_verdicts
-from simharness.properties.fault_rounds import Rounds, has_rounds, plans
-from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import FAULTS, MACHINE_FAULTS, faults_from_start, suited_to
-from simharness.properties.faults_after_events import aimable, triggered
-from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example, run_example
+from simharness.properties.failures import of_verdicts
+from simharness.properties.faults.after_events import aimable, triggered
+from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.kinds import FAULTS, MACHINE_FAULTS, faults_from_start, suited_to
+from simharness.properties.faults.rounds import Rounds, has_rounds, plans
+from simharness.properties.faults.state import FaultState
+from simharness.properties.judge import Judge
+from simharness.properties.judge_run import Example, run_example
 from simharness.properties.read_only import Hosts
 from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.properties.settings import MIN_STEPS, Search, search_of, test_case_of
-from simharness.properties.shrinking import MachineOrigin, shrink_failure
+from simharness.properties.shrinking import MachineOrigin
 from simharness.properties.simulation import Simulation
 from simharness.properties.steps import (
     CHECK,
@@ -67,8 +66,7 @@ from simharness.properties.steps import (
 from simharness.properties.strategies import pick
 from simharness.properties.vacuity import CLAIM, EFFECT, Goals, can_fail, goals_of_faults
 from simharness.properties.validate_property import first_error
-from simharness.run import Run, kinds_of, load
-from simharness.scenario.emit import emit
+from simharness.run import kinds_of, load
 
 _FAULTS_AT_ONCE: Final = 2
 """Faults between two steps of time: enough to make them overlap, and few enough that time advances."""
@@ -854,7 +852,7 @@ class SimulationMachine(RuleBasedStateMachine):
         elif run.abort is None:
             if not (error is not None and failed_in and is_step_error(error)):
                 if isinstance(error, UnsatisfiedAssumption) and self._keep is None:
-                    self._stats.abandoned += 1
+                    self._judge.abandon()
                 return
             example = self._example_of(StepError(failed_in, error))
         if run.abort is not None:
@@ -871,14 +869,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if self._keep is not None:
             self._keep(example, self.origin)
             return
-        stats = self._stats
-        self._again |= self._session.options.twice or stats.diverged or stats.examples == 0
-        if example.run.abort is None:
-            stats.reruns += self._again
-            stats.records += len(example.run.records)
-            stats.largest = max(stats.largest, (len(example.run.records), example.run.scenario), key=itemgetter(0))
-        result = judge_example(example, self._session.kinds, twice=self._again, test_id=self._session.test_id)
-        self._report(result, example.run)
+        self._judge.judge(example, self.origin, twice=self._again)
 
     def _example_of(self, error: StepError) -> Example:
         """Return the example of a step that has failed. Its run is cut short, so its other assertions say nothing."""
@@ -888,33 +879,16 @@ class SimulationMachine(RuleBasedStateMachine):
         return example._replace(step_error=f"{error.function} raised {describe_exception(error.error)}")
 
     @property
-    def _stats(self) -> session_options.PropertyStats:
-        return self._session.stats(self.name)
-
-    def _report(self, result: ExampleResult, run: Run) -> None:
-        """Add an example to the statistics; raise its failure."""
-        __tracebackhide__ = True
-        stats, failure, scenario = self._stats, result.failure, run.scenario
-        # Hypothesis repeats a failure; it counts once.
-        if failure is None or emit(failure.scenario) not in stats.shrunk:
-            stats.examples += 1
-            stats.virtual_ns += run.termination.at_ns
-            verbose_report(
-                f"example {stats.examples}: {len(scenario.peers)} peers, {len(scenario.mutations)} mutations, "
-                f"{scenario.duration_ns // NS_PER_MS} ms: {'no failure' if failure is None else failure.headline}"
-            )
-            if failure is None and self._goals[CLAIM]:  # the `assert` statements of the steps count as one assertion
-                stats.outcomes["Pass"] += 1
-            add_to_stats(stats, scenario.seed, result)
-            self._note_bounds(result)
-        for counter in result.counters:
-            if counter in FAULTS:
-                event(f"{counter} had an effect")
-        if failure is not None:
-            # Hypothesis would repeat a nondeterministic example, and report it as flaky in place of our evidence.
-            ends_search = failure.kind == "nondeterminism"
-            raise failure_error(self._shrunk(failure), self._session, ends_search=ends_search) from None
-        self._session.observer.searching(self.name, self._search.max_examples, stats)
+    def _judge(self) -> Judge:
+        search = self._search
+        return Judge(
+            name=self.name,
+            session=self._session,
+            max_examples=search.max_examples,
+            shrinks=search.shrinks,
+            prints_blob=bool(search.setting("print_blob")),
+            machine=type(self).__name__,
+        )
 
     def origin(self) -> MachineOrigin:
         """Return what this property could have drawn in place of the example.
@@ -937,32 +911,6 @@ class SimulationMachine(RuleBasedStateMachine):
             injected=tuple(self._injected),
             initial=tuple([item.function.__name__ for item in self._parts.initializers]),
         )
-
-    def _shrunk(self, failure: Failure) -> Failure:
-        """Report a failure at once, then return it with the smallest scenario that is found."""
-        known, text = self._stats.shrunk, emit(failure.scenario)
-        if text not in known:
-            origin, search = self.origin(), self._search
-            blob = _hypothesis.reproduce_failure_line() if search.setting("print_blob") else ""
-            failure = replace(
-                failure, scenario=origin.with_limits(failure.scenario), machine=type(self).__name__, blob=blob
-            )
-            failure = replace(failure, examples=self._stats.examples)
-            self._session.observer.failed(failure)
-            known[text] = shrink_failure(failure, origin, self._session, limits_of(self), shrinks=search.shrinks)
-        self._stats.failures[failure.kind] = small = known[text]
-        return small  # type: ignore[no-any-return]  # a `Failure`
-
-    def _note_bounds(self, result: ExampleResult) -> None:
-        """Store the event kinds that a Pass has limited, and the kinds that the hosts may record, to find misspelt names (C10)."""
-        named = [kind for verdict in result.verdicts if (kind := bounded_kind(verdict)) is not None]
-        if named:
-            tags = dict.fromkeys(peer.kind for peer in self.run.base.peers)
-            known, complete = recordable(self._session.kinds.get(tag) for tag in tags)
-            bounded = self._stats.bounded
-            for kind in named:
-                before, all_known = bounded.get(kind, ((), True))
-                bounded[kind] = tuple(dict.fromkeys((*before, *known))), all_known and complete
 
 
 def _is_built_in(function: Callable[..., Any]) -> bool:

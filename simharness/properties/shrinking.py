@@ -35,11 +35,11 @@ from simharness.model.mutations import (
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import Draws, draw_from, shrink_choices
-from simharness.properties.allowed_faults import Faults
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns
 from simharness.properties.failures import Failure, of_verdicts
-from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.kinds import FAULTS
+from simharness.properties.faults.state import FaultState
 from simharness.properties.judge_run import abort_failure, rerun_and_diff
 from simharness.properties.session_options import Session
 from simharness.properties.steps import CHECK, TEARDOWN, Replayed, RulesHold, Step, reference_to, replay, without_steps
@@ -84,13 +84,13 @@ class MachineOrigin(Origin):
     """Its `kinds` are those that only the built-in rules have injected. Each of those rules could have been left out."""
     is_whole: bool
     """Whether an example lasts as long as its base says."""
-    quiet_from_ns: int | None
-    factory: "partial[Any]"
-    """Builds the machine, to run `steps` again."""
-    steps: tuple[Step, ...]
-    injected: tuple[Mutation, ...]
+    quiet_from_ns: int | None = None
+    factory: "partial[Any] | None" = None
+    """Builds the machine, to run `steps` again. None if the example has no machine, and so no steps."""
+    steps: tuple[Step, ...] = ()
+    injected: tuple[Mutation, ...] = ()
     """The mutations that the steps have injected."""
-    initial: tuple[str, ...]
+    initial: tuple[str, ...] = ()
     """The names of the rules with `@initialize`. Every example has them."""
     dispatches: int = 0
     replayed: Replayed | None = None
@@ -142,14 +142,14 @@ class MachineOrigin(Origin):
         end_ns, mutations = scenario.duration_ns, scenario.mutations
         facts = Facts(scenario=self.base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=mutations)
         result = self.replayed
-        if result is not None and result.error is not None:
+        if self.factory is not None and result is not None and result.error is not None:
             # The run is cut short there, so other assertions say nothing.
             return (RulesHold.of(reference_to(self.factory), result.steps, result.injected, result.error),)
         return bound(self.declared, facts)
 
     def completed(self, scenario: Scenario, draws: Draws | None = None) -> Iterator[Candidate]:
         """Yield a scenario with the commands and faults that the steps give in it now. Answers and bundles may have changed."""
-        if not (self.steps or self.injected):
+        if self.factory is None or not (self.steps or self.injected):
             yield Candidate(scenario, replace(self, replayed=None, dispatches=0))
             return
         try:
@@ -349,7 +349,7 @@ def runs_differ(scenario: Scenario, kinds: KindRegistry) -> bool:
 
 
 def shrink_failure(
-    failure: Failure, origin: MachineOrigin, session: Session, limits: Limits, *, shrinks: bool = True
+    failure: Failure, origin: Origin, session: Session, limits: Limits, *, shrinks: bool = True
 ) -> Failure:
     """Return the failure with a smaller scenario, as far as the limits allow. The observer gets every smaller one.
 
@@ -370,7 +370,7 @@ def shrink_failure(
         session.observer.shrinking(best, progress.percent)
 
     if not shrinks:
-        return structs.replace(failure, replayed=origin.replayed_in(failure.scenario))
+        return structs.replace(failure, replayed=_replayed(origin, failure.scenario))
     try:
         shrinker = Shrinker(
             failure.scenario,
@@ -389,9 +389,8 @@ def shrink_failure(
         session.observer.interrupted(best)
         raise
     small, last = _failure_of(shrunk.scenario, failure, kinds, limits), shrinker.best
-    assert isinstance(last.origin, MachineOrigin)
     # Once more, outside Hypothesis' shrinker, which drops the notes.
-    replayed = last.origin.replayed_in(last.scenario)
+    replayed = _replayed(last.origin, last.scenario)
     return structs.replace(
         small,
         replayed=replayed,
@@ -399,6 +398,10 @@ def shrink_failure(
         blob=failure.blob,
         can_shrink_more=small.shown_by_file and not shrunk.complete,
     )
+
+
+def _replayed(origin: Origin, scenario: Scenario) -> Replayed | None:
+    return origin.replayed_in(scenario) if isinstance(origin, MachineOrigin) else None
 
 
 def _failure_of(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Limits) -> Failure:

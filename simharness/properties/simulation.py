@@ -22,7 +22,7 @@ from simharness.model.scenario import Scenario, SnapshotDecl
 from simharness.model.units import NS_PER_S
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns, with_named_checks
 from simharness.properties.effects import Effects
-from simharness.properties.fault_state import FaultState
+from simharness.properties.faults.state import FaultState
 from simharness.properties.safety_monitor import SafetyMonitor
 from simharness.properties.vacuity import Goals, goals_of_templates
 from simharness.run import MemorySink, Run, engine_for, kinds_of

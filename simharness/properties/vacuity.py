@@ -22,11 +22,11 @@ from simharness.model.kind import KindRegistry
 from simharness.model.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of
 from simharness.model.records import OPERATION, EventRecord, MutationRecord
 from simharness.model.scenario import Scenario
-from simharness.properties.allowed_faults import ENDS, Faults
 from simharness.properties.consistency import linearizable, sequentially_consistent
 from simharness.properties.declared_assertions import Declared
-from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import FAULTS, suited_to
+from simharness.properties.faults.allowed import ENDS, Faults
+from simharness.properties.faults.kinds import FAULTS, suited_to
+from simharness.properties.faults.state import FaultState
 from simharness.run import Run
 
 Goals = dict[str, bool]

@@ -12,7 +12,7 @@ from simharness.checks.templates import Template
 from simharness.model.assertions import Assertion
 from simharness.model.mutations import kind_of
 from simharness.model.safe_repr import shown
-from simharness.properties.allowed_faults import Faults
+from simharness.properties.faults.allowed import Faults
 from simharness.registry import assertion_class
 
 _NEAR_PERCENT: Final = 80

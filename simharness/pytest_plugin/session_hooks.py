@@ -20,8 +20,8 @@ from simharness.model.safe_repr import file_and_line, responsible_frame, without
 from simharness.model.scenario import Scenario
 from simharness.overrides import Overrides
 from simharness.properties import session_options
-from simharness.properties.allowed_faults import ENDS
 from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, failure_error, folder
+from simharness.properties.faults.allowed import ENDS
 from simharness.properties.judge_run import divergence_failure
 from simharness.properties.machine import SimulationMachine, limits_of, required_counters
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options

@@ -22,11 +22,11 @@ from simharness.model.units import NS_PER_MS
 from simharness.processes.net.names import service_of
 from simharness.properties import _hypothesis
 from simharness.properties._hypothesis import Draws
-from simharness.properties.allowed_faults import Faults
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.effects import Effects
-from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.kinds import FAULTS
+from simharness.properties.faults.state import FaultState
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.shrinking import MachineOrigin
 from simharness.properties.strategies import POOL, logarithmic

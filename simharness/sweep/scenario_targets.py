@@ -20,7 +20,7 @@ from simharness.model.scenario import Scenario, mutation_counts
 from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import run_command
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.judge_run import ExampleResult, judge_example, label_of_run, run_example
 from simharness.properties.machine import property_named, required_counters
 from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, SeededExamples, examples_of

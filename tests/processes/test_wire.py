@@ -15,7 +15,7 @@ from simharness.model.mutations import (
 )
 from simharness.model.records import EventRecord
 from simharness.properties.effects import Effects
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.kinds import FAULTS
 from simharness.run import simulate
 from tests.processes.running import LINK, MS, S, run, scenario_of
 

@@ -40,8 +40,8 @@ from simharness.model.mutations import (
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.properties.coverage import check_counter, count, fixed_counters, needs_observer
 from simharness.properties.effects import Effects
-from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.kinds import FAULTS
+from simharness.properties.faults.state import FaultState
 from simharness.properties.session_options import PropertyStats
 from simharness.properties.simulation import Simulation
 from simharness.properties.vacuity import missed_goals

@@ -31,9 +31,9 @@ def examples() -> list[object]:
     class Recorded(Streams):
         """Keeps the scenario of each example."""
 
-        def _report(self, *arguments: object) -> None:
+        def _finish(self, *arguments: object) -> None:
             found.append(self.run.scenario("x"))
-            super()._report(*arguments)
+            super()._finish(*arguments)
 
     _, error = explore(Recorded)
     assert error is None

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 import simharness as sim
 from simharness.model.mutations import Heal, Partition, Restart
 from simharness.properties.effects import Effects
-from simharness.properties.fault_rounds import Plan, Round, Rounds, has_rounds
+from simharness.properties.faults.rounds import Plan, Round, Rounds, has_rounds
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.simulation import Simulation
 from simharness.registry import KINDS

@@ -27,9 +27,9 @@ from simharness.model.mutations import (
     kind_of,
 )
 from simharness.model.records import MutationRecord
-from simharness.properties.allowed_faults import ENDS, Faults
-from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.allowed import ENDS, Faults
+from simharness.properties.faults.kinds import FAULTS
+from simharness.properties.faults.state import FaultState
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from simharness import LOSS_BURST, SimulationMachine, chains, faults, ints, links, meshes, relayed, rings, stars
 from simharness.checks.counts import EventCount
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.session_options import FIX
 from simharness.properties.strategies import relays
 from tests.properties.running import REPO, STREAM_PROPERTY, explore, project, run_pytest

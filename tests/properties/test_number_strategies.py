@@ -9,7 +9,7 @@ from hypothesis import find, given, settings
 from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 
-from simharness.properties.allowed_faults import Faults
+from simharness.properties.faults.allowed import Faults
 from simharness.properties.strategies import POOL, ints, logarithmic, pick, pool, seeds
 from simharness.systems.swim.strategies import swim_meshes
 

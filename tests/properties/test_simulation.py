@@ -12,7 +12,7 @@ from simharness.checks.counts import EventCount
 from simharness.checks.named_check import NamedCheck
 from simharness.model.mutations import Partition, PeerKill, PeerResurrect, kind_of
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.simulation import Simulation

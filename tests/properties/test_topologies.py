@@ -24,7 +24,7 @@ from simharness.model.topology import Topology
 from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
 from simharness.properties import session_options
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.session_options import Options
 from simharness.properties.strategies import peer_ids
 from simharness.registry import KINDS

@@ -27,8 +27,9 @@ from simharness.model.mutations import (
 from simharness.model.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import composite
-from simharness.properties.allowed_faults import Faults
-from simharness.properties.fault_names import (
+from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.kinds import FAULTS
+from simharness.properties.faults.names import (
     BANDWIDTH_DROP,
     CLOCK_DRIFT,
     CLOCK_OFFSET,
@@ -47,8 +48,7 @@ from simharness.properties.fault_names import (
     PROCESS_EXIT,
     RESTART,
 )
-from simharness.properties.fault_state import FaultState
-from simharness.properties.faults import FAULTS
+from simharness.properties.faults.state import FaultState
 from simharness.properties.strategies import logarithmic, pick
 
 

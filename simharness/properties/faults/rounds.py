@@ -14,9 +14,10 @@ from hypothesis import strategies as st
 from simharness.model.mutations import Heal, Partition, PeerPause, Restart
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
-from simharness.properties.allowed_faults import Faults
 from simharness.properties.effects import Delivery
-from simharness.properties.fault_names import HEAL, PARTITION, PEER_PAUSE, RESTART
+from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.names import HEAL, PARTITION, PEER_PAUSE, RESTART
+from simharness.properties.faults.plan import FaultPlan
 from simharness.properties.simulation import Simulation
 from simharness.properties.strategies import POOL
 
@@ -104,7 +105,7 @@ def plans(draw: st.DrawFn, allowed: Faults, last_ns: int) -> Plan:
     )
 
 
-class Rounds:
+class Rounds(FaultPlan):
     """Injects rounds into a run while its time passes, so they also come while a rule waits for an answer.
 
     Args:
@@ -115,7 +116,8 @@ class Rounds:
 
     def __init__(self, plan: Plan, run: Simulation, last_ns: int) -> None:
         assert run.delays is not None
-        self._plan, self._run, self._last_ns, self._deliveries = plan, run, last_ns, run.delays.deliveries
+        super().__init__(run)
+        self._plan, self._last_ns, self._deliveries = plan, last_ns, run.delays.deliveries
         self._rounds = cycle(plan.rounds)
         self._round = next(self._rounds)
         self._waits_from_ns = min(plan.length_ms, last_ns // 8 // NS_PER_MS) * NS_PER_MS

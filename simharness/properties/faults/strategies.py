@@ -24,9 +24,9 @@ from simharness.model.mutations import (
 )
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import composite
-from simharness.properties.allowed_faults import Faults
-from simharness.properties.fault_names import RESTART, WORKER_EXIT
-from simharness.properties.fault_state import FaultState
+from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.names import RESTART, WORKER_EXIT
+from simharness.properties.faults.state import FaultState
 from simharness.properties.strategies import pick
 
 _FEW: Final = 6

@@ -48,9 +48,9 @@ from simharness.model.mutations import (
 )
 from simharness.model.program_events import PROCESS_KINDS, PROGRAM_SOCKET_FAULT
 from simharness.properties._hypothesis import composite
-from simharness.properties.allowed_faults import Faults, Ints
 from simharness.properties.effects import Effects
-from simharness.properties.fault_names import (
+from simharness.properties.faults.allowed import Faults, Ints
+from simharness.properties.faults.names import (
     BANDWIDTH_DROP,
     CLOCK_DRIFT,
     CLOCK_OFFSET,
@@ -84,8 +84,8 @@ from simharness.properties.fault_names import (
     STALL,
     WORKER_EXIT,
 )
-from simharness.properties.fault_state import FaultState
-from simharness.properties.fault_strategies import (
+from simharness.properties.faults.state import FaultState
+from simharness.properties.faults.strategies import (
     Strategy,
     at_peer,
     at_relay,

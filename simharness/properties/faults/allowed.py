@@ -7,7 +7,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.model.units import PPM
-from simharness.properties.fault_names import (
+from simharness.properties.faults.names import (
     HEAL,
     PEER_RESURRECT,
     RELAY_BOOT,
