@@ -267,14 +267,6 @@ def run_rule(machine: Any, rule: Any, arguments: dict[str, Any], code: list[str]
         code.append(machine._repr_step(rule, printed, result))  # noqa: SLF001  # private API
 
 
-def python_source(value: object) -> str:
-    """Return a value as Hypothesis prints it, on one line. Unlike `repr`, this sorts sets and names the members of enums."""
-    printer = RepresentationPrinter()
-    printer.max_width = 1 << 30
-    printer.pretty(value)
-    return printer.getvalue()
-
-
 def plain_test_case(machine: type[RuleBasedStateMachine]) -> Any:
     """Return the `TestCase` that Hypothesis makes for a machine, also if a base class has replaced that attribute."""
     # Before 6.179, Hypothesis counts `@settings` on a base class as a first one on this class.

@@ -1,25 +1,64 @@
-"""Writes the arguments of a test function as Python, so that they cross into its peer and stand in a scenario file."""
+"""The arguments of a test function cross into its peer as text. This module refuses those that cannot."""
 
-import collections
-import datetime as dt
-import decimal
-import fractions
-import uuid
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final
 
-_NAMES: Final = {
-    "Decimal": decimal.Decimal,
-    "Fraction": fractions.Fraction,
-    "UUID": uuid.UUID,
-    "OrderedDict": collections.OrderedDict,
-    "inf": float("inf"),
-    "nan": float("nan"),
-}
-"""The names that the texts of standard values use."""
+from hypothesis import Phase, Verbosity, find, settings
+from hypothesis import strategies as st
+from hypothesis.errors import NoSuchExample, Unsatisfiable
+
+from simharness.model.errors import InputError
+from simharness.model.plain_values import NotPlainError, encode
+from simharness.services.definitions import ServiceTest
+
+_SAMPLE: Final = settings(
+    max_examples=50, derandomize=True, database=None, phases=[Phase.generate], verbosity=Verbosity.quiet
+)
+"""A strategy does not tell what it can draw, so a sample stands for it. 50 values cost less than one run of a system."""
 
 
-def evaluate(source: str, namespace: Mapping[str, Any]) -> Any:
-    """Return the value of an argument. `namespace` is that of the test module."""
-    # `from datetime import datetime` would hide the module that the text of a date names.
-    return eval(source, {**_NAMES, **namespace, "datetime": dt})  # noqa: S307  # a scenario of programs is code
+def argument_text(test: ServiceTest, name: str, value: object) -> str:
+    """Return the text of an argument.
+
+    Raises:
+        InputError: If the value is not plain.
+    """
+    if isinstance(value, st.DataObject):
+        rule = (
+            "`st.data()` cannot draw in the peer of the test, which is another process. "
+            "Draw the values before the test, with `st.composite` or `flatmap`"
+        )
+        raise InputError(file=test.function.__name__, field=name, rule=rule)
+    try:
+        return encode(value, test.namespace)
+    except NotPlainError as error:
+        rule = (
+            f"cannot cross into the peer of the test: {error}. Pass plain data, such as numbers, enums or dataclasses. "
+            "Build clients and files inside the function"
+        )
+        raise InputError(file=test.function.__name__, field=name, rule=rule) from None
+
+
+def require_plain_arguments(test: ServiceTest, strategies: Mapping[str, st.SearchStrategy[Any]]) -> None:
+    """Try a sample of the arguments, so that a refusal comes before the search and does not depend on its seed.
+
+    Raises:
+        InputError: If a value of the sample is not plain.
+    """
+    refusals: list[InputError] = []
+
+    def is_refused(values: Mapping[str, Any]) -> bool:
+        try:
+            for name, value in values.items():
+                argument_text(test, name, value)
+        except InputError as error:
+            refusals.append(error)
+            return True
+        return False
+
+    if strategies:
+        with suppress(NoSuchExample, Unsatisfiable):  # the search reports a strategy that has no values
+            find(st.fixed_dictionaries(dict(strategies)), is_refused, settings=_SAMPLE)
+    if refusals:
+        raise refusals[0]

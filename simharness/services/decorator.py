@@ -17,7 +17,7 @@ def test(
     """Make a function a test of a system. Each example starts the services, and calls the function in one more peer.
 
     The function gets a `World` first, and then its arguments by name. It may be async. `@settings`, `@example`, `@seed`,
-    `parametrize` and fixtures work as with `@given`. Each value must be plain data, whose `repr` is Python that builds it again.
+    `parametrize` and fixtures work as with `@given`. Each value must be plain data, such as an enum, a time or a dataclass.
 
     Args:
         system: The result of `sim.system`.

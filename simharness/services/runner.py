@@ -19,9 +19,9 @@ from _pytest.outcomes import Skipped  # `import pytest` takes longer
 from hypothesis.configuration import set_hypothesis_home_dir
 from hypothesis.errors import UnsatisfiedAssumption
 
+from simharness.model.plain_values import decode
 from simharness.model.service_test import TEST_BEGAN, TEST_REJECTED, TEST_RETURNED
 from simharness.properties._hypothesis import aimed_draws
-from simharness.services.arguments import evaluate
 from simharness.services.world import World, record
 
 
@@ -54,7 +54,7 @@ def main(reference: str, *assignments: str) -> None:
     module = importlib.import_module(module_name)
     test = getattr(module, name).service_test
     sources = dict(assignment.split("=", 1) for assignment in assignments)
-    arguments = {parameter: evaluate(source, vars(module)) for parameter, source in sources.items()}
+    arguments = {parameter: decode(source, vars(module)) for parameter, source in sources.items()}
     world, notes = World(test.system), list[str]()
     world._start_all()  # noqa: SLF001  # no API for users
     record(TEST_BEGAN, function=name, arguments=sources)

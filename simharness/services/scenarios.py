@@ -20,9 +20,8 @@ from simharness.model.units import NS_PER_S
 from simharness.processes.host import module_search
 from simharness.processes.net.names import service_of
 from simharness.processes.traced.command import find_program
-from simharness.properties._hypothesis import python_source
 from simharness.properties.strategies import declare_peers, ints, links, seeds
-from simharness.services.arguments import evaluate
+from simharness.services.arguments import argument_text, require_plain_arguments
 from simharness.services.definitions import Service, ServiceTest, words_of
 
 _NEED_A_KERNEL: Final = (
@@ -68,11 +67,12 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
     kind, key = (PROGRAM_KIND, "args") if is_pure else (EXECUTABLE_KIND, "command")
     declared = {peer: (kind, (is_pure and programs[peer]) or config) for peer, config in configs.items()}
     *services, runner = _declare(declared)
+    require_plain_arguments(test, arguments)
 
     @st.composite
     def scenarios(draw: st.DrawFn) -> Scenario:
         seed, link = draw(seeds()), draw(_LINKS)
-        assignments = [f"{name}={_source(test, name, draw(strategy))}" for name, strategy in arguments.items()]
+        assignments = [f"{name}={argument_text(test, name, draw(strategy))}" for name, strategy in arguments.items()]
         config = runner.kind_config | {key: [*runner.kind_config[key], *assignments]}
         return Scenario(
             name=test.bound_name(),
@@ -97,23 +97,6 @@ def _declare(peers: Mapping[str, tuple[str, Mapping[str, Any]]]) -> tuple[PeerDe
     except ScenarioError as error:
         problems = [Problem("(service)", _PEER_FIELD.sub(of_service, field), rule) for _, field, rule in error.problems]
         raise ScenarioError(dict.fromkeys(problems)) from None
-
-
-def _source(test: ServiceTest, name: str, value: object) -> str:
-    """Return an argument as Python."""
-    source = python_source(value)
-    try:
-        again = evaluate(source, test.namespace)
-        is_plain = type(again) is type(value) and python_source(again) == source and ("nan" in source or again == value)
-    except Exception:  # noqa: BLE001  # the text of an object may be anything
-        is_plain = False
-    if not is_plain:
-        rule = (
-            f"{source:.80} cannot cross into the peer of the test. Pass plain data, or an instance of a dataclass that the "
-            "test module imports. Build clients and files inside the function"
-        )
-        raise InputError(file=test.function.__name__, field=name, rule=rule)
-    return source
 
 
 def _python_path(root: Path) -> list[str]:

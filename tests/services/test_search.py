@@ -4,10 +4,10 @@ import os
 import re
 import subprocess
 import sys
-from pathlib import Path
 from unittest import mock
 
 import pytest
+from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.model.errors import RefusedError
@@ -99,10 +99,21 @@ def test_a_plain_fixture_crosses_into_the_peer() -> None:
     cases.takes_a_fixture(value={"size": [1.5]})
 
 
-@pytest.mark.parametrize("value", [Path(), object()])
+@pytest.mark.parametrize("value", [len, object()])
 def test_another_fixture_is_refused_by_name(value) -> None:
     with pytest.raises(sim.InputError, match=r"(?s)field: value.*cannot cross into the peer"):
         cases.takes_a_fixture(value=value)
+
+
+@pytest.mark.parametrize(
+    ("strategy", "message"),
+    [(st.data(), "`st.data()` cannot draw"), (st.lists(st.none() | st.functions()), "is not plain data")],
+)
+def test_a_strategy_of_other_values_is_refused_before_the_search(strategy, message: str) -> None:
+    test = sim.test(cases.ONE, path=strategy)(cases.takes_a_path)
+    with mock.patch.object(cases, "temporary", test, create=True), pytest.raises(sim.InputError) as raised:
+        test.build_machine()
+    assert message in str(raised.value)
 
 
 @pytest.mark.parametrize(

@@ -220,6 +220,10 @@ def takes_a_fixture(world, value):
     assert value == {"size": [1.5]}
 
 
+def takes_a_path(world, path):
+    get(path)
+
+
 @sim.test(ONE)
 def fails_in_a_late_thread(world):
     threading.Timer(1, lambda: 1 / 0).start()
