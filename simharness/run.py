@@ -26,7 +26,7 @@ from simharness.engine.traced_engine import CallTracingEngine, MessageTracingEng
 from simharness.model.assertions import Verdict
 from simharness.model.call_trace import CallTrace, read_messages
 from simharness.model.checks import Event, Trace
-from simharness.model.errors import EngineAbort, InputError
+from simharness.model.errors import ArgumentError, EngineAbort
 from simharness.model.execution import DEFAULT_LIMITS, DeliveryObserver, Limits, LiveEvaluator, RecordSink, Termination
 from simharness.model.kind import Kind, KindRegistry
 from simharness.model.program_events import as_logged
@@ -289,7 +289,7 @@ def kinds_of(scenario: Scenario, kinds: KindRegistry) -> dict[str, Kind]:
         kind = kinds.get(peer.kind)
         if kind is None:
             rule = f"unknown host kind {peer.kind!r}; choose from {', '.join(kinds.names())}"
-            raise InputError(file=scenario.name, field=f"peers[{index}].kind", rule=rule)
+            raise ArgumentError(f"{scenario.name}: peers[{index}].kind", rule)
         by_name[peer.kind] = kind
     return by_name
 

@@ -14,7 +14,7 @@ import msgspec
 
 from simharness.model.assertions import Outcome
 from simharness.model.checks import Event  # noqa: TC001  # the router loads it anyway
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError
 from simharness.model.safe_repr import describe_exception, shown
 
 Payload = dict[str, Any]
@@ -90,11 +90,11 @@ class SnapshotView:
         return self.states.get(peer, self.UNKNOWN)
 
 
-class CheckerError(InputError):
+class CheckerError(ArgumentError):
     """A checker raised an exception, or broke a rule of its protocol."""
 
     def __init__(self, checker: object, rule: str) -> None:
-        super().__init__(file=type(checker).__qualname__, field="(checker)", rule=rule)
+        super().__init__(type(checker).__qualname__, rule)
 
 
 class Subscription(NamedTuple):

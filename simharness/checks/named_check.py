@@ -9,7 +9,7 @@ from simharness.checks.checker import Checker, EvidenceRef
 from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.checks import SAFETY_MARK, CheckResult, Event, Trace
 from simharness.model.code_reference import reference_of
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError, InputError
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import Scenario
@@ -70,12 +70,12 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
         except (InputError, KeyboardInterrupt):
             raise
         except BaseException as error:  # `SystemExit` included: a check must not end the command
-            raise InputError(file=self.kind, field="(check)", rule=f"raised {describe_exception(error)}") from error
+            raise ArgumentError(self.kind, f"raised {describe_exception(error)}") from error
         if not _is_valid(result, trace.events):
             rule = f"returned {shown(result)}; a check returns CheckResult(checked, violations), with a list of the run's events"
             if isinstance(getattr(result, "violations", None), CheckResult):
                 rule = "returned a CheckResult inside a CheckResult; write `return sim.unique_per_key(...)`"
-            raise InputError(file=self.kind, field="(check)", rule=rule)
+            raise ArgumentError(self.kind, rule)
         return CheckResult(*result)
 
 

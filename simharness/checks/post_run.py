@@ -37,7 +37,7 @@ def evaluate(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:
         if not isinstance(error, CheckerError):
             reason = describe_exception(error)
         elif isinstance(error.__cause__, _UNREADABLE):
-            reason = f"{error.problem.file} {error.problem.rule}"
+            reason = f"{error.problem.field} {error.problem.rule}"
         else:
             raise
         rule = f"a check cannot read a record of this bundle: {reason}"

@@ -155,7 +155,7 @@ def _run_command(argv: Sequence[str]) -> int:
             _report(argv, error, {"message": printable(str(error))})
             return BAD_INPUT
         refusal = InputError(file=str(error.filename), field="(io)", rule=error.strerror or str(error))
-    problems = [{name: printable(text) for name, text in problem._asdict().items()} for problem in refusal.problems]
+    problems = [{name: text and printable(text) for name, text in item._asdict().items()} for item in refusal.problems]
     _report(argv, refusal, {"problems": problems})
     return BAD_INPUT
 

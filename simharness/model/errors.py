@@ -16,19 +16,22 @@ class SimharnessError(Exception):
 
 
 class Problem(NamedTuple):
-    """One mistake in an input file: its place and the rule that it breaks (§8.2). Every field is one line."""
+    """One mistake in the input: its place and the rule that it breaks (§8.2). Every field is one line."""
 
-    file: str
+    file: str | None
+    """None if the mistake is in a call of Python. Then `field` names the function and its argument."""
     field: str
     rule: str
 
     def __str__(self) -> str:
-        """Return the three-line form of ruling L12."""
+        """Return three lines for a mistake in a file, and one line for a mistake in a call (ruling L12)."""
+        if self.file is None:
+            return f"{printable(self.field)}: {printable(self.rule)}"
         return f"file: {printable(self.file)}\nfield: {printable(self.field)}\nrule: {printable(self.rule)}"
 
 
 class RefusedError(SimharnessError):
-    """Some input was refused; exit code 2. Holds every independent mistake (ruling L17), each in three lines."""
+    """Some input was refused; exit code 2. Holds every independent mistake (ruling L17)."""
 
     def __init__(self, problems: Iterable[Problem]) -> None:
         self.problems = tuple(problems)
@@ -58,14 +61,22 @@ class InputError(RefusedError):
         ...     state.peers("swim")
         ... except sim.InputError as error:
         ...     print(error)
-        file: store
-        field: peers
-        rule: no peer has the kind swim; choose from kv:SERVER, kv:CLIENT
+        store.peers: no peer has the kind swim; choose from kv:SERVER, kv:CLIENT
     """
 
-    def __init__(self, *, file: str, field: str, rule: str) -> None:
+    def __init__(self, *, file: str | None, field: str, rule: str) -> None:
         self.problem = Problem(file, field, rule)
         super().__init__((self.problem,))
+
+
+class ArgumentError(InputError):
+    """Python code gave a wrong argument, or defined a test wrongly. `where` is the call, such as `sim.service(ready)`.
+
+    It names no file: the traceback has the line of the call, and the pytest plugin shows that line.
+    """
+
+    def __init__(self, where: str, rule: str) -> None:
+        super().__init__(file=None, field=where, rule=rule)
 
 
 class UsageError(InputError):

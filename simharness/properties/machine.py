@@ -24,7 +24,7 @@ from simharness import registry
 from simharness.model.assertions import worst_outcome
 from simharness.model.canonical_json import unwritable
 from simharness.model.code_reference import load_reference
-from simharness.model.errors import EngineAbort, InputError, choose
+from simharness.model.errors import ArgumentError, EngineAbort, InputError, choose
 from simharness.model.execution import Limits
 from simharness.model.fault_ends import LASTING, end_of
 from simharness.model.host import Answer
@@ -269,16 +269,12 @@ class SimulationMachine(RuleBasedStateMachine):
             ('a', 'b', 'c', 'R')
         """
         if self._run is None:
-            raise InputError(
-                file=self.name, field="__init__", rule="the run begins later; use a rule with `@initialize`"
-            )
+            raise ArgumentError(f"{self.name}.__init__", "the run begins later; use a rule with `@initialize`")
         return self._run
 
     @run.setter
     def run(self, _value: object) -> None:
-        raise InputError(
-            file=self.name, field="run", rule="is the running simulation; give your attribute another name"
-        )
+        raise ArgumentError(f"{self.name}.run", "is the running simulation; give your attribute another name")
 
     @property
     def now_ns(self) -> int:
@@ -311,7 +307,7 @@ class SimulationMachine(RuleBasedStateMachine):
         ids = tuple([peer.id for peer in declared if tag in (None, peer.kind)])
         if not ids:
             rule = f"no peer has the kind {tag}; choose from {', '.join(dict.fromkeys(peer.kind for peer in declared))}"
-            raise InputError(file=self.name, field="peers", rule=rule)
+            raise ArgumentError(f"{self.name}.peers", rule)
         return ids
 
     def call(self, peer: str, call: str, key: Any = None, argument: Any = None, *, timeout_ms: int = 2_000) -> Answer:
@@ -361,7 +357,7 @@ class SimulationMachine(RuleBasedStateMachine):
             command = GiveCommand(at_ns=self.now_ns, peer=peer, call=call, key=in_file(key), argument=in_file(argument))
             self._inject(command)
             return len(self.run.mutations) - 1
-        raise InputError(file=self.name, field="command", rule=rule)
+        raise ArgumentError(f"{self.name}.command", rule)
 
     def wait(self, command: int, *, timeout_ms: int = 2_000) -> Answer:
         """Let virtual time pass until the command with this id has its answer, and return that.
@@ -373,9 +369,7 @@ class SimulationMachine(RuleBasedStateMachine):
         """
         given = self.run.mutations[command] if command in range(len(self.run.mutations)) else None
         if not isinstance(given, GiveCommand):
-            raise InputError(
-                file=self.name, field="wait", rule=f"{shown(command)} is not an id that `submit` has returned"
-            )
+            raise ArgumentError(f"{self.name}.wait", f"{shown(command)} is not an id that `submit` has returned")
         deadline_ns = self.now_ns + timeout_ms * NS_PER_MS
         while command not in self.run.answers and self.now_ns < deadline_ns:
             next_ns = min([self.run.next_ns, *[at_ns for at_ns, _ in self._ends]])
@@ -422,7 +416,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if isinstance(fault, Triggered):
             if self._running:
                 rule = "a rule cannot add a fault that follows an event; use `sim.after_events` in `faults`"
-                raise InputError(file=self.name, field="inject", rule=rule)
+                raise ArgumentError(f"{self.name}.inject", rule)
             self.run.inject_after(fault)
             return
         self._inject(fault)
@@ -521,7 +515,7 @@ class SimulationMachine(RuleBasedStateMachine):
             InputError: If the time is negative.
         """
         if ms < 0 or ns < 0:
-            raise InputError(file=self.name, field="advance", rule=f"time never goes back: {ms} ms")
+            raise ArgumentError(f"{self.name}.advance", f"time never goes back: {ms} ms")
         self._advance(self.now_ns + ms * NS_PER_MS + ns)
         if self._only_aimed and self.now_ns >= self._last_ns // 4 and not self.run.event_counts:
             self._only_aimed = False  # else hosts that record nothing would have no fault in half of the examples
@@ -674,7 +668,7 @@ class SimulationMachine(RuleBasedStateMachine):
         :meta private:
         """
         if not hasattr(self, "_session"):
-            raise InputError(file=self.name, field="__init__", rule="must call `super().__init__()`")
+            raise ArgumentError(f"{self.name}.__init__", "must call `super().__init__()`")
         if self._run is None:
             return
         if self.run.abort is not None:  # a rule has caught it
@@ -697,12 +691,10 @@ class SimulationMachine(RuleBasedStateMachine):
     def _refuse_result(self, name: str, result: object) -> None:
         if isinstance(result, Coroutine | Generator):
             result.close()
-            raise InputError(
-                file=self.name, field=name, rule="is async or yields, so it never runs; write a plain `def`"
-            )
+            raise ArgumentError(f"{self.name}.{name}", "is async or yields, so it never runs; write a plain `def`")
         if result is not None:
             rule = f"returns {shown(result)}, which nothing checks; write `assert ...`"
-            raise InputError(file=self.name, field=name, rule=rule)
+            raise ArgumentError(f"{self.name}.{name}", rule)
 
     def _replay(self, scenario: Scenario, steps: Sequence[Step], draws: Draws, notes: list[str]) -> Replayed:
         """Take given steps under the faults of a scenario; see `steps.replay`."""
@@ -844,7 +836,7 @@ class SimulationMachine(RuleBasedStateMachine):
         failed_in, run = self._running, self.run
         if self._keep is None and _hypothesis.has_target():
             rule = "the examples of a property are independent, so no score can guide them. Remove the call, or use `event`"
-            raise InputError(file=self.name, field="hypothesis.target", rule=rule)
+            raise ArgumentError("hypothesis.target", rule)
         self._close_step()
         if run.abort is None and (error is None or isinstance(error, _AssertionFailedError)):
             with suppress(EngineAbort):
@@ -861,7 +853,7 @@ class SimulationMachine(RuleBasedStateMachine):
             rule = (
                 "failed after a step and holds with later events; remove `safety=True`, or derive it from `Assertion`"
             )
-            raise InputError(file=kind_of(example.run.scenario.assertions[0]), field="(check)", rule=rule) from None
+            raise ArgumentError(kind_of(example.run.scenario.assertions[0]), rule) from None
         self._finish(example._replace(goals=self._goals | run.goals(example.run.scenario.duration_ns)))
 
     def _finish(self, example: Example) -> None:

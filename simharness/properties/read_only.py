@@ -14,7 +14,7 @@ from numbers import Number
 from types import BuiltinMethodType, CellType, FunctionType, MethodType, MethodWrapperType, ModuleType
 from typing import Any, Final, NoReturn
 
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError
 from simharness.model.program_events import PROCESS_KINDS
 
 _IMMUTABLE: Final = (str, bytes, Number, type(None), Enum, range, type)
@@ -44,8 +44,8 @@ _OPERATORS: Final = (
 _ABSENT: Final = object()
 
 
-def _refusal(rule: str) -> InputError:
-    return InputError(file="(property)", field="hosts", rule=rule)
+def _refusal(rule: str) -> ArgumentError:
+    return ArgumentError("hosts", rule)
 
 
 def _refuse(*_arguments: object, **_keywords: object) -> NoReturn:

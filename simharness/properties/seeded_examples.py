@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from hypothesis import strategies as st
 
 from simharness.model.code_reference import load_reference, reference_of
-from simharness.model.errors import InputError, SimharnessError
+from simharness.model.errors import ArgumentError, InputError, SimharnessError
 from simharness.model.execution import DEFAULT_LIMITS, Limits
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
@@ -50,7 +50,7 @@ def _code_of_user(name: str, seed: int) -> Iterator[None]:
         raise
     except BaseException as error:  # `SystemExit` included: a rule must not end the command
         rule = f"a strategy or rule of the property raised {describe_exception(error)}"
-        raise InputError(file=name, field=f"seed {seed}", rule=rule) from error
+        raise ArgumentError(f"{name}, seed {seed}", rule) from error
 
 
 class SeededExamples:
@@ -69,10 +69,8 @@ class SeededExamples:
             with _code_of_user(self.name, seed):
                 for example in self._sample(f"{seed} {attempt}"):
                     return example
-        raise InputError(
-            file=self.name,
-            field="scenarios",
-            rule=f"gave no example in {_ATTEMPTS} attempts; a filter or `assume` rejects all",
+        raise ArgumentError(
+            f"{self.name}.scenarios", f"gave no example in {_ATTEMPTS} attempts; a filter or `assume` rejects all"
         )
 
 
@@ -121,7 +119,7 @@ def examples_of(target: str) -> SeededExamples:
             try:
                 reference_of(claim)
             except TypeError as error:
-                raise InputError(file=target, field="assertions", rule=str(error)) from None
+                raise ArgumentError(f"{target}.assertions", str(error)) from None
     return SeededExamples(target, machine)
 
 

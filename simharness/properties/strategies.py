@@ -12,7 +12,7 @@ from typing import Any, Final, TypedDict, TypeVar, Unpack
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.model.errors import InputError, Problem, ScenarioError
+from simharness.model.errors import ArgumentError, Problem, ScenarioError
 from simharness.model.kind import Kind, PeerFacts, describe_invalid_kind
 from simharness.model.links import LinkPolicy, Occupancy, RelayDecl
 from simharness.model.safe_repr import shown
@@ -197,10 +197,10 @@ def use_kind(kind: Kind | str) -> Kind:
         registered = KINDS.get(kind)
         if registered is None:
             rule = f"unknown host kind {kind!r}; choose from {', '.join(KINDS.names())}"
-            raise InputError(file="(strategy)", field="kind", rule=rule)
+            raise ArgumentError("kind", rule)
         return registered
     if (why := describe_invalid_kind(kind)) is not None:
-        raise InputError(file="(strategy)", field="kind", rule=f"{shown(kind)} is not a host kind: {why}")
+        raise ArgumentError("kind", f"{shown(kind)} is not a host kind: {why}")
     KINDS.register(kind)
     return kind
 
@@ -448,7 +448,7 @@ def space(build: Callable[[Numbers], Scenario], /, **numbers: range | Sequence[i
         seed = draw(seeds())
         scenario: object = build({name: draw(values) for name, values in choices.items()})
         if not isinstance(scenario, Scenario):
-            raise InputError(file="(strategy)", field="build", rule=f"returned {shown(scenario)}, not a `Scenario`")
+            raise ArgumentError("sim.space(build)", f"returned {shown(scenario)}, not a `Scenario`")
         return replace(scenario, seed=seed)
 
     return scenarios()
@@ -495,11 +495,11 @@ def declare_peers(
         kind = use_kind(kind_or_name)
         if kinds.setdefault(kind.kind_tag, kind) is not kind:
             rule = f"two host kinds have the name {kind.kind_tag!r}; give each a different name"
-            raise ScenarioError([Problem("(strategy)", f"peers[{index}].kind", rule)])
+            raise ScenarioError([Problem(None, f"peers[{index}].kind", rule)])
         state = initial_state or kind.initial_state
         facts = PeerFacts(id=peer, initial_state=state, tick_period_ns=tick_ns, peer_ids=ids)
         config, errors = resolve_config(kind, with_session_options(kind.kind_tag, raw), facts)
         if errors:
-            raise ScenarioError(Problem("(strategy)", f"peers[{index}].{field}", rule) for field, rule in errors)
+            raise ScenarioError(Problem(None, f"peers[{index}].{field}", rule) for field, rule in errors)
         declared.append(PeerDecl(id=peer, kind=kind.kind_tag, initial_state=state, kind_config=config))
     return tuple(declared)

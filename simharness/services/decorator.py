@@ -7,7 +7,7 @@ from typing import Any, NoReturn
 
 from hypothesis.strategies import SearchStrategy
 
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError
 from simharness.services.definitions import ServiceSystem, ServiceTest
 
 
@@ -36,7 +36,7 @@ def test(
         ...             assert world.retry(urlopen, "http://api:8000").status == 200
     """
     if not isinstance(system, ServiceSystem):
-        raise InputError(file="sim.test", field="system", rule="must be the result of `sim.system(...)`")
+        raise ArgumentError("sim.test(system)", "must be the result of `sim.system(...)`")
 
     def decorate(function: Callable[..., Any]) -> Callable[..., None]:
         declared = ServiceTest(function=function, system=system, strategies=strategies)
@@ -77,7 +77,7 @@ def _other_parameters(declared: ServiceTest) -> list[inspect.Parameter]:
     parameters, name = list(inspect.signature(function).parameters.values()), function.__qualname__
 
     def refuse(rule: str) -> NoReturn:
-        raise InputError(file=name, field="sim.test", rule=rule)
+        raise ArgumentError(name, rule)
 
     if "." in name.rpartition("<locals>.")[2]:  # a method
         refuse("must be at the top level of its module, so that its peer can import it")

@@ -14,7 +14,7 @@ from os import PathLike
 from types import FunctionType
 from typing import Any, Final, Literal
 
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError
 from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.service_test import TEST_PEER
 from simharness.processes.net.names import service_of
@@ -82,9 +82,7 @@ class ServiceSystem:
             return (name,) if replicas == 1 else tuple([f"{name}-{number + 1}" for number in range(replicas)])
         if service_of(name) in self.services and name in self.peers(service_of(name)):
             return (name,)
-        raise InputError(
-            file="(system)", field=str(name), rule=f"no such service; choose from {', '.join(self.services)}"
-        )
+        raise ArgumentError(f"service {name!r}", f"no such service; choose from {', '.join(self.services)}")
 
     @property
     def by_peer(self) -> dict[str, Service]:
@@ -120,7 +118,7 @@ class ServiceTest:
             "must have a name at the top level of the module that defines it, so that its peer can import it. "
             "Put decorators that wrap it, such as `mock.patch`, below `@sim.test`, and remove `@given`"
         )
-        raise InputError(file=self.function.__qualname__, field="sim.test", rule=rule)
+        raise ArgumentError(self.function.__qualname__, rule)
 
     def is_own_wrapper(self, value: object) -> bool:
         """Tell whether a value is the result of `test`. Another decorator may have copied its attributes."""
@@ -191,7 +189,7 @@ def service(
         if name not in _SETTINGS:
             near = get_close_matches(_COMPOSE_NAMES.get(name, name), [*_SETTINGS, *Service.__annotations__], 1)
             rule = f"unknown option. Did you mean {near[0]}?" if near else "unknown option; see `help(sim.service)`"
-            raise InputError(file="(service)", field=name, rule=rule)
+            raise ArgumentError(f"sim.service({name})", rule)
     return Service(
         command=command if callable(command) else words_of(command),
         env=_variables(env),
@@ -241,21 +239,23 @@ def system(
         ...     env={"DATABASE_URL": "postgresql://db/postgres"},
         ... )
     """
-    _require(services, "(services)", 'at least one service, as in `api=sim.service("python -m api")`', "(system)")
-    _require(type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "(system)")
+    _require(services, "**services", 'at least one service, as in `api=sim.service("python -m api")`', "sim.system")
+    _require(
+        type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "sim.system"
+    )
     for name, value in services.items():
-        _require(isinstance(value, Service), name, "the result of `sim.service(...)` or of a preset", "(system)")
+        _require(isinstance(value, Service), name, "the result of `sim.service(...)` or of a preset", "sim.system")
         is_free = name not in (TEST_PEER, "localhost") and service_of(name) == name
         _require(
-            is_free, name, f"renamed: `{TEST_PEER}`, `localhost` and the endings of replicas are taken", "(system)"
+            is_free, name, f"renamed: `{TEST_PEER}`, `localhost` and the endings of replicas are taken", "sim.system"
         )
-        _require(is_valid_id(name), name, f"a host name: {ID_RULE}", "(system)")
+        _require(is_valid_id(name), name, f"a host name: {ID_RULE}", "sim.system")
         for other in value.after:
-            _require(other in services, f"{name}.after", f"among {', '.join(services)}, not {other!r}", "(system)")
+            _require(other in services, f"{name}.after", f"among {', '.join(services)}, not {other!r}", "sim.system")
     try:
         TopologicalSorter({name: value.after for name, value in services.items()}).prepare()
     except CycleError as error:
-        raise InputError(file="(system)", field="after", rule=f"has a cycle: {', '.join(error.args[1])}") from None
+        raise ArgumentError("sim.system(after)", f"has a cycle: {', '.join(error.args[1])}") from None
     file = None if env_file is None else str(env_file)
     return ServiceSystem(services=services, env=_variables(env), env_file=file, timeout_seconds=timeout_seconds)
 
@@ -270,7 +270,7 @@ def words_of(command: CommandLine, field: str = "command") -> tuple[str, ...]:
         try:
             words = shlex.split(command)
         except ValueError as error:
-            raise InputError(file="(service)", field=field, rule=f"{command!r}: {error}") from None
+            raise ArgumentError(f"sim.service({field})", f"{command!r}: {error}") from None
         command = ["sh", "-c", command] if _SHELL_SYNTAX.search(command) else words
     _require(isinstance(command, list | tuple) and command, field, 'a command, such as "python -m shop.api"')
     return tuple(map(str, command))
@@ -287,6 +287,6 @@ def _variables(env: Env | None) -> dict[str, str]:
     return {name: str(value) for name, value in (env or {}).items()}
 
 
-def _require(condition: object, field: str, wanted: str, file: str = "(service)") -> None:
+def _require(condition: object, field: str, wanted: str, function: str = "sim.service") -> None:
     if not condition:
-        raise InputError(file=file, field=field, rule=f"must be {wanted}")
+        raise ArgumentError(f"{function}({field})", f"must be {wanted}")

@@ -12,7 +12,7 @@ from typing import Any, Final
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.model.errors import InputError, Problem, ScenarioError, UnavailableError
+from simharness.model.errors import ArgumentError, InputError, Problem, ScenarioError, UnavailableError
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.model.service_test import RUNNER, TEST_PEER
@@ -95,7 +95,7 @@ def _declare(peers: Mapping[str, tuple[str, Mapping[str, Any]]]) -> tuple[PeerDe
     try:
         return declare_peers(peers, tick_ns=0)
     except ScenarioError as error:
-        problems = [Problem("(service)", _PEER_FIELD.sub(of_service, field), rule) for _, field, rule in error.problems]
+        problems = [Problem(None, _PEER_FIELD.sub(of_service, field), rule) for _, field, rule in error.problems]
         raise ScenarioError(dict.fromkeys(problems)) from None
 
 
@@ -202,4 +202,4 @@ def _require_command(peer: str, service: Service, config: Mapping[str, Any]) -> 
         return
     if service.install:
         raise UnavailableError(f"the command {name!r} of {peer} is not installed. To install it: {service.install}")
-    raise InputError(file="(service)", field=peer, rule=f"there is no command {name!r}. Correct it, or install it")
+    raise ArgumentError(f"service {peer}", f"there is no command {name!r}. Correct it, or install it")

@@ -11,7 +11,7 @@ from hypothesis import reject
 from hypothesis import strategies as st
 from hypothesis.stateful import run_state_machine_as_test
 
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError
 from simharness.model.fault_ends import end_of
 from simharness.model.links import LinkRef
 from simharness.model.mutations import RECORDER, After, Mutation, OneWayCut, Partition, Restart, Triggered
@@ -132,7 +132,7 @@ class ServiceMachine(SimulationMachine):
         base = self.run.base
         state = FaultState(base, kinds_of(base, self._session.kinds), exposed)  # as if no peer were down
         if not FAULTS[kind].possible(state):
-            raise InputError(file=self.name, field="world.faults", rule=f"{kind} is not possible on this system")
+            raise ArgumentError("world.faults", f"{kind} is not possible on this system")
         fault = _between(draws(FAULTS[kind].draws(_FAULTS, state, self.now_ns)), peer, other)
         event = record.event["kind"]
         after = After(event=event, nth=self.run.event_counts[event], delay_ns=draws(_DELAYS_NS))
@@ -169,7 +169,7 @@ def machine_of(
     function = test.function
     for name, parameter in list(inspect.signature(function).parameters.items())[1:]:
         if name not in values and name not in test.strategies and parameter.default is parameter.empty:
-            raise InputError(file=function.__name__, field=name, rule="has no strategy, and only pytest has fixtures")
+            raise ArgumentError(f"{function.__name__}({name})", "has no strategy, and only pytest has fixtures")
     arguments = {**test.strategies, **{name: st.just(value) for name, value in values.items()}}
     members = {
         "__module__": function.__module__,
@@ -204,7 +204,7 @@ def run_test(test: ServiceTest, fixed: Mapping[str, Any]) -> None:
         values = dict(zip(drawn, example.args, strict=False)) | example.kwargs
         if sorted(values) != sorted(drawn) or len(example.args) > len(drawn) or example.raises:
             rule = f"must have a value for each strategy ({', '.join(drawn)}), and no `xfail`"
-            raise InputError(file=test.function.__name__, field="@example", rule=rule)
+            raise ArgumentError(f"{test.function.__name__}: @example", rule)
         machine = machine_of(test, {**fixed, **values}, suffix=f"_example_{number}", _needs_effects=False)
         machine.max_examples = min(machine.max_examples, _EXPLICIT_EXAMPLES)
         run_state_machine_as_test(machine)

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar
 
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError
 from simharness.model.program_events import untagged
 from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, MISTAKES, REQUEST, SERVICE_READY, TEST_PEER
 from simharness.model.units import NS_PER_S
@@ -200,7 +200,7 @@ class World:
         """
         for kind in kinds:
             if kind not in FAULTS:
-                raise InputError(file="world.faults", field=repr(kind), rule=f"choose from {', '.join(FAULTS)}")
+                raise ArgumentError(f"world.faults({kind!r})", f"choose from {', '.join(FAULTS)}")
         exposed = [peer for peer, service in self._system.by_peer.items() if service.faults]
         peers = self._peers(services) if services else exposed
         self._blocks.append(FaultBlock(self, kinds or DEFAULT_FAULTS, peers, linger_seconds))
@@ -255,7 +255,7 @@ class World:
             >>> assert urlopen("http://api-1:8000").status == 200  # after 10 seconds
         """
         if not seconds > 0:
-            raise InputError(file="world.pause", field="seconds", rule="must be positive")
+            raise ArgumentError("world.pause(seconds)", "must be positive")
         for peer in self._system.peers(name):
             _call("inject", {"kind": "peer_pause", "peer": peer, "duration_ns": round(seconds * NS_PER_S)})
 
@@ -274,9 +274,9 @@ class World:
         near = self._peers(side)
         far = [peer for peer in (self._peers(other_side) or self._system.by_peer) if peer not in near]
         if not (near and far):
-            raise InputError(file="world.partition", field=str(side), rule="needs other peers on the other side")
+            raise ArgumentError(f"world.partition({side!r})", "needs other peers on the other side")
         if self._has_open_block:
-            raise InputError(file="world.partition", field="world.faults", rule=_OVERLAP)
+            raise ArgumentError("world.partition", _OVERLAP)
         self._is_cut = True
         _call("inject", {"kind": "partition", "peers_a": near, "peers_b": far})
 
@@ -319,7 +319,7 @@ class World:
 
     def _open_block(self, kinds: Sequence[str], peers: Sequence[str]) -> None:
         if self._has_open_block or self._is_cut:
-            raise InputError(file="world.faults", field="with", rule=_OVERLAP)
+            raise ArgumentError("world.faults", _OVERLAP)
         # A restart would start a service that the test has killed.
         record(FAULTS_BEGAN, faults=kinds, peers=[peer for peer in peers if peer not in self._killed])
 
@@ -380,7 +380,7 @@ class FaultBlock:
 
     def __init__(self, world: World, kinds: Sequence[str], peers: Sequence[str], linger_seconds: float) -> None:
         if not peers or TEST_PEER in peers:
-            raise InputError(file="world.faults", field="services", rule="name a service that faults may hit")
+            raise ArgumentError("world.faults(services)", "name a service that faults may hit")
         self._world, self._kinds, self._peers, self._linger_seconds = world, kinds, peers, linger_seconds
         self.state = "unused"
 

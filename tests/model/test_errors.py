@@ -4,7 +4,7 @@ import pickle
 
 import pytest
 
-from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError, SimharnessError
+from simharness.model.errors import ArgumentError, EngineAbort, InputError, Problem, ScenarioError, SimharnessError
 
 ONE = Problem("a.toml", "links[2].latency_ms", "unknown field; write latency_ns")
 TWO = Problem("a.toml", "peers", "at least one peer")
@@ -66,3 +66,8 @@ def test_an_error_crosses_to_another_process() -> None:
     for error in (InputError(file="x", field="y", rule="z"), EngineAbort(rule="r", detail="d", host_id="a", at_ns=3)):
         copy = pickle.loads(pickle.dumps(error))  # noqa: S301  # it was made here
         assert (type(copy), str(copy), vars(copy)) == (type(error), str(error), vars(error))
+
+
+def test_a_wrong_argument_has_one_line_and_no_file() -> None:
+    error = ArgumentError("world.pause(seconds)", "must be\npositive")
+    assert (str(error), error.problem.file) == ("world.pause(seconds): must be\\npositive", None)

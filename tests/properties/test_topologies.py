@@ -123,9 +123,9 @@ def test_a_refused_config_names_its_rule():
     """A bad configuration, an unknown kind, an unknown profile: structured errors that name the rule."""
     with pytest.raises(InputError, match=r"unknown host kind 'ecko'; choose from .*echo, "):
         find(meshes(kind="ecko"), lambda _: True)
-    with pytest.raises(ScenarioError, match=r"peers\[0\].kind_config.size\nrule: unknown field"):
+    with pytest.raises(ScenarioError, match=r"peers\[0\].kind_config.size: unknown field"):
         find(meshes(kind="echo", config={"size": 1}), lambda _: True)
-    with pytest.raises(ScenarioError, match="profile\nrule: unknown value; known: current, deployed"):
+    with pytest.raises(ScenarioError, match="profile: unknown value; known: current, deployed"):
         find(swim_meshes(profile="future"), lambda _: True)
 
 

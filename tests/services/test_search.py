@@ -101,7 +101,7 @@ def test_a_plain_fixture_crosses_into_the_peer() -> None:
 
 @pytest.mark.parametrize("value", [len, object()])
 def test_another_fixture_is_refused_by_name(value) -> None:
-    with pytest.raises(sim.InputError, match=r"(?s)field: value.*cannot cross into the peer"):
+    with pytest.raises(sim.InputError, match=r"\(value\): .*cannot cross into the peer"):
         cases.takes_a_fixture(value=value)
 
 
@@ -121,8 +121,8 @@ def test_a_strategy_of_other_values_is_refused_before_the_search(strategy, messa
     [
         (lambda: sim.service(""), "must be a command"),
         (lambda: sim.service("a 'b"), "No closing quotation"),
-        (lambda: sim.service("a", ready=True), "field: ready"),
-        (lambda: sim.service("a", replicas=0), "field: replicas"),
+        (lambda: sim.service("a", ready=True), "sim.service(ready): must"),
+        (lambda: sim.service("a", replicas=0), "sim.service(replicas): must"),
         (lambda: sim.service("a", restart="never"), "on-failure, always, no"),
         (lambda: sim.service("a", depends_on="b"), "Did you mean after"),
         (sim.system, "at least one service"),
@@ -138,7 +138,7 @@ def test_a_strategy_of_other_values_is_refused_before_the_search(strategy, messa
         (lambda: run_on(sim.system(a=sim.service("no-such-command"))), "there is no command"),
         (
             lambda: run_on(sim.system(a=sim.service("python -m no_such"))),
-            "field: a.command\nrule: there is no module",
+            "a.command: there is no module",
         ),
         (lambda: run_on(sim.system(a=cases.counter(env_file="none"))), "lines NAME=value"),
     ],

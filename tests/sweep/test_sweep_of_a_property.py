@@ -137,7 +137,7 @@ def test_an_assert_of_a_property_fails_its_seed(simharness: Terminal, name: str,
 )
 def test_other_exceptions_are_refused(simharness: Terminal, name: str, method: str, base: str) -> None:
     said = simharness("sweep", write_with(simharness, f"test_{name}", method, base), "--seeds", "0..2")
-    assert (said.code, "field: seed 0" in said.err) == (2, True)
+    assert (said.code, ", seed 0: " in said.err) == (2, True)
 
 
 @pytest.mark.parametrize("base", ["Busy", "Fixed"])

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, TypedDict, Unpack, get_args
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError
 from simharness.model.kind import Kind
 from simharness.model.mutations import (
     BandwidthDrop,
@@ -190,10 +190,10 @@ def faults(*kinds: str | AfterEvents, peers: Iterable[str | Kind] = (), **number
     for kind in names:
         if not issubclass(type(kind), str):
             rule = f"{kind!r} is not a fault kind; give each kind as an argument, as in `faults(STALL, RESTART)`"
-            raise InputError(file="(faults)", field="kinds", rule=rule)
+            raise ArgumentError("sim.faults(kinds)", rule)
         if kind not in FAULTS:
             rule = f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}"
-            raise InputError(file="(faults)", field="kinds", rule=rule)
+            raise ArgumentError("sim.faults(kinds)", rule)
     return Faults(
         kinds=names or tuple([name for name, kind in FAULTS.items() if kind.is_default]),
         is_default=not names,
@@ -207,21 +207,19 @@ def _checked_option(name: str, value: Any) -> Any:
 
     def checked(number: object) -> object:
         if not isinstance(number, int) and (name, number) != ("last_sender_first", None):
-            raise InputError(
-                file="(faults)", field=name, rule=f"its strategy draws {number!r}; draw whole numbers only"
-            )
+            raise ArgumentError(f"sim.faults({name})", f"its strategy draws {number!r}; draw whole numbers only")
         return number
 
     if name not in _FaultOptions.__annotations__:
         rule = f"unknown option; choose from peers, {', '.join(_FaultOptions.__annotations__)}"
-        raise InputError(file="(faults)", field=name, rule=rule)
+        raise ArgumentError(f"sim.faults({name})", rule)
     if name == "events":
         return value
     if isinstance(value, int):
         return st.just(value)
     if not isinstance(value, st.SearchStrategy):
         rule = f"{value!r} is neither a whole number nor a strategy such as `sim.ints(1, 100)`"
-        raise InputError(file="(faults)", field=name, rule=rule)
+        raise ArgumentError(f"sim.faults({name})", rule)
     return value.map(checked)
 
 

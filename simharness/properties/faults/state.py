@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from functools import cached_property
 
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError
 from simharness.model.fault_ends import active_after, end_of, over_ns
 from simharness.model.kind import Kind, accepted_mutations
 from simharness.model.mutations import (
@@ -42,7 +42,7 @@ class FaultState:
         if not self.exposed:
             known = ", ".join(dict.fromkeys((*self.peers, *(peer.kind for peer in scenario.peers))))
             rule = f"the scenario has no peer {' or '.join(only)}; choose from {known}"
-            raise InputError(file="(faults)", field="peers", rule=rule)
+            raise ArgumentError("sim.faults(peers)", rule)
         self.relays = tuple(relay.id for relay in scenario.relays)
         self._topology = Topology(scenario)
         self._accepted = {peer.id: accepted_mutations(kinds[peer.kind]) for peer in scenario.peers}
