@@ -44,13 +44,18 @@ _BUILT_BY_THE_HARNESS = (
 _NAPOLEON = Config(napoleon_use_ivar=True, napoleon_use_rtype=False)
 
 
+def _listed(name: str) -> str:
+    """Return a name as the overview has it. Code and docstrings leave out `extension.`."""
+    return f"extension.{name}" if f"extension.{name.partition('.')[0]}" in LISTED else name
+
+
 def _type(annotation: ast.expr, module: str) -> str:
     """Return an annotation as the source has it. An alias that the reference lacks is replaced by its value."""
 
     def expanded(word: re.Match[str]) -> str:
         alias = getattr(top_level(module).get(word[0]), "node", None)
         is_alias = isinstance(alias, ast.Assign) and not isinstance(alias.value, ast.Call) and word[0] != "Mutation"
-        is_listed = word[0] in LISTED and find(word[0]).module == module
+        is_listed = _listed(word[0]) in LISTED and find(_listed(word[0])).module == module
         return _type(alias.value, module) if is_alias and not is_listed else word[0]
 
     is_quoted = isinstance(annotation, ast.Constant) and isinstance(annotation.value, str)
@@ -105,7 +110,9 @@ def _directive(item: Definition, module: str = "") -> str:
     node, options, parts = item.node, {"module": module}, [_as_rst(item.docstring)]
     if isinstance(node, ast.ClassDef):
         kind, signature = "class", _constructor(item)
-        parts[:0] = [_links(f"A subclass of `{base}`.") for base in map(ast.unparse, node.bases) if base in LISTED]
+        parts[:0] = [
+            _links(f"A subclass of `{base}`.") for base in map(ast.unparse, node.bases) if _listed(base) in LISTED
+        ]
         parts += [_directive(member) for member in item.members if member.docstring or not signature]
     elif not isinstance(node, ast.FunctionDef):
         kind, signature = "data" if module else "attribute", ""
@@ -135,8 +142,10 @@ def _links(text: str) -> str:
     """Turn the public classes and constants in backticks into links. Names in lower case may be parameters, and need `sim.`."""
 
     def link(match: re.Match[str]) -> str:
-        is_public = match[2].partition(".")[0] in LISTED and (match[1] or match[2][0].isupper() or "." in match[2])
-        return f":py:obj:`{match[0][1:-1]} <simharness.{match[2]}>`" if is_public else match[0]
+        is_public = _listed(match[2]).partition(".")[0] in LISTED and (
+            match[1] or match[2][0].isupper() or "." in match[2]
+        )
+        return f":py:obj:`{match[0][1:-1]} <simharness.{_listed(match[2])}>`" if is_public else match[0]
 
     return re.sub(r"`(sim\.)?([\w.]+)`", link, text)
 

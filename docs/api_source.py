@@ -8,11 +8,13 @@ import inspect
 import re
 from collections.abc import Iterator
 from functools import cache
+from importlib import import_module
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
 import simharness as sim
+from simharness.model.public_names import origins
 
 ROOT = Path(__file__).parent.parent
 ITEM = re.compile(r"^- ([^:]+): (.*(?:\n  .*)*)", re.MULTILINE)
@@ -88,9 +90,11 @@ def top_level(module: str) -> dict[str, Definition]:
 
 def find(listed: str) -> Definition:
     """Return the definition of a name in the overview."""
-    mutations = sim.mutations.__name__
-    if listed == "mutations":
-        return Definition(listed, _tree(mutations), ast.get_docstring(_tree(mutations)), mutations)
+    submodules = {"mutations": sim.mutations.__name__, "extension": sim.extension.__name__}
+    if module := submodules.get(listed):
+        return Definition(listed, _tree(module), ast.get_docstring(_tree(module)), module)
     prefix, _, name = listed.rpartition(".")
-    module = {"": sim._modules().get(name), "mutations": mutations}.get(prefix, f"simharness.{prefix}")  # noqa: SLF001  # our package
-    return top_level(module).get(name) or top_level(getattr(sim, name).__module__)[name]
+    module = submodules.get(prefix, f"simharness.{prefix}".rstrip("."))
+    if prefix in {"", "extension"}:
+        module = origins(module)[name]
+    return top_level(module).get(name) or top_level(getattr(import_module(module), name).__module__)[name]

@@ -1,22 +1,15 @@
 """Deterministic simulation of distributed protocols, driven by Hypothesis. Use it as `import simharness as sim`.
 
-The imports below are the one list of public names. Type checkers read it as it stands. At run time each name is imported on first
-use, so that the command line, and a host that needs only `sim.Send`, start without Hypothesis.
+The imports below are the one list of the names that tests use. `simharness.extension` has those for authors of plugins.
+Type checkers read the list as it stands. At run time each name is imported on first use, so that the command line, and a host
+that needs only `sim.Send`, start without Hypothesis.
 """
 
 TYPE_CHECKING = False  # as in `typing`, which is slow to import
 if TYPE_CHECKING:
+    from simharness import extension as extension
     from simharness.checks.bounds import MessageSizeBounded as MessageSizeBounded
     from simharness.checks.bounds import RelayQueueDepthBounded as RelayQueueDepthBounded
-    from simharness.checks.checker import Checker as Checker
-    from simharness.checks.checker import EvidenceRef as EvidenceRef
-    from simharness.checks.checker import Handler as Handler
-    from simharness.checks.checker import Payload as Payload
-    from simharness.checks.checker import SnapshotView as SnapshotView
-    from simharness.checks.checker import Subscription as Subscription
-    from simharness.checks.checker import int_field as int_field
-    from simharness.checks.checker import recorded_mutation as recorded_mutation
-    from simharness.checks.checker import whole_stream as whole_stream
     from simharness.checks.counts import EventCount as EventCount
     from simharness.checks.counts import EventRate as EventRate
     from simharness.checks.histories.consistency import Judgement as Judgement
@@ -25,15 +18,7 @@ if TYPE_CHECKING:
     from simharness.checks.histories.models import Model as Model
     from simharness.checks.histories.operations import Operation as Operation
     from simharness.checks.named_check import with_parameters as with_parameters
-    from simharness.checks.templates import Facts as Facts
-    from simharness.checks.templates import Template as Template
-    from simharness.extension import Option as Option
-    from simharness.extension import Plugin as Plugin
-    from simharness.extension import Subcommand as Subcommand
     from simharness.model import mutations as mutations
-    from simharness.model.assertions import Assertion as Assertion
-    from simharness.model.assertions import Outcome as Outcome
-    from simharness.model.assertions import SafetyAssertion as SafetyAssertion
     from simharness.model.assertions import Verdict as Verdict
     from simharness.model.checks import CheckResult as CheckResult
     from simharness.model.checks import Event as Event
@@ -47,12 +32,9 @@ if TYPE_CHECKING:
     from simharness.model.disk import write_atomically as write_atomically
     from simharness.model.errors import EngineAbort as EngineAbort
     from simharness.model.errors import InputError as InputError
-    from simharness.model.errors import OperationalError as OperationalError
     from simharness.model.errors import ScenarioError as ScenarioError
-    from simharness.model.errors import UnavailableError as UnavailableError
     from simharness.model.host import Action as Action
     from simharness.model.host import Answer as Answer
-    from simharness.model.host import Codec as Codec
     from simharness.model.host import Command as Command
     from simharness.model.host import Halt as Halt
     from simharness.model.host import Host as Host
@@ -67,17 +49,10 @@ if TYPE_CHECKING:
     from simharness.model.host import SlowedDown as SlowedDown
     from simharness.model.host import TerminationRequested as TerminationRequested
     from simharness.model.host import TimerFired as TimerFired
-    from simharness.model.host import Wire as Wire
     from simharness.model.host import WorkerExited as WorkerExited
-    from simharness.model.idle_ticks import IdleTicks as IdleTicks
-    from simharness.model.kind import ConfigError as ConfigError
     from simharness.model.kind import JsonKind as JsonKind
-    from simharness.model.kind import Kind as Kind
-    from simharness.model.kind import PeerFacts as PeerFacts
-    from simharness.model.kind import Validated as Validated
     from simharness.model.links import LinkPolicy as LinkPolicy
     from simharness.model.links import LinkRef as LinkRef
-    from simharness.model.links import Occupancy as Occupancy
     from simharness.model.links import RelayDecl as RelayDecl
     from simharness.model.node import Node as Node
     from simharness.model.node import Timer as Timer
@@ -85,14 +60,11 @@ if TYPE_CHECKING:
     from simharness.model.rng import Stream as Stream
     from simharness.model.scenario import LinkDecl as LinkDecl
     from simharness.model.scenario import MeshDecl as MeshDecl
-    from simharness.model.scenario import MeshShape as MeshShape
     from simharness.model.scenario import PeerDecl as PeerDecl
     from simharness.model.scenario import Scenario as Scenario
     from simharness.model.scenario import SnapshotDecl as SnapshotDecl
-    from simharness.model.topology import Topology as Topology
     from simharness.model.units import NS_PER_MS as NS_PER_MS
     from simharness.model.units import NS_PER_S as NS_PER_S
-    from simharness.properties.conformance import HostKindConformance as HostKindConformance
     from simharness.properties.consistency import linearizable as linearizable
     from simharness.properties.consistency import sequentially_consistent as sequentially_consistent
     from simharness.properties.faults.kinds import after_events as after_events
@@ -132,7 +104,6 @@ if TYPE_CHECKING:
     from simharness.properties.machine import SimulationMachine as SimulationMachine
     from simharness.properties.machine import peers as peers
     from simharness.properties.seeded_examples import scenarios as scenarios
-    from simharness.properties.strategies import Number as Number
     from simharness.properties.strategies import chains as chains
     from simharness.properties.strategies import declare_peers as declare_peers
     from simharness.properties.strategies import ints as ints
@@ -145,11 +116,9 @@ if TYPE_CHECKING:
     from simharness.properties.strategies import seeds as seeds
     from simharness.properties.strategies import space as space
     from simharness.properties.strategies import stars as stars
-    from simharness.properties.strategies import value_of as value_of
     from simharness.run import Run as Run
     from simharness.run import load as load
     from simharness.run import simulate as simulate
-    from simharness.scenario.kind_config import resolve_config as resolve_config
     from simharness.services.decorator import test as test
     from simharness.services.definitions import Service as Service
     from simharness.services.definitions import ServiceSystem as ServiceSystem
@@ -159,30 +128,18 @@ if TYPE_CHECKING:
     from simharness.services.presets import postgres as postgres
     from simharness.services.presets import redis as redis
     from simharness.services.world import World as World
-    from simharness.sweep.planted_bugs import PlantedBug as PlantedBug
-    from simharness.sweep.target import SweepTarget as SweepTarget
 else:  # hidden from type checkers, which accept every name of a module that has `__getattr__`
-    from functools import cache as _cache
-
-    @_cache
-    def _modules() -> dict[str, str]:
-        """Return the module of each public name, read from the imports above."""
-        import ast  # noqa: PLC0415  # most commands use no public name
-        from pathlib import Path  # noqa: PLC0415  # it is not a public name
-
-        block = next(node for node in ast.parse(Path(__file__).read_bytes()).body if isinstance(node, ast.If))
-        return {alias.name: node.module for node in block.body for alias in node.names}
 
     def __getattr__(name: str) -> object:
         """Import a public name."""
-        if name == "__all__":
-            return __dir__()
-        if name.startswith("_") or name not in _modules():
+        if (
+            name.startswith("_") and name != "__all__"
+        ):  # pytest asks for such names, also in projects that do not use us
             raise AttributeError(f"module 'simharness' has no attribute {name!r}")
-        value = getattr(__import__(_modules()[name], fromlist=[name]), name)  # `fromlist` loads a submodule too
-        globals()[name] = value  # hosts use names such as `sim.Send` for each message
-        return value
+        from simharness.model.public_names import import_name  # noqa: PLC0415  # as above
+
+        return import_name(__name__, name)
 
     def __dir__() -> list[str]:
         """Return the public names."""
-        return sorted(_modules())
+        return __getattr__("__all__")

@@ -1,75 +1,57 @@
-"""`Plugin`: everything that a package adds to simharness, behind one entry point.
+"""The names that extend the harness: host kinds with their own wire format, assertions, planted bugs, commands.
 
-This module imports nothing large. A declaration names its code as `module:attribute`, and each part is imported on first use.
+A test needs none of them. As in `simharness`, the imports below are the list of names, and each is imported on first use.
+
+Example:
+    >>> from simharness.extension import Plugin
+    >>> SYSTEM = Plugin(kinds={"kv": "kv:SERVER"})
 """
 
-from collections.abc import Mapping
-from types import MappingProxyType
-from typing import NamedTuple
+from simharness.model import public_names as _public_names
 
+TYPE_CHECKING = False  # as in `typing`, which is slow to import
+if TYPE_CHECKING:
+    from simharness.checks.checker import Checker as Checker
+    from simharness.checks.checker import EvidenceRef as EvidenceRef
+    from simharness.checks.checker import Handler as Handler
+    from simharness.checks.checker import Payload as Payload
+    from simharness.checks.checker import SnapshotView as SnapshotView
+    from simharness.checks.checker import Subscription as Subscription
+    from simharness.checks.checker import int_field as int_field
+    from simharness.checks.checker import recorded_mutation as recorded_mutation
+    from simharness.checks.checker import whole_stream as whole_stream
+    from simharness.checks.templates import Facts as Facts
+    from simharness.checks.templates import Template as Template
+    from simharness.model.assertions import Assertion as Assertion
+    from simharness.model.assertions import Outcome as Outcome
+    from simharness.model.assertions import SafetyAssertion as SafetyAssertion
+    from simharness.model.errors import OperationalError as OperationalError
+    from simharness.model.errors import UnavailableError as UnavailableError
+    from simharness.model.host import Codec as Codec
+    from simharness.model.host import Wire as Wire
+    from simharness.model.idle_ticks import IdleTicks as IdleTicks
+    from simharness.model.kind import ConfigError as ConfigError
+    from simharness.model.kind import Kind as Kind
+    from simharness.model.kind import PeerFacts as PeerFacts
+    from simharness.model.kind import Validated as Validated
+    from simharness.model.links import Occupancy as Occupancy
+    from simharness.model.plugin import Option as Option
+    from simharness.model.plugin import Plugin as Plugin
+    from simharness.model.plugin import Subcommand as Subcommand
+    from simharness.model.scenario import MeshShape as MeshShape
+    from simharness.model.topology import Topology as Topology
+    from simharness.properties.conformance import HostKindConformance as HostKindConformance
+    from simharness.properties.strategies import Number as Number
+    from simharness.properties.strategies import value_of as value_of
+    from simharness.scenario.kind_config import resolve_config as resolve_config
+    from simharness.sweep.planted_bugs import PlantedBug as PlantedBug
+    from simharness.sweep.target import SweepTarget as SweepTarget
+else:  # hidden from type checkers, which accept every name of a module that has `__getattr__`
 
-class Subcommand(NamedTuple):
-    """A command of the command line.
+    def __getattr__(name: str) -> object:
+        """Import a public name."""
+        return _public_names.import_name(__name__, name)
 
-    Attributes:
-        module: The module that has `add_options(parser)` and `run(args) -> int`.
-            `parser` is an `argparse.ArgumentParser`.
-        summary: One line for `--help`.
-        exit_codes: The meaning of the exit codes, for `--help`.
-
-    Example:
-        >>> dump = sim.Subcommand("kv.dump", "print the keys in a bundle")
-        >>> SYSTEM = sim.Plugin(commands={"kv-dump": dump})  # simharness kv-dump
-    """
-
-    module: str
-    summary: str
-    exit_codes: str = "0 done, 2 bad input"
-
-
-class Option(NamedTuple):
-    """A field of `kind_config` that the command line can set in all peers: `--option SYSTEM.NAME=VALUE`.
-
-    Attributes:
-        fields: The field of each kind. `node.profile` is a field of the table `node`; a peer without that table is left alone.
-            The kind must keep the field in the resolved `kind_config`, because that shows that the option was applied.
-        choices: The valid values, or `module:attribute` of an iterable of them.
-        is_list: Whether the field is a list. Then a value is appended, and the option may be repeated.
-
-    Example:
-        >>> sync = sim.Option({"kv": "sync"}, choices=("always", "never"))
-        >>> SYSTEM = sim.Plugin(options={"sync": sync})  # --option kv.sync=never
-    """
-
-    fields: Mapping[str, str]
-    choices: tuple[str, ...] | str
-    is_list: bool = False
-
-
-class Plugin(NamedTuple):
-    """The parts that a package adds. Name it in the entry-point group `simharness.systems`, under the system's name.
-
-    Attributes:
-        kinds: Host kinds by their name in scenario files.
-        assertions: Classes of assertions by their name in scenario files.
-        properties: Subclasses of `SimulationMachine` by their name in `simharness sweep`.
-        targets: Subclasses of `SweepTarget` by their name in `simharness sweep`, for runs that no property draws.
-        bugs: A sequence of `PlantedBug`, which `simharness bugs` searches for.
-        options: Options by name. The option `bug` switches planted bugs on; `--bug NAME` is its short form.
-        commands: Commands of `simharness` by name.
-
-    Example:
-        >>> SYSTEM = sim.Plugin(
-        ...     kinds={"kv": "kv:SERVER"},
-        ...     properties={"kv_store": "kv:Store"},
-        ...     options={"bug": sim.Option({"kv": "bugs"}, ("no_sync",), is_list=True)},
-        ... )
-    """
-
-    kinds: Mapping[str, str] = MappingProxyType({})
-    assertions: Mapping[str, str] = MappingProxyType({})
-    properties: Mapping[str, str] = MappingProxyType({})
-    targets: Mapping[str, str] = MappingProxyType({})
-    bugs: str | None = None
-    options: Mapping[str, Option] = MappingProxyType({})
-    commands: Mapping[str, Subcommand] = MappingProxyType({})
+    def __dir__() -> list[str]:
+        """Return the public names."""
+        return __getattr__("__all__")

@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.extension import Option
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import UsageError, choose
+from simharness.model.plugin import Option
 from simharness.model.scenario import Scenario
 from simharness.registry import system_with, systems
 

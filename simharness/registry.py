@@ -9,11 +9,11 @@ import sys
 from functools import cache
 from typing import Final, Literal
 
-from simharness.extension import Plugin
 from simharness.model.assertions import Assertion
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import InputError
 from simharness.model.kind import Kind, describe_invalid_kind
+from simharness.model.plugin import Plugin
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
 
 GROUP: Final = "simharness.systems"
@@ -83,7 +83,9 @@ def _load_system(name: str, reference: str) -> Plugin:
     # Not from the working directory: `eval` also looks up names, and a bundle must bring no code.
     system = load_reference(reference, field=f"system {name}", installed_only=True)
     if not isinstance(system, Plugin):
-        raise InputError(file=reference, field=f"system {name}", rule="must be an instance of simharness.Plugin")
+        raise InputError(
+            file=reference, field=f"system {name}", rule="must be an instance of simharness.extension.Plugin"
+        )
     return system
 
 
@@ -149,7 +151,7 @@ def assertion_class(name: str) -> type[Assertion] | None:
     if not (
         isinstance(loaded, type) and issubclass(loaded, Assertion) and loaded.__struct_config__.tag in (name, None)
     ):
-        rule = f'{target} must be a subclass of simharness.Assertion with tag="{name}"'
+        rule = f'{target} must be a subclass of simharness.extension.Assertion with tag="{name}"'
         raise InputError(file=target, field=f"assertion {name}", rule=rule)
     return loaded
 

@@ -17,7 +17,7 @@ def install(directory: Path, monkeypatch: pytest.MonkeyPatch, **declarations: st
         metadata.joinpath("entry_points.txt").write_text(
             f"[simharness.systems]\n{name} = {module}:SYSTEM\n", encoding="utf-8"
         )
-        source = f"from simharness import Command, Option, Plugin\n\nSYSTEM = {declaration}\n"
+        source = f"from simharness.extension import Option, Plugin, Subcommand\n\nSYSTEM = {declaration}\n"
         site.joinpath(f"{module}.py").write_text(source, encoding="utf-8")
         monkeypatch.delitem(sys.modules, module, raising=False)
     monkeypatch.syspath_prepend(site)

@@ -30,7 +30,7 @@ MAIN_CLASSES = (
     "Run",
     "HostContext",
     "model.disk.Disk",
-    "Kind",
+    "extension.Kind",
 )
 
 
@@ -53,8 +53,9 @@ def test_the_page_lists_each_public_name_once() -> None:
         for name, item in top_level(sim.mutations.__name__).items()
         if item.is_public and type(item.node) is ast.ClassDef
     ]
+    in_submodules = [f"mutations.{name}" for name in classes] + [f"extension.{name}" for name in dir(sim.extension)]
     not_exported = ["model.disk.Disk", "model.host.Clock"]
-    assert sorted(LISTED) == sorted([*dir(sim), *[f"mutations.{name}" for name in classes], *not_exported])
+    assert sorted(LISTED) == sorted([*dir(sim), *in_submodules, *not_exported])
 
 
 def test_each_public_name_has_a_description_and_an_example() -> None:

@@ -70,7 +70,7 @@ def _allowed_in_system(first: str, target: list[str], *, system: str, modules: l
     if first != "simharness":
         return first in SYSTEMS["third_party_of_the_rest" if connects else "third_party_of_algorithms"]
     if target[:1] != ["systems"]:
-        is_public = not target or (len(target) == 1 and target[0] in sim.__all__)
+        is_public = not target or target[0] == "extension" or (len(target) == 1 and target[0] in sim.__all__)
         return connects and (is_public or set(SYSTEMS["uses_public_api"]).isdisjoint(modules))
     return target[1:2] == [system] and (connects or connecting.isdisjoint(target[2:]))
 
@@ -138,7 +138,7 @@ def test_no_module_imports_itself_through_others() -> None:
         ("systems/swim/node.py", "from simharness.model.units import PPM", False),
         ("systems/swim/node.py", "import hypothesis", False),
         ("systems/swim/kind.py", "from simharness.systems.swim.config import Bug", True),
-        ("systems/swim/kind.py", "from simharness import Kind", True),
+        ("systems/swim/kind.py", "from simharness.extension import Kind", True),
         ("systems/swim/kind.py", "import simharness as sim", True),
         ("systems/swim/kind.py", "from simharness import engine", False),
         ("systems/swim/kind.py", "from simharness.model.kind import Kind", False),

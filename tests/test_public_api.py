@@ -31,16 +31,16 @@ class Host:
 
 JSON = sim.JsonKind("json", Host)
 
-class Mine(sim.Kind):
+class Mine(sim.extension.Kind):
     kind_tag = "mine"
     codec = JSON.codec
-    accepts = (*sim.Kind.accepts, sim.PEER_SLOW)
+    accepts = (*sim.extension.Kind.accepts, sim.PEER_SLOW)
     class Config(msgspec.Struct):
         quorum: int = 2
     def new(self, context: sim.HostContext) -> sim.Host:
         return Host(context)
 
-class Wrong(sim.Kind):
+class Wrong(sim.extension.Kind):
     ticks = "no"  # assignment
 
 sim.faults(sim.RESTART, peers=[JSON], duration_ms=sim.ints(1, 2))
@@ -58,16 +58,21 @@ sim.scenarios(sim.meshes())  # arg-type
 
 def test_every_public_name_exists() -> None:
     """The list is read from the source, so a name that moved would fail only at its first use."""
-    assert {"Action", "HostMessage", "Kind", "RESTART"} < set(sim.__all__) == set(dir(sim))
+    assert {"Action", "HostMessage", "JsonKind", "RESTART"} < set(sim.__all__) == set(dir(sim))
     for name in sim.__all__:
         getattr(sim, name)
+    for name in sim.extension.__all__:
+        getattr(sim.extension, name)
+        with pytest.raises(AttributeError, match=f"Use `simharness.extension.{name}`"):
+            getattr(sim, name)
     with pytest.raises(AttributeError, match="has no attribute 'RESTRAT'"):
         _ = sim.RESTRAT
 
 
 def test_the_names_of_a_host_load_neither_hypothesis_nor_the_engine() -> None:
     """`simharness check` imports the module of a user's kind."""
-    code = "import sys, simharness as sim; sim.Send, sim.Kind, sim.JsonKind, sim.check, sim.is_linearizable; print(*sys.modules)"
+    names = "sim.Send, sim.extension.Kind, sim.JsonKind, sim.check, sim.is_linearizable"
+    code = f"import sys, simharness as sim; {names}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True).stdout
     assert not {"hypothesis", "simharness.engine"} & set(loaded.split())
 

@@ -13,7 +13,7 @@ from simharness.systems.training.strategies import (
 )
 
 
-def _a_step_in_each_window(facts: Facts) -> Iterator[sim.Assertion]:
+def _a_step_in_each_window(facts: Facts) -> Iterator[sim.extension.Assertion]:
     """Ask for a commit in each of the windows that overlap by half."""
     bound_ns = progress_bound_ns(facts.scenario)
     for after_ns in (0, bound_ns // 2, bound_ns):

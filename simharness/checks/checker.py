@@ -21,7 +21,7 @@ Payload = dict[str, Any]
 """The data of an event, as a `Handler` receives it: a dictionary with the key `kind`.
 
 Example:
-    >>> def is_deletion(event: sim.Payload) -> bool:
+    >>> def is_deletion(event: sim.extension.Payload) -> bool:
     ...     return event["kind"] == "Stored" and event["value"] is None
 """
 Handler = Callable[[int, str | None, Payload, int], None]
@@ -32,7 +32,7 @@ The host is None for an event that belongs to no peer.
 Example:
     >>> def on_stored(self, at_ns, host, event, key):
     ...     if event["value"] is None:
-    ...         self.violated(sim.EvidenceRef(at_ns, "", key))
+    ...         self.violated(sim.extension.EvidenceRef(at_ns, "", key))
 """
 
 
@@ -48,7 +48,7 @@ class EvidenceRef(msgspec.Struct, frozen=True, order=True, gc=False):
     Example:
         >>> def on_snapshot(self, at_ns, host, snapshot, key):
         ...     if snapshot.body["balance"] < 0:
-        ...         self.violated(sim.EvidenceRef(at_ns, host, key))
+        ...         self.violated(sim.extension.EvidenceRef(at_ns, host, key))
     """
 
     at_ns: int
@@ -63,7 +63,7 @@ class SnapshotView:
     A host that tracks the states of other peers lists them under `peers`.
 
     Example:
-        >>> view = sim.SnapshotView({"term": 3, "peers": [{"peer": "b", "state": "Alive"}]})
+        >>> view = sim.extension.SnapshotView({"term": 3, "peers": [{"peer": "b", "state": "Alive"}]})
         >>> view.body["term"], view.state("b"), view.state("c")
         (3, 'Alive', 'Unknown')
     """
@@ -105,8 +105,8 @@ class Subscription(NamedTuple):
     Example:
         >>> def subscriptions(self):
         ...     return (
-        ...         sim.Subscription("Stored", "host_id", "a", self.on_stored),
-        ...         sim.Subscription("Mutation", "", "", self.on_fault),
+        ...         sim.extension.Subscription("Stored", "host_id", "a", self.on_stored),
+        ...         sim.extension.Subscription("Mutation", "", "", self.on_fault),
         ...     )
     """
 
@@ -136,16 +136,16 @@ class Checker:
     A subclass subscribes to events, and calls `conclude` as soon as no later record can change the outcome.
 
     Example:
-        >>> class NoWriteChecker(sim.Checker):
+        >>> class NoWriteChecker(sim.extension.Checker):
         ...     def subscriptions(self):
-        ...         return (sim.Subscription("Stored", "", "", self.on_stored),)
+        ...         return (sim.extension.Subscription("Stored", "", "", self.on_stored),)
         ...
         ...     def on_stored(self, at_ns, host, event, key):
-        ...         self.violated(sim.EvidenceRef(at_ns, "", key))
+        ...         self.violated(sim.extension.EvidenceRef(at_ns, "", key))
         ...
         ...     def on_end(self, end_ns, *, cut):
         ...         self.conclude("Inconclusive" if cut else "Pass")
-        >>> class NoWrite(sim.SafetyAssertion, frozen=True, tag="example:NoWrite"):
+        >>> class NoWrite(sim.extension.SafetyAssertion, frozen=True, tag="example:NoWrite"):
         ...     def checker(self, scenario):
         ...         return NoWriteChecker()
         >>> sim.simulate(replace(scenario, assertions=(NoWrite(),))).verdicts[0].outcome
@@ -258,7 +258,7 @@ def whole_stream(at_ns: int) -> EvidenceRef:
         ...     if cut:
         ...         self.conclude("Inconclusive")
         ...     else:
-        ...         self.conclude("Fail", sim.whole_stream(end_ns))
+        ...         self.conclude("Fail", sim.extension.whole_stream(end_ns))
     """
     return EvidenceRef(at_ns, "", WHOLE_STREAM)
 
@@ -269,7 +269,7 @@ def recorded_mutation(event: Payload) -> Payload:
     Example:
         >>> kill = mutations.PeerKill(at_ns=0, peer="a")
         >>> (fault,) = sim.simulate(replace(scenario, mutations=(kill,))).trace.of_kind("Mutation")
-        >>> sim.recorded_mutation(fault.event)
+        >>> sim.extension.recorded_mutation(fault.event)
         {'at_ns': 0, 'kind': 'peer_kill', 'peer': 'a'}
     """
     mutation = event.get("mutation")
@@ -281,7 +281,7 @@ def int_field(event: Payload, field: str) -> int:
 
     Example:
         >>> event = {"kind": "Elected", "term": 3}
-        >>> sim.int_field(event, "term"), sim.int_field(event, "votes")
+        >>> sim.extension.int_field(event, "term"), sim.extension.int_field(event, "votes")
         (3, 0)
     """
     value = event.get(field)

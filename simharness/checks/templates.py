@@ -22,7 +22,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """The facts about a run from which a `Template` creates assertions.
 
     Example:
-        >>> facts = sim.Facts(scenario=scenario, end_ns=scenario.duration_ns)
+        >>> facts = sim.extension.Facts(scenario=scenario, end_ns=scenario.duration_ns)
         >>> facts.peers(CLIENT.kind_tag), facts.window(from_ms=200, until_ms=None)
         (('b', 'c'), (200000000, 1000000000))
     """
@@ -55,7 +55,7 @@ class Template(msgspec.Struct, frozen=True):
         ...     for peer in facts.peers(CLIENT.kind_tag):
         ...         yield sim.EventCount(event_kind="Stored", peer=peer, max=0)
         >>> class ClientsStoreNothing(Store):
-        ...     assertions = (sim.Template(for_each_client),)
+        ...     assertions = (sim.extension.Template(for_each_client),)
     """
 
     bind: Binder

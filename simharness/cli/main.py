@@ -10,8 +10,8 @@ from simharness.cli.arguments import ArgumentParser, add_json_option
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, JUDGED, PASSED, WRITTEN
 from simharness.cli.pytest_config import pytest_pythonpath
 from simharness.cli.stdio import guarded_stdout, print_error
-from simharness.extension import Subcommand
 from simharness.model.errors import EngineAbort, InputError, OperationalError, RefusedError
+from simharness.model.plugin import Subcommand
 from simharness.model.process import ended_by_signals
 from simharness.model.safe_repr import describe_exception, printable, responsible_frame
 from simharness.model.version import VERSION

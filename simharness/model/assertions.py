@@ -14,14 +14,14 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     system registers, or `module:Class`.
 
     Example:
-        >>> class Writes(sim.Assertion, frozen=True, tag="example:Writes"):
+        >>> class Writes(sim.extension.Assertion, frozen=True, tag="example:Writes"):
         ...     '''`peer` stores a value.'''
         ...
         ...     peer: str
         ...
         ...     def checker(self, scenario):
         ...         count = sim.EventCount(event_kind="Stored", peer=self.peer, min=1)
-        ...         return count.checker(scenario)  # or a subclass of sim.Checker
+        ...         return count.checker(scenario)  # or a subclass of sim.extension.Checker
         >>> run = sim.simulate(replace(scenario, assertions=(Writes("a"), Writes("b"))))
         >>> [verdict.outcome for verdict in run.verdicts]
         ['Pass', 'Fail']
@@ -74,7 +74,7 @@ class SafetyAssertion(Assertion, frozen=True, kw_only=True):
     So an example, and its shrunk file, may end soon after a failure. All built-in assertions are of this kind.
 
     Example:
-        >>> class NeverWrites(sim.SafetyAssertion, frozen=True, tag="example:NeverWrites"):
+        >>> class NeverWrites(sim.extension.SafetyAssertion, frozen=True, tag="example:NeverWrites"):
         ...     '''No peer stores a value.'''
         ...
         ...     def checker(self, scenario):

@@ -91,10 +91,10 @@ class OperationalError(SimharnessError):
 
     Example:
         >>> import shutil
-        >>> class Cluster(sim.SweepTarget):
+        >>> class Cluster(sim.extension.SweepTarget):
         ...     def check(self):
         ...         if shutil.which("etcd") is None:
-        ...             raise sim.OperationalError("etcd is missing; install etcd-server")
+        ...             raise sim.extension.OperationalError("etcd is missing; install etcd-server")
     """
 
 
@@ -105,10 +105,10 @@ class UnavailableError(OperationalError):
 
     Example:
         >>> from importlib.util import find_spec
-        >>> class Solver(sim.Kind):
+        >>> class Solver(sim.extension.Kind):
         ...     def new(self, context):
         ...         if find_spec("numpy") is None:
-        ...             raise sim.UnavailableError("this kind needs numpy: pip install numpy")
+        ...             raise sim.extension.UnavailableError("this kind needs numpy: pip install numpy")
     """
 
 

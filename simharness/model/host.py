@@ -364,7 +364,7 @@ class Codec(Protocol):
     Example:
         >>> class CounterCodec:
         ...     def encode(self, message):
-        ...         return sim.Wire("count", message.to_bytes(4, "big"))
+        ...         return sim.extension.Wire("count", message.to_bytes(4, "big"))
         ...
         ...     def decode(self, wire):
         ...         if wire.tag != "count" or len(wire.payload) != 4:

@@ -16,7 +16,7 @@ class IdleTicks:
         >>> class Sleeper(sim.Node):
         ...     def __init__(self, context):
         ...         super().__init__(context)
-        ...         self.idle_ticks, self.due_ns = sim.IdleTicks(), 600 * MS
+        ...         self.idle_ticks, self.due_ns = sim.extension.IdleTicks(), 600 * MS
         ...
         ...     def on_tick(self):
         ...         if self.now_ns >= self.due_ns:

@@ -19,7 +19,7 @@ class PeerFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The facts about one peer that `Kind.validate` may use (§8.2).
 
     Example:
-        >>> facts = sim.PeerFacts(
+        >>> facts = sim.extension.PeerFacts(
         ...     id="a", initial_state="ready", tick_period_ns=100 * MS, peer_ids=("a", "b")
         ... )
         >>> facts.undeclared_peers({"seeds": ["b", "z"]}, "seeds")
@@ -49,7 +49,7 @@ class ConfigError(NamedTuple):
     Example:
         >>> def validate_group(self, peers, *, disturbed):
         ...     if len(peers) % 2 == 0:
-        ...         yield peers[-1].id, sim.ConfigError("id", "use an odd number of voters")
+        ...         yield peers[-1].id, sim.extension.ConfigError("id", "use an odd number of voters")
     """
 
     field: str
@@ -60,7 +60,7 @@ class Validated(NamedTuple):
     """The result of `Kind.validate`: the resolved `kind_config`, and every mistake in it.
 
     Example:
-        >>> sim.Validated.of({"quorum": 0}, [("quorum", "must be at least 1")]).errors
+        >>> sim.extension.Validated.of({"quorum": 0}, [("quorum", "must be at least 1")]).errors
         (ConfigError(field='kind_config.quorum', rule='must be at least 1'),)
     """
 
@@ -84,7 +84,7 @@ class Kind(ABC):
         >>> class Holder(sim.Node):
         ...     def on_start(self):
         ...         self.record("Started", lease_ms=self.context.config["lease_ms"])
-        >>> class LeaseKind(sim.Kind):
+        >>> class LeaseKind(sim.extension.Kind):
         ...     kind_tag = "example:LEASE"
         ...     codec = SERVER.codec
         ...
@@ -157,7 +157,7 @@ class Kind(ABC):
             >>> def validate(self, config, facts):
             ...     is_short = config["timeout_ns"] < 2 * facts.tick_period_ns
             ...     errors = [("timeout_ns", "must be at least two ticks")] if is_short else []
-            ...     return sim.Validated.of(config, errors)
+            ...     return sim.extension.Validated.of(config, errors)
         """
         del facts
         return Validated(dict(config))
@@ -176,7 +176,7 @@ class Kind(ABC):
             >>> def validate_group(self, peers, *, disturbed):
             ...     for peer in peers:
             ...         if peer.kind_config["quorum"] > len(peers):
-            ...             yield peer.id, sim.ConfigError("kind_config.quorum", "is too large")
+            ...             yield peer.id, sim.extension.ConfigError("kind_config.quorum", "is too large")
         """
         del peers, disturbed
         return ()
@@ -208,7 +208,7 @@ def describe_invalid_kind(value: object) -> str | None:
     if isinstance(value, type):
         return "it is a class; give an instance of it"
     if not isinstance(value, Kind):
-        return "it is not an instance of `simharness.Kind`; derive its class from that, or use `simharness.JsonKind`"
+        return "it is not an instance of `simharness.extension.Kind`; derive its class from that, or use `simharness.JsonKind`"
     missing = [name for name in ("kind_tag", "codec") if not hasattr(value, name)] or [
         f"codec.{name}" for name in ("encode", "decode", "frame_overhead") if not hasattr(value.codec, name)
     ]

@@ -78,7 +78,7 @@ class LinkRef(msgspec.Struct, frozen=True, kw_only=True, order=True, rename={"so
     """Names the link from `source` to `target`, for a fault. For a pair with a relay, it means both legs (ruling N17).
 
     Example:
-        >>> sim.Topology(scenario).legs_named(sim.LinkRef(source="c", target="a"))
+        >>> sim.extension.Topology(scenario).legs_named(sim.LinkRef(source="c", target="a"))
         (('c', 'R'), ('R', 'a'))
     """
 

@@ -49,7 +49,7 @@ class MeshDecl(msgspec.Struct, frozen=True, kw_only=True):
 
     Example:
         >>> star = replace(scenario, meshes=(sim.MeshDecl(shape="star"),), links=())
-        >>> [peer for peer in "ac" if sim.Topology(star).route("b", peer)]
+        >>> [peer for peer in "ac" if sim.extension.Topology(star).route("b", peer)]
         ['a']
     """
 
@@ -63,7 +63,7 @@ class LinkDecl(msgspec.Struct, frozen=True, kw_only=True):
 
     Example:
         >>> one_way = replace(scenario, links=(sim.LinkDecl(source="b", target="c"),))
-        >>> topology = sim.Topology(one_way)
+        >>> topology = sim.extension.Topology(one_way)
         >>> bool(topology.route("b", "c")), bool(topology.route("c", "b"))
         (True, False)
     """

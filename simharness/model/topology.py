@@ -82,7 +82,7 @@ class Topology:
     every pair of peers for which both exist.
 
     Example:
-        >>> topology = sim.Topology(scenario)
+        >>> topology = sim.extension.Topology(scenario)
         >>> sum(leg.latency_ns for leg in topology.legs("c", "a")) // MS  # through the relay
         2
         >>> topology.route("b", "c") is None

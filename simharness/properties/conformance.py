@@ -47,7 +47,7 @@ class HostKindConformance:
         ...
         ...     def recv(self, message, now_ns):
         ...         return []
-        >>> class TestSink(sim.HostKindConformance):
+        >>> class TestSink(sim.extension.HostKindConformance):
         ...     kind = sim.JsonKind("example:SINK", Sink)
         ...
         ...     def messages(self):

@@ -127,8 +127,8 @@ def value_of(draw: st.DrawFn, number: Number) -> int:
 
     Example:
         >>> @st.composite
-        ... def configs(draw, quorum: sim.Number = 2):
-        ...     return {"quorum": sim.value_of(draw, quorum)}
+        ... def configs(draw, quorum: sim.extension.Number = 2):
+        ...     return {"quorum": sim.extension.value_of(draw, quorum)}
         >>> find(configs(quorum=sim.ints(3, 5)), bool)
         {'quorum': 3}
     """
@@ -380,7 +380,7 @@ def rings(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.Searc
     """Like `sim.meshes`, but each peer has links to its two neighbours in a ring.
 
     Example:
-        >>> ring = sim.Topology(find(sim.rings(SERVER, peers=4), bool))
+        >>> ring = sim.extension.Topology(find(sim.rings(SERVER, peers=4), bool))
         >>> [peer for peer in "bcd" if ring.route("a", peer)]
         ['b', 'd']
     """
@@ -391,7 +391,7 @@ def stars(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.Searc
     """Like `sim.meshes`, but each peer has a link to the first peer only.
 
     Example:
-        >>> star = sim.Topology(find(sim.stars({SERVER: 1, CLIENT: 3}), bool))
+        >>> star = sim.extension.Topology(find(sim.stars({SERVER: 1, CLIENT: 3}), bool))
         >>> [peer for peer in "acd" if star.route("b", peer)]
         ['a']
     """
@@ -402,7 +402,7 @@ def chains(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.Sear
     """Like `sim.meshes`, but each peer has links to the previous and the next peer only.
 
     Example:
-        >>> chain = sim.Topology(find(sim.chains(SERVER, peers=4), bool))
+        >>> chain = sim.extension.Topology(find(sim.chains(SERVER, peers=4), bool))
         >>> [peer for peer in "bcd" if chain.route("a", peer)]
         ['b']
     """

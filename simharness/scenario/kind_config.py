@@ -23,10 +23,10 @@ def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Vali
 
     Example:
         >>> from simharness.systems.echo.kind import KIND
-        >>> facts = sim.PeerFacts(id="a", initial_state="ready", tick_period_ns=MS, peer_ids=("a",))
-        >>> sim.resolve_config(KIND, {"payload_bytes": 8}, facts).config
+        >>> facts = sim.extension.PeerFacts(id="a", initial_state="ready", tick_period_ns=MS, peer_ids=("a",))
+        >>> sim.extension.resolve_config(KIND, {"payload_bytes": 8}, facts).config
         {'payload_bytes': 8, 'answers': True, 'records': True}
-        >>> sim.resolve_config(KIND, {"targets": ["z"]}, facts).errors[0].rule
+        >>> sim.extension.resolve_config(KIND, {"targets": ["z"]}, facts).errors[0].rule
         "'z' is not a declared peer"
     """
     validated = kind.validate(raw, facts) if kind.Config is None else _resolve(kind, kind.Config, raw, facts)

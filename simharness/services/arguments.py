@@ -8,7 +8,7 @@ from hypothesis import Phase, Verbosity, find, settings
 from hypothesis import strategies as st
 from hypothesis.errors import NoSuchExample, Unsatisfiable
 
-from simharness.model.errors import InputError
+from simharness.model.errors import ArgumentError, InputError
 from simharness.model.plain_values import NotPlainError, encode
 from simharness.services.definitions import ServiceTest
 
@@ -29,7 +29,7 @@ def argument_text(test: ServiceTest, name: str, value: object) -> str:
             "`st.data()` cannot draw in the peer of the test, which is another process. "
             "Draw the values before the test, with `st.composite` or `flatmap`"
         )
-        raise InputError(file=test.function.__name__, field=name, rule=rule)
+        raise ArgumentError(f"{test.function.__name__}({name})", rule)
     try:
         return encode(value, test.namespace)
     except NotPlainError as error:
@@ -37,7 +37,7 @@ def argument_text(test: ServiceTest, name: str, value: object) -> str:
             f"cannot cross into the peer of the test: {error}. Pass plain data, such as numbers, enums or dataclasses. "
             "Build clients and files inside the function"
         )
-        raise InputError(file=test.function.__name__, field=name, rule=rule) from None
+        raise ArgumentError(f"{test.function.__name__}({name})", rule) from None
 
 
 def require_plain_arguments(test: ServiceTest, strategies: Mapping[str, st.SearchStrategy[Any]]) -> None:

@@ -53,14 +53,14 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
     """A bug that a scenario can switch on, and the search that must find it. The search is a sweep.
 
     Example:
-        >>> no_sync = sim.PlantedBug(
+        >>> no_sync = sim.extension.PlantedBug(
         ...     name="no_sync",
         ...     breaks="the server replies before the value is durable",
         ...     searched_with="kv_store",
         ...     found_by=("linearizable",),
         ...     budget=50,
         ... )
-        >>> BUGS = [no_sync]  # sim.Plugin(bugs="kv:BUGS")
+        >>> BUGS = [no_sync]  # sim.extension.Plugin(bugs="kv:BUGS")
     """
 
     name: str

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness import registry
-from simharness.extension import Plugin
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import InputError, UsageError, choose
+from simharness.model.plugin import Plugin
 from simharness.model.safe_repr import printable
 from simharness.overrides import Overrides
 from simharness.properties.seeded_examples import SEPARATOR
@@ -100,7 +100,7 @@ def _registered_target(task: Task, system: Plugin) -> SweepTarget:
     reference = system.targets[task.name]
     target_class = load_reference(reference, field=f"target {task.name}")
     if not (isinstance(target_class, type) and issubclass(target_class, SweepTarget)):
-        rule = "must be a subclass of simharness.SweepTarget"
+        rule = "must be a subclass of simharness.extension.SweepTarget"
         raise InputError(file=reference, field=f"target {task.name}", rule=rule)
     known = {**target_class.case_options, **target_class.options}
     chosen: dict[str, list[str]] = {}

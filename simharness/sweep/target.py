@@ -84,7 +84,7 @@ class SweepTarget:
     Each process builds its own instance, so a row must depend on the seed, the case and the options alone.
 
     Example:
-        >>> class Latencies(sim.SweepTarget):
+        >>> class Latencies(sim.extension.SweepTarget):
         ...     case_options = {"latency_ms": ("1", "80")}
         ...
         ...     def run(self, seed, case):

@@ -107,16 +107,16 @@ FAULTY_CHECKER = """
 import sys
 import simharness as sim
 
-class Faulty(sim.Checker):
+class Faulty(sim.extension.Checker):
     def subscriptions(self):
-        return (sim.Subscription("Acquired", "", "", self.on_event),)
+        return (sim.extension.Subscription("Acquired", "", "", self.on_event),)
     def on_event(self, at_ns, host, event, key):
         if self.outcome is None:
             {on_event}
     def on_end(self, end_ns, *, cut):
         {on_end}
 
-class NoOverlap(sim.Assertion, frozen=True, tag="claiming:NoOverlap"):
+class NoOverlap(sim.extension.Assertion, frozen=True, tag="claiming:NoOverlap"):
     peer: str
     def checker(self, scenario):
         return Faulty()
@@ -132,8 +132,8 @@ class NoOverlap(sim.Assertion, frozen=True, tag="claiming:NoOverlap"):
         ("pass", "pass", "has no outcome at the end of the run"),
         ("self.conclude('fail')", "pass", "write Pass, Fail or Inconclusive"),
         ("self.conclude('Pass'); self.conclude('Pass')", "pass", "concluded twice"),
-        ("self.violated(sim.EvidenceRef(at_ns, '', 10**6))", "pass", "not a record of this run"),
-        ("self.violated(sim.EvidenceRef(at_ns, host, key))", "pass", "not a record of this run"),
+        ("self.violated(sim.extension.EvidenceRef(at_ns, '', 10**6))", "pass", "not a record of this run"),
+        ("self.violated(sim.extension.EvidenceRef(at_ns, host, key))", "pass", "not a record of this run"),
         ("self.violated(key)", "pass", "not a record of this run"),
     ],
 )
@@ -151,7 +151,7 @@ def test_a_faulty_checker_is_one_error(folder: Path, on_event: str, on_end: str,
 def test_a_property_refuses_a_class_that_no_file_can_name() -> None:
     """Its failure could be neither shrunk nor replayed."""
 
-    class Nameless(sim.Assertion, frozen=True):
+    class Nameless(sim.extension.Assertion, frozen=True):
         pass
 
     with pytest.raises(TypeError, match=r"no scenario file can name `assertions\[0\]`"):

@@ -12,7 +12,8 @@ from tests.cli.support import HOLDS, Terminal
 from tests.installed import install
 
 _KIND = """
-from simharness import Kind, RecordEvent, Send, Validated, Wire
+from simharness import RecordEvent, Send
+from simharness.extension import Kind, Validated, Wire
 {head}
 class Host:
     kind_tag = "foreign"
@@ -56,7 +57,10 @@ _REFUSED = {
     "exit": ({"head": "raise SystemExit(0)"}, "SystemExit: 0"),
     "nothing": ({"head": "import no_such_module"}, "ModuleNotFoundError: No module named 'no_such_module'"),
     "no-codec": ({"codec": "codec = None"}, "it has no codec.encode, codec.decode, codec.frame_overhead"),
-    "no-kind": ({"head": "Kind = object"}, "is not a host kind: it is not an instance of `simharness.Kind`; derive"),
+    "no-kind": (
+        {"head": "Kind = object"},
+        "is not a host kind: it is not an instance of `simharness.extension.Kind`; derive",
+    ),
     "validate-raises": ({"validate": "return config['x']"}, "foreign's validate raised KeyError: 'x' "),
     "validate-none": ({"validate": "return None"}, "foreign's validate returned None, not Validated"),
     "validate-odd": ({"validate": "return Validated({'x': None})"}, "foreign's validate put in None"),

@@ -11,7 +11,7 @@ from tests.documents import ROOT
 from tests.installed import install
 
 _BOOM = """
-from simharness import Kind
+from simharness.extension import Kind
 from simharness.systems.echo.kind import KIND as ECHO
 
 class Boom(Kind):

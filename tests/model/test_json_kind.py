@@ -34,7 +34,7 @@ class Echo:
 KIND = JsonKind("tests.model.test_json_kind:KIND", Echo)
 
 
-class TestEcho(sim.HostKindConformance):
+class TestEcho(sim.extension.HostKindConformance):
     """The suite that every kind passes."""
 
     kind = KIND

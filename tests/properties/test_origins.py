@@ -235,21 +235,21 @@ def no_kill_after_a_campaign(run: sim.Trace) -> sim.CheckResult:
     return sim.CheckResult(1, [line for line in run.of_kind("Mutation") if line.event["index"] < 0])
 
 
-class _OnceChecker(sim.Checker):
+class _OnceChecker(sim.extension.Checker):
     """Fails at the second answer, and could fail at the end of a run without any."""
 
     answers = 0
 
     def subscriptions(self):
-        return (sim.Subscription("EchoReceived", "", "", self.on_answer),)
+        return (sim.extension.Subscription("EchoReceived", "", "", self.on_answer),)
 
     def on_answer(self, at_ns, host, event, key):
         self.answers += 1
         if self.answers > 1:
-            self.violated(sim.EvidenceRef(at_ns, "", key))
+            self.violated(sim.extension.EvidenceRef(at_ns, "", key))
 
 
-class Once(sim.Assertion, frozen=True, tag="tests.properties.test_origins:Once"):
+class Once(sim.extension.Assertion, frozen=True, tag="tests.properties.test_origins:Once"):
     """There is exactly one answer."""
 
     def checker(self, scenario):

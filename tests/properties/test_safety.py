@@ -60,7 +60,7 @@ def wrongly_declared(run):
     return sim.CheckResult(1, [] if run.events[-1].at_ns == run.scenario.duration_ns else run.events[:1])
 
 
-class NeverLate(sim.SafetyAssertion, frozen=True, tag="tests.properties.test_safety:NeverLate"):
+class NeverLate(sim.extension.SafetyAssertion, frozen=True, tag="tests.properties.test_safety:NeverLate"):
     """No event is Late."""
 
     def checker(self, scenario):
@@ -80,7 +80,7 @@ def ticker(**changes):
 
 def test_every_built_in_assertion_is_a_safety_assertion():
     """`rules_hold` is none: its steps end an example by their exception."""
-    assert [cls for cls in ASSERTION_TYPES if not issubclass(cls, sim.SafetyAssertion)] == [RulesHold]
+    assert [cls for cls in ASSERTION_TYPES if not issubclass(cls, sim.extension.SafetyAssertion)] == [RulesHold]
     assert with_parameters(sim.linearizable).is_safety
     assert not with_parameters(sim.sequentially_consistent).is_safety
 
@@ -179,7 +179,7 @@ def test_a_template_for_the_quiet_phase_is_judged_after_it():
     def bind(facts):
         return [] if facts.quiet_from_ns is None else [NeverLate()]
 
-    run = Simulation(ticker(), KINDS, (sim.Template(bind),))
+    run = Simulation(ticker(), KINDS, (sim.extension.Template(bind),))
     run.advance(2 * S)
     assert run.newly_failed() is None
     run.heal_all(S)

@@ -8,7 +8,7 @@ import pytest
 import simharness as sim
 from simharness.scenario.kind_config import resolve_config
 
-FACTS = sim.PeerFacts(id="a", initial_state="ready", tick_period_ns=1, peer_ids=("a",))
+FACTS = sim.extension.PeerFacts(id="a", initial_state="ready", tick_period_ns=1, peer_ids=("a",))
 
 
 class Shard(msgspec.Struct):
@@ -16,7 +16,7 @@ class Shard(msgspec.Struct):
     last: int | None = None
 
 
-class Store(sim.Kind):
+class Store(sim.extension.Kind):
     class Config(msgspec.Struct):
         target: str
         quorum: Annotated[int, msgspec.Meta(ge=1, le=9)] = 2
@@ -28,9 +28,11 @@ class Store(sim.Kind):
         backup: bool | Shard | None = None
         ratio: Annotated[list[int], msgspec.Meta(min_length=1, description="[a, b]")] | None = None
 
-    def validate(self, config: Any, facts: Any) -> sim.Validated:
+    def validate(self, config: Any, facts: Any) -> sim.extension.Validated:
         too_large = config["quorum"] > len(facts.peer_ids)
-        return sim.Validated(config, (sim.ConfigError("kind_config.quorum", "too large"),) if too_large else ())
+        return sim.extension.Validated(
+            config, (sim.extension.ConfigError("kind_config.quorum", "too large"),) if too_large else ()
+        )
 
     def new(self, context: Any) -> Any:
         raise NotImplementedError
@@ -70,10 +72,12 @@ def test_rules_between_fields_see_the_valid_part_of_an_inner_table() -> None:
     """A wrong value hides only the rules that name its field."""
 
     class Backed(Store):
-        def validate(self, config: Any, facts: Any) -> sim.Validated:
+        def validate(self, config: Any, facts: Any) -> sim.extension.Validated:
             del facts
             first = config["backup"]["first"]
-            return sim.Validated.of(config, [("backup.first", f"{first} is taken"), ("backup.first", "is after last")])
+            return sim.extension.Validated.of(
+                config, [("backup.first", f"{first} is taken"), ("backup.first", "is after last")]
+            )
 
     errors = resolve_config(Backed(), {"target": "x", "backup": {"first": 7, "last": "9"}}, FACTS).errors
     assert [rule for _, rule in errors] == ["must be an integer, not a string", "7 is taken"]

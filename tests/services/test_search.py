@@ -150,7 +150,7 @@ def test_bad_input_gets_one_clear_error(declare, message: str) -> None:
 
 def test_a_missing_server_says_how_to_install_it() -> None:
     system = sim.system(db=sim.service("no-such-server", install="apt install it"))
-    with pytest.raises(sim.OperationalError, match="To install it: apt install it"):
+    with pytest.raises(sim.extension.OperationalError, match="To install it: apt install it"):
         run_on(system)
 
 

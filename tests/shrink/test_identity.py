@@ -25,7 +25,7 @@ meshes = [{}]
 )
 
 
-class Published(sim.Assertion, frozen=True, tag=f"{__name__}:Published"):
+class Published(sim.extension.Assertion, frozen=True, tag=f"{__name__}:Published"):
     """`broker` publishes `topic` at most `limit` times."""
 
     topic: str

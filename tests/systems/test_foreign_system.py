@@ -170,7 +170,7 @@ def test_a_kind_of_a_test_may_have_the_name_of_ours(simharness: Terminal) -> Non
     ("declaration", "rule"),
     [
         ("1 / 0", "cannot be loaded: ZeroDivisionError"),
-        ("{}", "must be an instance of simharness.Plugin"),
+        ("{}", "must be an instance of simharness.extension.Plugin"),
         ('Plugin(kinds={"turnstile": "a:b"})', "both have this name"),
     ],
 )

@@ -7,20 +7,8 @@ from typing import Annotated, Any, Final
 import msgspec
 import orjson
 
-from simharness import (
-    Action,
-    Host,
-    HostContext,
-    HostMessage,
-    Kind,
-    PeerFacts,
-    Received,
-    RecordEvent,
-    Send,
-    SendFailed,
-    Validated,
-    Wire,
-)
+from simharness import Action, Host, HostContext, HostMessage, Received, RecordEvent, Send, SendFailed
+from simharness.extension import Kind, PeerFacts, Validated, Wire
 
 _TAGS: Final = {"echo::Ping": False, "echo::Pong": True}
 _HEADER: Final = Struct(">QB")

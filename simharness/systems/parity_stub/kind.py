@@ -6,21 +6,8 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from simharness import (
-    Action,
-    Host,
-    HostContext,
-    HostMessage,
-    Kind,
-    PeerFacts,
-    Received,
-    RecordEvent,
-    Send,
-    SendFailed,
-    TimerFired,
-    Validated,
-    Wire,
-)
+from simharness import Action, Host, HostContext, HostMessage, Received, RecordEvent, Send, SendFailed, TimerFired
+from simharness.extension import Kind, PeerFacts, Validated, Wire
 
 _TAG: Final = "parity::Bytes"
 

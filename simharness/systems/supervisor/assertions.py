@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from simharness import Checker, EvidenceRef, Outcome, Payload, SafetyAssertion, Scenario, Subscription, int_field
+from simharness import Scenario
+from simharness.extension import Checker, EvidenceRef, Outcome, Payload, SafetyAssertion, Subscription, int_field
 
 _NO_END: Final = "the run ends before its quiet phase is over"
 

@@ -10,22 +10,8 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from simharness import (
-    Action,
-    ConfigError,
-    EngineAbort,
-    Halt,
-    Host,
-    HostContext,
-    HostMessage,
-    Kind,
-    PeerFacts,
-    RecordEvent,
-    ScheduleTimer,
-    TimerFired,
-    Validated,
-    Wire,
-)
+from simharness import Action, EngineAbort, Halt, Host, HostContext, HostMessage, RecordEvent, ScheduleTimer, TimerFired
+from simharness.extension import ConfigError, Kind, PeerFacts, Validated, Wire
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.fault_modes import KINDS
 from simharness.systems.supervisor.world.invariants import Violation

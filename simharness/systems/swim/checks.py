@@ -7,7 +7,8 @@ include one extra tick, because an event can occur while a tick is running.
 from collections import Counter
 from typing import Final
 
-from simharness import CheckResult, Event, PeerDecl, Scenario, Topology, Trace, check
+from simharness import CheckResult, Event, PeerDecl, Scenario, Trace, check
+from simharness.extension import Topology
 
 _Probe = tuple[str | None, str, int]
 """A probe: observer, target, sequence number."""

@@ -10,7 +10,6 @@ from simharness import (
     Action,
     EngineAbort,
     HostMessage,
-    IdleTicks,
     PeerDecl,
     Received,
     RecordEvent,
@@ -19,8 +18,8 @@ from simharness import (
     SendFailed,
     SlowedDown,
     TimerFired,
-    Wire,
 )
+from simharness.extension import IdleTicks, Wire
 from simharness.systems.swim.bugs import node_class
 from simharness.systems.swim.config import config_from
 from simharness.systems.swim.diagnostics import (

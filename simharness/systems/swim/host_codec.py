@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness import Wire
+from simharness.extension import Wire
 from simharness.systems.swim import wire as swim_wire
 from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.members import STATE_NAMES

@@ -12,9 +12,6 @@ from simharness import (
     LinkPolicy,
     LinkRef,
     MeshDecl,
-    MeshShape,
-    Number,
-    Occupancy,
     RelayDecl,
     Scenario,
     SnapshotDecl,
@@ -23,8 +20,8 @@ from simharness import (
     meshes,
     mutations,
     peer_ids,
-    value_of,
 )
+from simharness.extension import MeshShape, Number, Occupancy, value_of
 
 
 @st.composite

@@ -7,7 +7,8 @@ Those modules are too slow to load for `simharness check`.
 
 from typing import Final
 
-from simharness import Assertion, Checker, SafetyAssertion, Scenario
+from simharness import Scenario
+from simharness.extension import Assertion, Checker, SafetyAssertion
 
 
 class TrainUpdateMatchesReference(SafetyAssertion, frozen=True, kw_only=True, tag="train_update_matches_reference"):

@@ -22,8 +22,8 @@ from simharness import (
     Stream,
     TerminationRequested,
     TimerFired,
-    Wire,
 )
+from simharness.extension import Wire
 from simharness.systems.training import events, wire
 from simharness.systems.training.bugs.selection import JobWithBugs, with_bugs
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, TrainConfig, config_from

@@ -4,12 +4,14 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness import ConfigError, HostContext, Kind, PeerDecl, PeerFacts, UnavailableError, Validated, resolve_config
+from simharness import HostContext, PeerDecl
+from simharness.extension import ConfigError, Kind, PeerFacts, UnavailableError, Validated, resolve_config
 from simharness.systems.training.config import HUB_KIND, MAX_WORKERS, WORKER_KIND
 from simharness.systems.training.kind_config import TrainingTable, bug_errors, errors_in, group_rules, with_defaults
 
 if TYPE_CHECKING:
-    from simharness import Codec, Host
+    from simharness import Host
+    from simharness.extension import Codec
 
 STATE: Final = "alive"
 

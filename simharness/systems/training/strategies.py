@@ -6,20 +6,8 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness import (
-    NS_PER_MS,
-    NS_PER_S,
-    Assertion,
-    LinkPolicy,
-    MeshDecl,
-    Number,
-    Scenario,
-    declare_peers,
-    ints,
-    mutations,
-    seeds,
-    value_of,
-)
+from simharness import NS_PER_MS, NS_PER_S, LinkPolicy, MeshDecl, Scenario, declare_peers, ints, mutations, seeds
+from simharness.extension import Assertion, Number, value_of
 from simharness.systems.training.assertions import (
     TRAINING_INVARIANTS,
 )

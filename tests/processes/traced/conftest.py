@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness import UnavailableError
+from simharness.extension import UnavailableError
 from tests.processes.traced.support import what_is_missing
 
 

@@ -9,7 +9,7 @@ import tomli_w
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness import PeerFacts, resolve_config
+from simharness.extension import PeerFacts, resolve_config
 from simharness.systems.swim.config import (
     MAX_INCARNATION,
     PROFILES,

@@ -336,7 +336,7 @@ def test_checking_a_swim_peer_imports_no_node_code() -> None:
         "from simharness.registry import Kinds\n"
         "from simharness.model.kind import PeerFacts\n"
         "kind = Kinds().get('swim')\n"
-        "from simharness import resolve_config\n"
+        "from simharness.extension import resolve_config\n"
         "resolve_config(kind, {}, PeerFacts(id='a', initial_state='alive', tick_period_ns=1, peer_ids=('a',)))\n"
         "print(sorted(name for name in sys.modules if name.startswith('simharness.systems.')))"
     )

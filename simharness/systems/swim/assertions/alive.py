@@ -7,14 +7,14 @@ view. A rebuilt peer has none until its first snapshot. If a view is missing and
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from simharness import (
+from simharness import Scenario
+from simharness.extension import (
     Assertion,
     Checker,
     EvidenceRef,
     Facts,
     Payload,
     SafetyAssertion,
-    Scenario,
     SnapshotView,
     Subscription,
     Template,

@@ -12,7 +12,8 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from simharness import EvidenceRef, Handler, Payload, Scenario, SnapshotView, Subscription, recorded_mutation
+from simharness import Scenario
+from simharness.extension import EvidenceRef, Handler, Payload, SnapshotView, Subscription, recorded_mutation
 
 UNKNOWN: Final = SnapshotView.UNKNOWN
 ALIVE: Final = "Alive"

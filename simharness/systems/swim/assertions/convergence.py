@@ -7,19 +7,17 @@ counts from its first snapshot after the rebuild. Dead and halted peers do not c
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from simharness import (
-    NS_PER_MS,
+from simharness import NS_PER_MS, Scenario, mutations
+from simharness.extension import (
     Assertion,
     Checker,
     EvidenceRef,
     Facts,
     Payload,
     SafetyAssertion,
-    Scenario,
     SnapshotView,
     Subscription,
     Template,
-    mutations,
 )
 from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, UNKNOWN, Cluster, Lives, single_peer
 

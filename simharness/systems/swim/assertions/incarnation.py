@@ -2,14 +2,14 @@
 
 from collections.abc import Iterator
 
-from simharness import (
+from simharness import Scenario
+from simharness.extension import (
     Assertion,
     Checker,
     EvidenceRef,
     Facts,
     Payload,
     SafetyAssertion,
-    Scenario,
     SnapshotView,
     Subscription,
     Template,

@@ -12,14 +12,14 @@ A rebuilt observer starts without memory, so its earlier records do not count. A
 from collections.abc import Iterator
 from typing import Final
 
-from simharness import (
+from simharness import Scenario
+from simharness.extension import (
     Assertion,
     Checker,
     EvidenceRef,
     Facts,
     Payload,
     SafetyAssertion,
-    Scenario,
     Subscription,
     Template,
 )

@@ -2,14 +2,13 @@
 
 from collections.abc import Iterator
 
-from simharness import (
-    NS_PER_MS,
+from simharness import NS_PER_MS, Scenario
+from simharness.extension import (
     Assertion,
     Checker,
     Facts,
     Payload,
     SafetyAssertion,
-    Scenario,
     SnapshotView,
     Subscription,
     Template,

@@ -2,7 +2,8 @@
 
 from typing import Any
 
-from simharness import Checker, EvidenceRef, SafetyAssertion, Scenario, SnapshotView, mutations
+from simharness import Scenario, mutations
+from simharness.extension import Checker, EvidenceRef, SafetyAssertion, SnapshotView
 from simharness.systems.swim.assertions.cluster import DEAD, UNKNOWN
 
 

@@ -2,15 +2,14 @@
 
 from collections.abc import Iterator
 
-from simharness import (
-    NS_PER_MS,
+from simharness import NS_PER_MS, Scenario
+from simharness.extension import (
     Assertion,
     Checker,
     EvidenceRef,
     Facts,
     Payload,
     SafetyAssertion,
-    Scenario,
     SnapshotView,
     Subscription,
     Template,

@@ -3,7 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
-from simharness import Checker, EvidenceRef, SafetyAssertion, Scenario, SnapshotView
+from simharness import Scenario
+from simharness.extension import Checker, EvidenceRef, SafetyAssertion, SnapshotView
 from simharness.systems.swim.assertions.cluster import ALIVE, DEAD
 
 

@@ -6,13 +6,15 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 
-from simharness import HostContext, Kind, PeerFacts, Validated, mutations
+from simharness import HostContext, mutations
+from simharness.extension import Kind, PeerFacts, Validated
 from simharness.systems.swim.config import MAX_TEXT_BYTES
 from simharness.systems.swim.kind import EVENT_KINDS, SwimTable, fits, resolve_node
 from simharness.systems.swim.kind import KIND as SWIM
 
 if TYPE_CHECKING:
-    from simharness import Codec, Host
+    from simharness import Host
+    from simharness.extension import Codec
 
 _Delay = Annotated[int, msgspec.Meta(ge=0)]
 

@@ -9,7 +9,8 @@ from typing import Final
 
 import msgspec
 
-from simharness import Checker, EvidenceRef, Handler, Payload, Scenario, Subscription
+from simharness import Scenario
+from simharness.extension import Checker, EvidenceRef, Handler, Payload, Subscription
 from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checkers.record_fields import Place, place
 

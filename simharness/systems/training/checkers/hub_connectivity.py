@@ -2,7 +2,7 @@
 
 from typing import Any, Final, NamedTuple
 
-from simharness import Payload, int_field
+from simharness.extension import Payload, int_field
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 
 STEADY_TICKS: Final = 4

@@ -4,7 +4,8 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness import InputError, LinkPolicy, Scenario, Topology
+from simharness import InputError, LinkPolicy, Scenario
+from simharness.extension import Topology
 from simharness.systems.training.checkers.record_fields import RecordedState, cursor_digest, digest, mask
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, per_worker
 from simharness.systems.training.kind import resolve

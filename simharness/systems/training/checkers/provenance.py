@@ -7,7 +7,7 @@ a host's own report.
 import struct
 from typing import Final
 
-from simharness import EvidenceRef, Subscription, int_field
+from simharness.extension import EvidenceRef, Subscription, int_field
 from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.checkers.record_fields import (

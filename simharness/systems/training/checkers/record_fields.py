@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness import EvidenceRef, Payload, int_field
+from simharness.extension import EvidenceRef, Payload, int_field
 
 DIGEST_BYTES: Final = 16
 _U32: Final = 2**32 - 1

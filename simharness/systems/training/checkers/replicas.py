@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from simharness import EvidenceRef, int_field
+from simharness.extension import EvidenceRef, int_field
 from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.checkers.record_fields import (

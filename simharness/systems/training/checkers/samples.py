@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from simharness import Checker, EvidenceRef, Payload, int_field
+from simharness.extension import Checker, EvidenceRef, Payload, int_field
 from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.checkers.record_fields import (

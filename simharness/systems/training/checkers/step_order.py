@@ -7,7 +7,8 @@ from bisect import bisect_right
 
 import msgspec
 
-from simharness import Checker, EvidenceRef, Payload, Scenario, Subscription, int_field, recorded_mutation, whole_stream
+from simharness import Scenario
+from simharness.extension import Checker, EvidenceRef, Payload, Subscription, int_field, recorded_mutation, whole_stream
 from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
 from simharness.systems.training.checkers.hub_connectivity import Reach
 from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of

@@ -6,7 +6,8 @@ from them. A false report therefore gives a different update, and the check fail
 
 from typing import Final, NamedTuple
 
-from simharness import Scenario, int_field
+from simharness import Scenario
+from simharness.extension import int_field
 from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.checkers.record_fields import (

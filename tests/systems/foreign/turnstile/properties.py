@@ -14,7 +14,7 @@ class NeverOverfull(sim.SimulationMachine):
 
 
 BUGS = (
-    sim.PlantedBug(
+    sim.extension.PlantedBug(
         name="off_by_one",
         breaks="a full room admits one more visitor",
         searched_with="never_overfull",

@@ -2,7 +2,7 @@ import simharness as sim
 from turnstile.host import CAPACITY
 
 
-class Queues(sim.SweepTarget):
+class Queues(sim.extension.SweepTarget):
     """A model of the room without the engine: the seed is the number of visitors."""
 
     case_options = {"doors": ("1", "2")}  # noqa: RUF012  # never changed

@@ -5,7 +5,7 @@ from typing import Any
 import orjson
 import pytest
 
-from simharness import PeerFacts, resolve_config
+from simharness.extension import PeerFacts, resolve_config
 from simharness.model.errors import ScenarioError
 from simharness.systems.supervisor.host import KIND
 from simharness.systems.supervisor.world.fault_modes import CLASSES, KINDS, call_faults

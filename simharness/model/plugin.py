@@ -1,0 +1,75 @@
+"""`Plugin`: everything that a package adds to simharness, behind one entry point.
+
+A declaration names its code as `module:attribute`, and each part is imported on first use.
+"""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import NamedTuple
+
+
+class Subcommand(NamedTuple):
+    """A command of the command line.
+
+    Attributes:
+        module: The module that has `add_options(parser)` and `run(args) -> int`.
+            `parser` is an `argparse.ArgumentParser`.
+        summary: One line for `--help`.
+        exit_codes: The meaning of the exit codes, for `--help`.
+
+    Example:
+        >>> dump = sim.extension.Subcommand("kv.dump", "print the keys in a bundle")
+        >>> SYSTEM = sim.extension.Plugin(commands={"kv-dump": dump})  # simharness kv-dump
+    """
+
+    module: str
+    summary: str
+    exit_codes: str = "0 done, 2 bad input"
+
+
+class Option(NamedTuple):
+    """A field of `kind_config` that the command line can set in all peers: `--option SYSTEM.NAME=VALUE`.
+
+    Attributes:
+        fields: The field of each kind. `node.profile` is a field of the table `node`; a peer without that table is left alone.
+            The kind must keep the field in the resolved `kind_config`, because that shows that the option was applied.
+        choices: The valid values, or `module:attribute` of an iterable of them.
+        is_list: Whether the field is a list. Then a value is appended, and the option may be repeated.
+
+    Example:
+        >>> sync = sim.extension.Option({"kv": "sync"}, choices=("always", "never"))
+        >>> SYSTEM = sim.extension.Plugin(options={"sync": sync})  # --option kv.sync=never
+    """
+
+    fields: Mapping[str, str]
+    choices: tuple[str, ...] | str
+    is_list: bool = False
+
+
+class Plugin(NamedTuple):
+    """The parts that a package adds. Name it in the entry-point group `simharness.systems`, under the system's name.
+
+    Attributes:
+        kinds: Host kinds by their name in scenario files.
+        assertions: Classes of assertions by their name in scenario files.
+        properties: Subclasses of `SimulationMachine` by their name in `simharness sweep`.
+        targets: Subclasses of `SweepTarget` by their name in `simharness sweep`, for runs that no property draws.
+        bugs: A sequence of `PlantedBug`, which `simharness bugs` searches for.
+        options: Options by name. The option `bug` switches planted bugs on; `--bug NAME` is its short form.
+        commands: Commands of `simharness` by name.
+
+    Example:
+        >>> SYSTEM = sim.extension.Plugin(
+        ...     kinds={"kv": "kv:SERVER"},
+        ...     properties={"kv_store": "kv:Store"},
+        ...     options={"bug": sim.extension.Option({"kv": "bugs"}, ("no_sync",), is_list=True)},
+        ... )
+    """
+
+    kinds: Mapping[str, str] = MappingProxyType({})
+    assertions: Mapping[str, str] = MappingProxyType({})
+    properties: Mapping[str, str] = MappingProxyType({})
+    targets: Mapping[str, str] = MappingProxyType({})
+    bugs: str | None = None
+    options: Mapping[str, Option] = MappingProxyType({})
+    commands: Mapping[str, Subcommand] = MappingProxyType({})
