@@ -43,7 +43,10 @@ _MAX_COMMENT: Final = 150
 _LINK: Final = ("latency_ns", "jitter_stddev_ns", "loss_prob_ppm", "reorder_prob_ppm")
 """The settings of links that a report shows."""
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped at its limit; `simharness shrink` on this file continues it"
-_KNOWN: Final = "known:    found earlier; it runs first until it passes. To forget it, remove {}"
+_KNOWN: Final = (
+    "known:    found earlier; this is the saved file, with the settings, arguments, faults and assertions of that time.\n"
+    "          It runs first until it passes, even if the test no longer allows them. To forget it, remove {}"
+)
 SHARED_STATE: Final = "shared_state"
 """The failure kind of hosts that keep state outside their instances."""
 _NOT_IN_A_RUN: Final = ("nondeterminism", SHARED_STATE)

@@ -186,8 +186,6 @@ class SimulationMachine(RuleBasedStateMachine):
     _parts = Rules([], [], [])
     _own_code: tuple[Callable[..., Any], ...] = ()
     """The rules, invariants and `teardown` that a user wrote."""
-    _test_functions: tuple[Callable[..., Any], ...] = ()
-    """A user's code that runs in a peer, and chooses the faults from there."""
     _factory: "partial[Any]"
 
     def __init_subclass__(cls) -> None:

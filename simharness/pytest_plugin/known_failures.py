@@ -1,41 +1,30 @@
-"""Remembers the failure of a property, so that later sessions run it first, until it passes (ruling V22).
+"""Known failures: replay the file; if it passes, repeat the seed (ruling V22).
 
-The scenario file runs first, because it is small. It holds the settings and the assertions of its time, so it runs only while the
-property has not changed. Unless it fails, the search that failed is repeated: a change of timing is enough to make a file pass.
+The file runs first because it is small. A file that passes proves little, since a change of timing is enough for that.
+
+Nothing can tell whether an edited test could still draw an old file. To skip a file that fails could hide a bug. So it fails its
+test, and the report says that it is a saved file, and how to forget it.
 """
 
-import ast
 import os
-import re
 from collections.abc import Callable
 from contextlib import suppress
-from hashlib import sha256
-from inspect import getsource
 from pathlib import Path
-from types import FunctionType
-from typing import Any, Final
+from typing import Final
 
 import msgspec
-from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.bundle.files import write_file
-from simharness.checks.templates import Template
 from simharness.model.errors import InputError, RefusedError
-from simharness.properties._hypothesis import sampler
-from simharness.properties.declared_assertions import Declared
 from simharness.properties.failures import Failure, PropertyFailedError, failure_error, file_name
 from simharness.properties.judge_run import add_to_stats, judge_example, run_example
-from simharness.properties.machine import SimulationMachine, limits_of
+from simharness.properties.machine import limits_of
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session
 from simharness.properties.settings import Search
 from simharness.properties.steps import reference_to
-from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 
-_SAMPLES: Final = 8
-"""Two strategies count as equal if they give the same values for so many fixed inputs."""
-_MARKER: Final = re.compile(r"pytest\.mark\.(?!parametrize)")
 _SWITCHED_OFF: Final = "`@seed`, `@reproduce_failure`, `database` or `phases` switches the record off"
 _FORGOTTEN: Final = "that search passed, so the known failure is forgotten"
 
@@ -43,7 +32,6 @@ _FORGOTTEN: Final = "that search passed, so the known failure is forgotten"
 class _Record(msgspec.Struct, frozen=True, kw_only=True):
     seed: int | str | None
     profile: str
-    traits: tuple[str, ...] | None
     scenario: str
     """Empty if no scenario file shows the failure, as for two runs that differ."""
     test_id: str = ""
@@ -102,11 +90,12 @@ class KnownFailures:
     ) -> None:
         self._search, self._session, self._expects = search, session, expects
         name, options = search.machine.name, session.options
-        self._path = _folder(options, root).joinpath(f"{file_name(f'{key}::{name}', name)}.json")
+        # A file holds the planted bugs and options of its session, so it says nothing about a session with others.
+        identity = " ".join((f"{key}::{name}", *options.overrides.words("--sim-option")))
+        self._path = _folder(options, root).joinpath(f"{file_name(identity, name)}.json")
         self._shown_path = os.path.relpath(self._path, options.directory)
         self._records = _read(self._path, options) if search.remembers else []
         self._stats = session.stats(name)
-        self._traits = _traits_of(search.machine) if search.remembers else None
         self._repeated: list[Options] = []
         """The searches of the records whose file did not fail."""
         self.expected: Failure | None = None
@@ -146,23 +135,21 @@ class KnownFailures:
         session.options = own
 
     def _still_fails(self, record: _Record) -> bool:
-        """Run the scenario file of a record, if the property can still draw it. Raise a failure that is not expected."""
+        """Run the scenario file of a record. Raise a failure that is not expected."""
         __tracebackhide__ = True
         session = self._session
-        # More faults and assertions do no harm.
-        if not record.scenario or record.traits is None or not set(record.traits).issubset(self._traits or ()):
+        if not record.scenario:
             return False
         try:
-            scenario = loads(record.scenario, session.kinds)
-        except RefusedError:
+            example = run_example(loads(record.scenario, session.kinds), session.kinds, limits_of(self._search.machine))
+        except RefusedError:  # it names code or a setting that is gone, so the seed decides
             return False
-        example = run_example(scenario, session.kinds, limits_of(self._search.machine))
         result = judge_example(example, session.kinds, twice=False, test_id=session.test_id)
         if result.failure is None:
             return False
         failure = replace(result.failure, known_from=self._shown_path, machine=self._search.cls.__name__)
         self._stats.examples += 1
-        add_to_stats(self._stats, scenario.seed, replace(result, failure=failure))
+        add_to_stats(self._stats, example.run.scenario.seed, replace(result, failure=failure))
         self._raise_unless_expected(failure_error(failure, session))
         return True
 
@@ -187,7 +174,6 @@ class KnownFailures:
             seed=options.seed,
             profile=options.profile.name,
             examples=(failure.examples or None) if options.seconds and failure else options.examples,
-            traits=self._traits,
             scenario=failure.toml() if failure is not None and failure.shown_by_file else "",
             test_id=session.test_id,
         )
@@ -201,43 +187,3 @@ class KnownFailures:
         if self._records:
             with suppress(OSError):
                 self._path.unlink()
-
-
-def _traits_of(machine: type[SimulationMachine]) -> tuple[str, ...] | None:
-    """Return texts that describe what a property draws and claims; None if only a running machine can tell."""
-    try:
-        faults = machine.faults
-        numbers = [value for value in msgspec.structs.astuple(faults) if isinstance(value, st.SearchStrategy)]
-        sample = sampler(st.tuples(machine.scenarios.map(emit), *numbers))
-        drawn = [value for number in range(_SAMPLES) for value in sample(str(number))]
-        fixed = faults.peers, faults.events, machine.max_duration_ms, machine.quiet_ms
-        space = sha256(repr((drawn, fixed)).encode()).hexdigest()
-        return (space, *faults.kinds, *map(_describe, machine.assertions), *_rules(machine)) if drawn else None
-    except Exception:  # noqa: BLE001  # a computed attribute, or a strategy whose error the search reports
-        return None
-
-
-def _describe(claim: Declared) -> str:
-    """Return an assertion with its parameters. Those of a template are the variables that its function has captured."""
-    if isinstance(claim, Template):
-        return f"{claim.bind.__qualname__}{[cell.cell_contents for cell in claim.bind.__closure__ or ()]}"
-    return claim.__qualname__ if isinstance(claim, FunctionType) else repr(claim)
-
-
-def _rules(machine: type[SimulationMachine]) -> list[str]:
-    """Return a digest of each of the user's rules. A file has the commands of the rules as they were."""
-    functions = (*machine._own_code, *machine._test_functions)  # noqa: SLF001  # no API for users
-    return [sha256(_code_of(function).encode()).hexdigest() for function in functions]
-
-
-def _code_of(function: Callable[..., Any]) -> str:
-    """Return the source of a function without its comments, docstring, layout and markers of pytest."""
-    source = getsource(function)
-    # `dedent` fails on a method with a comment or a string that starts in the first column.
-    tree = ast.parse(f"if True:\n{source}" if source[0].isspace() else source)
-    for node in ast.walk(tree):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            node.decorator_list = [item for item in node.decorator_list if not _MARKER.match(ast.unparse(item))]
-            if ast.get_docstring(node) is not None:
-                del node.body[0]
-    return ast.unparse(tree)

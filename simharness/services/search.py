@@ -175,7 +175,6 @@ def machine_of(
         "__module__": function.__module__,
         "name": test.bound_name() + suffix,
         "scenarios": scenarios_of(test, arguments),
-        "_test_functions": (function,),
     }
     machine: Any = type(function.__name__, (ServiceMachine,), members | attributes)
     if _hypothesis.SETTINGS in test.decorators:

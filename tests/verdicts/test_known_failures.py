@@ -8,7 +8,6 @@ import pytest
 
 from properties.real.known_bugs import BUGS, known_bug
 from simharness.properties.failures import Failure, PropertyFailedError
-from simharness.pytest_plugin.known_failures import _code_of
 from tests.properties.running import project, run_pytest
 
 pytestmark = pytest.mark.slow
@@ -37,6 +36,20 @@ class NothingLost(sim.SimulationMachine):
     assertions = (sim.EventCount(event_kind="Lost", max=0),)
     max_duration_ms, max_examples = 2_000, 20
     {change}
+"""
+
+
+_RAFT = """
+from hypothesis.stateful import invariant
+import simharness as sim
+from simharness.properties.machine import property_named
+
+class HasNoBug(sim.SimulationMachine):
+    scenarios, max_duration_ms, max_examples = property_named("raft_under_faults").scenarios, 10, 1
+
+    @invariant()
+    def holds(self):
+        assert not any(peer.kind_config.get("bugs") for peer in self.run.base.peers)
 """
 
 
@@ -75,19 +88,31 @@ def test_a_known_failure_runs_before_the_other_tests(tmp_path: Path) -> None:
     assert "written: " in session(tmp_path, "", "-x")[1]
 
 
-@pytest.mark.parametrize(
-    "fix",
-    [
-        "scenarios = sim.meshes(KIND, peers=1, config=dict(bug=False))",
-        'assertions = (sim.EventCount(event_kind="Lost", max=1),)',
-        "faults = sim.SimulationMachine.faults",
-    ],
-)
-def test_a_failure_that_the_property_cannot_draw_is_dropped(tmp_path: Path, fix: str) -> None:
-    """The fix may be a setting. Then the old file still fails, and says nothing about the property."""
+def test_a_file_that_the_property_no_longer_draws_says_how_to_forget_it(tmp_path: Path) -> None:
+    """The fix may be a setting, which the old file lacks. Only the user knows that the failure is gone."""
     assert session(tmp_path, "", "--hypothesis-seed=1")[0] == 1
+    fix = "scenarios = sim.meshes(KIND, peers=1, config=dict(bug=False))"
     code, text = session(tmp_path, fix)
-    assert (code, known(tmp_path), "the known failure is forgotten" in text) == (0, [], True)
+    assert (code, "this is the saved file, with the settings" in text) == (1, True), text
+    tmp_path.joinpath(re.search(r"To forget it, remove (\S+)", text)[1]).unlink()
+    assert (session(tmp_path, fix)[0], known(tmp_path)) == (0, [])
+
+
+def test_a_file_that_no_longer_loads_leaves_the_verdict_to_its_seed(tmp_path: Path) -> None:
+    assert session(tmp_path, "", "--hypothesis-seed=1")[0] == 1
+    (path,) = known(tmp_path)
+    path.write_text(path.read_text("utf-8").replace("test_lost:KIND", "test_lost:RENAMED"), "utf-8")
+    code, text = session(tmp_path, "", "--hypothesis-seed=2")
+    assert (code, "found earlier" in text, "failed earlier: --hypothesis-seed=1 " in text) == (1, False, True), text
+
+
+def test_the_failure_of_a_planted_bug_is_known_only_with_that_bug(tmp_path: Path) -> None:
+    """Its file has the bug, so it would fail each session."""
+    project(tmp_path, test_planted=_RAFT)
+    words = "-q", "--sim-profile=fix"
+    assert run_pytest(tmp_path, *words, "--bug=vote_not_saved").returncode == 1
+    assert run_pytest(tmp_path, *words).returncode == 0
+    assert "found earlier" in run_pytest(tmp_path, *words, "--bug=vote_not_saved").stdout
 
 
 def test_a_failure_without_a_file_repeats_its_seed(tmp_path: Path) -> None:
@@ -119,10 +144,10 @@ _NIGHTLY_BUG = """
 
 
 def test_an_edit_of_a_rule_does_not_hide_the_failure_of_another_profile(tmp_path: Path) -> None:
-    """After a new comment the file runs. After new code the search is repeated, and then the session's own one runs."""
+    """The file runs after any edit. If it passes, the search is repeated, and then the session's own one runs."""
     ci = "--sim-profile=ci"
     assert session(tmp_path, _NIGHTLY_BUG.format(""), "--sim-profile=nightly", "--sim-examples=5")[0] == 1
-    code, text = session(tmp_path, _NIGHTLY_BUG.format('"Text."\n\n# comment'), ci, REPLAY="1")
+    code, text = session(tmp_path, _NIGHTLY_BUG.format("_ = 0"), ci, REPLAY="1")
     assert (code, "known:    found earlier" in text) == (1, True), text
     code, text = session(tmp_path, _NIGHTLY_BUG.format("_ = 1"), ci)
     assert (code, bool(re.search(r"replay: +pytest .* --sim-profile=nightly --sim-examples=5", text))) == (1, True)
@@ -148,24 +173,6 @@ def _is_reached(machine, profile):
         assert re.search(r"replay: +pytest .* --hypothesis-seed=5 --sim-profile=nightly", text), text
     code, text = session(tmp_path, change, ci, FIXED="1")
     assert (code, known(tmp_path), "is forgotten" in text) == (0, [], True), text
-
-
-def test_a_marker_is_no_change_of_a_test() -> None:
-    """Else `xfail` would repeat the search in each session. Parameters are part of the scenario file."""
-
-    def test() -> None: ...
-
-    plain = _code_of(test)
-
-    @pytest.mark.xfail(strict=False)
-    def test() -> None: ...
-
-    assert _code_of(test) == plain
-
-    @pytest.mark.parametrize("size", [1])
-    def test() -> None: ...
-
-    assert _code_of(test) != plain
 
 
 def test_a_damaged_record_is_one_error(tmp_path: Path) -> None:
