@@ -49,8 +49,9 @@ class _AppliesChecker(Checker):
 
     def on_rejected(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         """Give up: the function has stopped before its `assert` statements."""
+        verb = "expects to fail" if "xfail" in event else "skips"
         self.note = (
-            f"the test function skips: {event['reason']}" if "reason" in event else "`assume` rejects this example"
+            f"the test function {verb}: {event['reason']}" if "reason" in event else "`assume` rejects this example"
         )
         self.conclude("Inconclusive")
 

@@ -70,6 +70,8 @@ class ServiceSystem:
     env: Mapping[str, str]
     env_file: str | None
     timeout_seconds: int
+    test: Service
+    """The settings of the peer that runs the test function. Its command is not used."""
 
     def peers(self, name: str) -> tuple[str, ...]:
         """Return the peers of a service, such as `api-1` and `api-2`. The name of a replica gives only that one.
@@ -219,6 +221,7 @@ def system(
     env: Env | None = None,
     env_file: str | PathLike[str] | None = None,
     timeout_seconds: int = 180,
+    test: Mapping[str, Any] | None = None,
     **services: Service,
 ) -> ServiceSystem:
     """Describe a system for `test`. The name of each service is its host name.
@@ -227,6 +230,8 @@ def system(
         env: Environment variables of all services and of the test function.
         env_file: A file with lines `NAME=value`. `env` wins over it.
         timeout_seconds: The test fails if its function has not returned after so many virtual seconds.
+        test: Settings of the peer that runs the test function, with the names that `service` has for them: `env`, `env_file`,
+            `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds` and `decoder`.
         services: The results of `service`, `postgres`, `redis` or `etcd`.
 
     Raises:
@@ -239,6 +244,7 @@ def system(
         ...     env={"DATABASE_URL": "postgresql://db/postgres"},
         ... )
     """
+    test_peer = _test_peer(test or {})
     _require(services, "**services", 'at least one service, as in `api=sim.service("python -m api")`', "sim.system")
     _require(
         type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "sim.system"
@@ -257,7 +263,19 @@ def system(
     except CycleError as error:
         raise ArgumentError("sim.system(after)", f"has a cycle: {', '.join(error.args[1])}") from None
     file = None if env_file is None else str(env_file)
-    return ServiceSystem(services=services, env=_variables(env), env_file=file, timeout_seconds=timeout_seconds)
+    return ServiceSystem(
+        services=services, env=_variables(env), env_file=file, timeout_seconds=timeout_seconds, test=test_peer
+    )
+
+
+def _test_peer(settings: Mapping[str, Any]) -> Service:
+    """Check the settings of the peer `test`. No fault hits that peer, and it is never stopped or started again."""
+    wanted = f'a dictionary, such as {{"env": ...}}. As names of services, `{TEST_PEER}` and `localhost` are taken'
+    _require(isinstance(settings, Mapping), TEST_PEER, wanted, "sim.system")
+    allowed = ["env", "env_file", *[name for name in _SETTINGS if name not in ("power_loss", "stop_signal")]]
+    for name in settings:
+        _require(name in allowed, f"{TEST_PEER}.{name}", f"one of {', '.join(allowed)}", "sim.system")
+    return service("python", **settings)
 
 
 def words_of(command: CommandLine, field: str = "command") -> tuple[str, ...]:

@@ -15,7 +15,7 @@ from types import CodeType
 from typing import Any
 
 from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
-from _pytest.outcomes import Skipped  # `import pytest` takes longer
+from _pytest.outcomes import Skipped, XFailed  # `import pytest` takes longer
 from hypothesis.configuration import set_hypothesis_home_dir
 from hypothesis.errors import UnsatisfiedAssumption
 
@@ -67,6 +67,9 @@ def main(reference: str, *assignments: str) -> None:
         return
     except Skipped as skipped:
         record(TEST_REJECTED, reason=str(skipped))
+        return
+    except XFailed as expected:
+        record(TEST_REJECTED, reason=str(expected), xfail=True)
         return
     except BaseException as error:
         for note in notes:

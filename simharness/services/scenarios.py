@@ -22,7 +22,7 @@ from simharness.processes.net.names import service_of
 from simharness.processes.traced.command import find_program
 from simharness.properties.strategies import declare_peers, ints, links, seeds
 from simharness.services.arguments import argument_text, require_plain_arguments
-from simharness.services.definitions import Service, ServiceTest, words_of
+from simharness.services.definitions import Service, ServiceTest, as_tuple, words_of
 
 _NEED_A_KERNEL: Final = (
     *("aiodns", "confluent_kafka", "gevent", "grpc", "psycopg", "psycopg2", "pycurl", "uvloop", "zmq"),
@@ -55,10 +55,10 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
         for name, service in system.services.items()
         for peer in system.peers(name)
     }
-    configs[TEST_PEER] = shared | {
-        "env": env,
+    own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), env, file.parent, root)
+    configs[TEST_PEER] = own | {
         "command": ["python", "-m", RUNNER, f"{module}:{test.bound_name()}"],
-        "preload": _RUNNER_IMPORTS,
+        "preload": [*_RUNNER_IMPORTS, *as_tuple(own.get("preload", ()), "preload")],
     }
     programs = {peer: _as_program(config) for peer, config in configs.items()}
     is_pure = all(programs.values()) and not any(service.executable for service in system.services.values())

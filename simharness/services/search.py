@@ -106,6 +106,8 @@ class ServiceMachine(SimulationMachine):
         for record in self._events():
             event, sender = record.event, str(record.host_id)
             if sender == TEST_PEER and event["kind"] == TEST_REJECTED:
+                if "xfail" in event:
+                    pytest.xfail(event["reason"])
                 if "reason" in event:
                     pytest.skip(event["reason"])
                 reject()

@@ -14,6 +14,7 @@ from simharness.model.errors import ArgumentError
 from simharness.model.program_events import untagged
 from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, MISTAKES, REQUEST, SERVICE_READY, TEST_PEER
 from simharness.model.units import NS_PER_S
+from simharness.services.asserting import only_asserts
 from simharness.services.definitions import ServiceSystem, as_tuple
 
 _T = TypeVar("_T")
@@ -39,6 +40,8 @@ _RETRY_SECONDS: Final = 90
 _OVERLAP: Final = "a block cannot overlap another one, or a partition by hand: the end of one partition heals all"
 _LAST_LINES: Final = 15
 _CLIENT_ERROR, _SERVER_ERROR = 400, 500
+_TRY_AGAIN: Final = (408, 429)
+"""Request Timeout and Too Many Requests: the two errors of a client after which the same request may succeed."""
 _GRPC_REFUSALS: Final = (
     *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
     *("FAILED_PRECONDITION", "OUT_OF_RANGE", "UNIMPLEMENTED", "UNAUTHENTICATED"),
@@ -81,12 +84,18 @@ def _http_status(value: object) -> int:
     return status if isinstance(status, int) else 0
 
 
+def _asks_for_retry(value: object) -> bool:
+    """Tell whether a response, or an error of an HTTP client, has a status after which a client tries again."""
+    status = _http_status(value)
+    return status >= _SERVER_ERROR or status in _TRY_AGAIN
+
+
 def _is_permanent(error: Exception) -> bool:
     """Tell whether another attempt would fail too: the error is a mistake, or the server has refused the request."""
     code = getattr(error, "code", None)
     is_refused = callable(code) and getattr(code(), "name", "") in _GRPC_REFUSALS
     is_mistake = type(error) in MISTAKES or isinstance(error, AssertionError)
-    return is_mistake or is_refused or _CLIENT_ERROR <= _http_status(error) < _SERVER_ERROR
+    return is_mistake or is_refused or (_http_status(error) >= _CLIENT_ERROR and not _asks_for_retry(error))
 
 
 class ServiceNotReadyError(Exception):
@@ -122,9 +131,9 @@ class World:
     def retry(self, function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
         """Call a function until it succeeds, as a client does, and return its result. Await this if the function is async.
 
-        A call has failed if it raises an error, or returns an HTTP response with a status of 500 or more. A mistake such as an
-        `AssertionError` or a `TypeError` is raised at once. So is a refusal: an HTTP status from 400 to 499, or a status of gRPC
-        such as `INVALID_ARGUMENT`.
+        A call has failed if it raises an error, or returns an HTTP response with the status 408, 429, or 500 and more. A mistake
+        such as an `AssertionError` or a `TypeError` is raised at once. So is a refusal: another HTTP status from 400 to 499, or a
+        status of gRPC such as `INVALID_ARGUMENT`.
 
         Raises:
             TimeoutError: After 90 seconds. Its cause is the last error.
@@ -135,7 +144,7 @@ class World:
         """
         attempts = _Attempts(
             lambda: function(*args, **kwargs),
-            lambda result: _http_status(result) < _SERVER_ERROR,
+            lambda result: not _asks_for_retry(result),
             _is_permanent,
             _RETRY_SECONDS,
             TimeoutError,
@@ -145,17 +154,23 @@ class World:
     def eventually(self, condition: Callable[[], _T], seconds: float = 30) -> _T:
         """Call a function until it returns a true value, and return that. Await this if the function is async.
 
-        An error counts as a false value, and so does None.
+        An error counts as a false value, and so does None. But a function that has an `assert` and returns no value succeeds
+        when it raises no error. Prefer that form: its failure shows the compared values.
 
         Raises:
             AssertionError: After `seconds`. It has the last value or error.
 
         Example:
             >>> world.eventually(lambda: urlopen("http://api-2:8000").status == 200)
+            >>> def is_up():
+            ...     assert urlopen("http://api-2:8000").status == 200
+            >>> world.eventually(is_up, seconds=5)
         """
         if not callable(condition):
             raise TypeError(f"`eventually` takes a function, not {condition!r}; write `lambda: ...`")
-        return _Attempts(condition, bool, lambda error: isinstance(error, NameError), seconds, AssertionError).run()  # type: ignore[no-any-return]  # as above
+        is_good = (lambda _: True) if only_asserts(condition) else bool
+        attempts = _Attempts(condition, is_good, lambda error: isinstance(error, NameError), seconds, AssertionError)
+        return attempts.run()  # type: ignore[no-any-return]  # as above
 
     def concurrently(self, function: Callable[..., Any], items: Iterable[Any]) -> Any:
         """Call a function for all items at once, and return the list of results. Await this if the function is async.
@@ -456,6 +471,14 @@ class _Attempts:
             raise error
         pause = next(self._pauses, None)
         if pause is None:
-            verb = "returned" if error is None else "raised"
-            raise self._failure(f"no success in {self._seconds} s; the last call {verb} {last!r}") from error
+            raise self._failure(f"no success in {self._seconds} s; the last call {_describe(last)}") from error
         return pause
+
+
+def _describe(outcome: object) -> str:
+    """Return what a failed attempt did, as the end of a sentence."""
+    if isinstance(outcome, AssertionError) and str(outcome):
+        return f"failed: {outcome}"  # `repr` would put the lines of pytest's comparison into one
+    if outcome is None:
+        return "returned None. A function that asserts must have an `assert` of its own, and return no value"
+    return f"{'raised' if isinstance(outcome, Exception) else 'returned'} {outcome!r}"

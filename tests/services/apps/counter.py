@@ -10,6 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 FILE = Path("count")
+LIMITS = iter((429, 408))
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -24,6 +25,8 @@ class Handler(BaseHTTPRequestHandler):
             raise ConnectionError("the database is down")
         elif self.path == "/missing":
             return self.send_error(404)
+        elif self.path == "/limited" and (status := next(LIMITS, None)):
+            return self.send_error(status)
         elif self.path == "/mistake":
             {}["missing"]
         count = len(FILE.read_text()) if FILE.exists() else 0

@@ -1,0 +1,105 @@
+"""A correct test of a correct system passes, in both runtimes."""
+
+import asyncio
+from functools import partial
+from unittest import mock
+
+import pytest
+
+import simharness as sim
+from simharness.extension import UnavailableError
+from simharness.properties import session_options
+from simharness.services.asserting import only_asserts
+from tests.processes.traced.support import what_is_missing
+from tests.services.apps import false_alarms
+from tests.services.test_runs import scenario_of
+
+
+def require_tracer() -> None:
+    if reason := what_is_missing((), ()):
+        raise UnavailableError(reason)
+
+
+@pytest.fixture(params=["", pytest.param("_traced", marks=pytest.mark.slow)], ids=["program", "executable"])
+def case(request):
+    """Return a function that finds a test function of this runtime by its name."""
+    if request.param:
+        require_tracer()
+    return lambda name: getattr(false_alarms, name + request.param)
+
+
+def errors_of(test) -> list[str]:
+    return [event.event["error"] for event in sim.simulate(scenario_of(test)).trace.of_kind("ProgramFailed")]
+
+
+def test_arguments_settings_retry_and_eventually(case) -> None:
+    assert errors_of(case("passes")) == []
+
+
+def test_xfail_is_an_expected_failure(case) -> None:
+    with session_options.using(session_options.Options()), pytest.raises(pytest.xfail.Exception, match="not yet"):
+        case("xfails")()
+
+
+def test_tolerate_does_not_excuse_the_test_function(case) -> None:
+    assert errors_of(case("fails_despite_tolerate"))
+
+
+@pytest.mark.slow
+def test_the_peer_of_the_test_takes_files() -> None:
+    require_tracer()
+    assert errors_of(false_alarms.reads_its_own_file) == []
+
+
+@pytest.mark.parametrize(("test", "message"), [({"ready": 80}, "test.ready"), (["env"], "a dictionary")])
+def test_a_wrong_setting_of_the_test_is_refused(test, message: str) -> None:
+    with pytest.raises(sim.InputError, match=message):
+        sim.system(api=sim.service("a"), test=test)
+
+
+ORDERS: dict[str, int] = {}
+
+
+def has_order(key="a"):
+    assert key in ORDERS
+
+
+async def has_order_async():
+    await asyncio.sleep(0)
+    assert ORDERS
+
+
+def uses_a_helper():
+    for key in "ab":
+        has_order(key)
+
+
+def uses_a_mock():
+    mock.Mock().assert_not_called()
+
+
+def lacks_its_return():
+    ORDERS.get("a")
+
+
+def lacks_its_second_assert():
+    assert ORDERS is not None
+    len(ORDERS) == 1  # noqa: B015  # the mistake
+
+
+def asserts_and_returns():
+    assert ORDERS is not None
+    return ORDERS.get("a")
+
+
+def returns_sometimes():
+    assert ORDERS is not None
+    return ORDERS["a"] if ORDERS else None
+
+
+def test_none_is_a_success_only_for_a_function_that_asserts() -> None:
+    asserting = [has_order, has_order_async, uses_a_helper, uses_a_mock, partial(has_order, "b")]
+    assert [function for function in (*asserting, lambda: has_order("b")) if not only_asserts(function)] == []
+    conditions = [lacks_its_return, lacks_its_second_assert, asserts_and_returns, returns_sometimes, ORDERS.clear]
+    conditions += [lambda: ORDERS.get("a"), lambda: has_order() or ORDERS.get("a"), lambda: ORDERS.get(has_order())]
+    assert [function for function in (*conditions, lambda: None) if only_asserts(function)] == []
