@@ -24,6 +24,12 @@ _CONTROL: Final = (
     r"|[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
 )
 _ADDRESS: Final = r"\bat 0x[0-9A-Fa-f]+"
+_SHORTENED_ADDRESS: Final = (
+    r"(?<= at 0x)[0-9a-f]+(?=\.\.\.)"  # <Order at 0x7fb...
+    r"|(?<=\.\.\.)(t? )?0?x[0-9a-f]{4,}\b"  # ...x7fb44c0d1e50
+    r"|(?<=\.\.\.)[0-9a-f]+(?=([ ,;][^<>\n]*[^\s<>-])?>)"  # ...c0d1e50>, or ...c0d1e50; to 'Order'>
+)
+"""What is left of an address when pytest or `reprlib` cuts the middle out of a `repr`. Other shortened numbers are data."""
 _BRACKETS: Final[dict[Any, tuple[str, str]]] = {
     list: ("[", "]"),
     tuple: ("(", ")"),
@@ -69,8 +75,12 @@ def text_of(error: BaseException) -> str:
         text = str(error)
     except Exception:  # noqa: BLE001  # report the exception even if its `__str__` raises
         text = ""
-    text = re.sub(_ADDRESS, "at 0x...", text)
-    return _cut(printable(text))
+    return _cut(printable(re.sub(_ADDRESS, "at 0x...", without_shortened_addresses(text))))
+
+
+def without_shortened_addresses(text: str) -> str:
+    """Return a text without the parts of memory addresses that stand next to `...`. They differ between equal runs."""
+    return re.sub(_SHORTENED_ADDRESS, "", text) if "..." in text else text
 
 
 def printable(text: str) -> str:

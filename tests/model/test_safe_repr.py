@@ -4,6 +4,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Callable
+from itertools import combinations
 from typing import Any
 
 import pytest
@@ -105,3 +106,16 @@ def test_a_missing_module_names_no_line_of_the_standard_library() -> None:
     """No code under test is involved, so only the exception is named."""
     with pytest.raises(InputError, match=r"No module named 'no_such_module' \(code_reference.py"):
         load_reference("no_such_module:x")
+
+
+@pytest.mark.parametrize("form", ["<Order object at {}>", "<weakref at {}; to 'Order'>", "[<Task at {} state=new>]"])
+def test_no_cut_of_a_repr_leaves_a_part_of_its_address(form: str) -> None:
+    first, second = form.format("0x7fb44c0d1e50"), form.format("0x55a91372f6c8")
+    for head, tail in combinations(range(len(first)), 2):
+        texts = {text_of(ValueError(f"{text[:head]}...{text[tail:]}")) for text in (first, second)}
+        assert len(texts) == 1, texts
+
+
+@pytest.mark.parametrize("text", ["assert 1234...7890 > 5", "'ab12...cd34' == 'ab12...cd35'", "0x12ab...34cd -> 7"])
+def test_other_shortened_numbers_stay(text: str) -> None:
+    assert text_of(ValueError(text)) == text

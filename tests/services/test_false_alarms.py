@@ -1,6 +1,7 @@
 """A correct test of a correct system passes, in both runtimes."""
 
 import asyncio
+import re
 from functools import partial
 from unittest import mock
 
@@ -39,6 +40,13 @@ def test_arguments_settings_retry_and_eventually(case) -> None:
 def test_xfail_is_an_expected_failure(case) -> None:
     with session_options.using(session_options.Options()), pytest.raises(pytest.xfail.Exception, match="not yet"):
         case("xfails")()
+
+
+def test_a_shortened_address_is_no_part_of_the_run(case) -> None:
+    run = sim.simulate(scenario_of(case("fails_with_a_shortened_address")))
+    (failure,) = run.trace.of_kind("ProgramFailed")
+    assert failure.event["error"].startswith("AssertionError: assert [<tests.")
+    assert not re.search("[0-9a-f]{6}", failure.event["error"] + run.trace.of_kind("ProgramPrinted")[-1].event["text"])
 
 
 def test_tolerate_does_not_excuse_the_test_function(case) -> None:

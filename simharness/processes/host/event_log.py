@@ -8,6 +8,7 @@ from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
 from simharness.model.program_events import OBJECT_TAG, tagged
+from simharness.model.safe_repr import without_shortened_addresses
 
 _ADDRESS: Final = re.compile(r"\b0x[0-9a-fA-F]{6,}\b")
 _HEX_NUMBER: Final = re.compile(r"0x[0-9a-fA-F]+")
@@ -63,6 +64,7 @@ class EventLog:
         text = str(value)
         if "/" in text:
             text = self._path_prefixes.sub("", text.replace(self.directory, "."))
+        text = without_shortened_addresses(text)
         if "0x" in text:
             text = _ADDRESS.sub("0x...", text)
         return text.encode("utf-8", "backslashreplace").decode()

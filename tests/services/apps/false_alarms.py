@@ -4,6 +4,7 @@ import datetime as dt
 import enum
 import ipaddress
 import os
+import reprlib
 from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
@@ -71,6 +72,16 @@ def passes(world, order):
 @in_both_runtimes()
 def xfails(world):
     pytest.xfail("not yet")
+
+
+class ClientWithALongName:
+    pass
+
+
+@in_both_runtimes()
+def fails_with_a_shortened_address(world):
+    print(reprlib.repr(ClientWithALongName()))
+    assert [ClientWithALongName()] == [ClientWithALongName()]
 
 
 @in_both_runtimes(test={"tolerate": ["AssertionError"]})
