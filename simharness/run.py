@@ -33,7 +33,6 @@ from simharness.model.program_events import as_logged
 from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.model.rng import Root
 from simharness.model.scenario import Scenario
-from simharness.model.service_test import is_service_test
 from simharness.model.version import VERSION
 from simharness.network.link_network import LinkNetwork
 from simharness.overrides import bugs_switched_on
@@ -255,7 +254,7 @@ def engine_for(
     if call_trace is not None:
         engine = partial(CallTracingEngine if call_trace.max_messages is None else MessageTracingEngine, call_trace)
     by_name, orchestrator = kinds_of(scenario, kinds), None
-    if is_service_test(scenario):
+    if scenario.test is not None:
         from simharness.processes.host.orchestrator import Orchestrator  # noqa: PLC0415  # other scenarios load no programs
 
         orchestrator = Orchestrator(scenario)

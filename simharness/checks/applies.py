@@ -7,7 +7,7 @@ from simharness.model.assertions import SafetyAssertion
 from simharness.model.fault_ends import is_end
 from simharness.model.mutations import After, Triggered
 from simharness.model.scenario import Scenario
-from simharness.model.service_test import TEST_PEER, TEST_REJECTED, is_service_test
+from simharness.model.service_test import TEST_PEER, TEST_REJECTED
 
 
 class Applies(SafetyAssertion, frozen=True, kw_only=True, tag="test_applies"):
@@ -33,7 +33,7 @@ class _AppliesChecker(Checker):
         """How many more events each trigger needs."""
         self._advice = (
             "If that code has changed, run the test again"
-            if is_service_test(scenario)
+            if scenario.test is not None
             else "If the event has a new name, edit the file. If a fix has removed the event, remove this assertion"
         )
 

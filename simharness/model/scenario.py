@@ -9,6 +9,7 @@ import msgspec
 from simharness.model.assertions import Assertion
 from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.model.mutations import GiveCommand, Mutation, Triggered
+from simharness.model.service_test import ServiceTestDecl
 
 ID_RULE: Final = "an id is 1 to 64 characters of A-Z a-z 0-9 . _ - and does not start with a dot"
 _ID: Final = re.compile(r"(?!\.)[A-Za-z0-9._-]{1,64}")
@@ -124,6 +125,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     snapshots: tuple[SnapshotDecl, ...] = ()
     assertions: tuple[Assertion, ...] = ()
     shrink: ShrinkLimits = ShrinkLimits()
+    test: ServiceTestDecl | None = None
+    """The function that drives a service test; None for other scenarios."""
 
     @property
     def dials_can_fail(self) -> bool:

@@ -1,13 +1,13 @@
-"""Names that the parts of a service test share: its peer, its events and its requests (rulings SV1 to SV6)."""
+"""A service test in a scenario: its table `[test]`, its peer and its events (rulings SV1 to SV6)."""
 
-from typing import Final
+from typing import Final, Literal
 
-from simharness.model.scenario import Scenario
+import msgspec
 
 TEST_PEER: Final = "test"
 """The peer that runs the test function."""
 RUNNER: Final = "simharness.services.runner"
-"""The module that this peer runs. Its arguments are `module:function`, then `name=value` for each argument of the function."""
+"""The module that this peer runs. It asks the orchestrator for the table `[test]`."""
 
 TEST_BEGAN: Final = "TestBegan"
 """The event with `function` and `arguments`. All services are ready."""
@@ -21,9 +21,6 @@ FAULTS_BEGAN: Final = "FaultsBegan"
 FAULTS_ENDED: Final = "FaultsEnded"
 SENDS: Final = " sends "
 """Inside such a block each message is an event, of a kind such as `api sends db: COMMIT`. Faults follow these events."""
-
-REQUEST: Final = "WorldRequest"
-"""The log record with which the test calls the orchestrator. It is not recorded."""
 
 MISTAKES: Final = (
     *(AssertionError, AttributeError, IndexError, KeyError, NameError, NotImplementedError),
@@ -42,7 +39,31 @@ def is_test_event(kind: str) -> bool:
     return kind in (TEST_BEGAN, TEST_RETURNED, SERVICE_READY, FAULTS_BEGAN, FAULTS_ENDED) or is_message_event(kind)
 
 
-def is_service_test(scenario: Scenario) -> bool:
-    """Tell whether a test function drives a scenario. Then the run ends when it returns, and `duration_ns` is its timeout."""
-    configs = (peer.kind_config for peer in scenario.peers if peer.id == TEST_PEER)
-    return any(RUNNER in (config.get("entry"), *config.get("command", ())) for config in configs)
+RestartPolicy = Literal["on-failure", "always", "no"]
+"""After which exits a service starts again."""
+
+
+class ServiceDecl(msgspec.Struct, frozen=True, kw_only=True):
+    """One service of a test. Its replicas are peers of the scenario, which say what they run."""
+
+    replicas: int = 1
+    restart: RestartPolicy = "on-failure"
+
+
+class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
+    """The table `[test]`: a function drives the scenario. The run ends when it returns, and `duration_ns` is its timeout."""
+
+    function: str
+    """`module:function`."""
+    arguments: dict[str, str] = {}
+    """The value of each parameter, as Python."""
+    services: dict[str, ServiceDecl] = {}
+
+    def service_by_peer(self) -> dict[str, str]:
+        """Return the name of the service of each replica."""
+        return {peer: name for name, service in self.services.items() for peer in replica_ids(name, service.replicas)}
+
+
+def replica_ids(service: str, replicas: int) -> tuple[str, ...]:
+    """Return the ids of the peers of a service: its name if there is one replica, else `api-1`, `api-2` and so on."""
+    return (service,) if replicas == 1 else tuple([f"{service}-{number + 1}" for number in range(replicas)])

@@ -22,7 +22,7 @@ from simharness.model.program_events import PROCESS_KINDS, PROGRAM_FAILED, failu
 from simharness.model.records import CALL_INTERRUPTED, EventRecord, Record
 from simharness.model.safe_repr import file_and_line, printable, responsible_frame, without_controls
 from simharness.model.scenario import PeerDecl, Scenario, mutation_counts
-from simharness.model.service_test import TEST_PEER, is_service_test
+from simharness.model.service_test import TEST_PEER
 from simharness.model.units import NS_PER_MS
 from simharness.properties.session_options import Session, short
 from simharness.properties.steps import Replayed, RulesHold, example_code
@@ -139,7 +139,7 @@ def describe(failure: Failure, session: Session, history: Sequence[str] = ()) ->
     scenario, file = failure.scenario, f"{folder(failure, session)}/scenario.toml"
     numbers = {"peers": len(scenario.peers), **mutation_counts(scenario)}
     counted = [f"{number} {plural[:-1] if number == 1 else plural}" for plural, number in numbers.items()]
-    is_function = is_service_test(scenario)  # it has no steps, may inject faults by hand, and ends by itself
+    is_function = scenario.test is not None  # it has no steps, may inject faults by hand, and ends by itself
     has_steps = failure.machine and failure.kind != SHARED_STATE and not is_function
     size = ", ".join(counted[:1] if is_function else [*counted, milliseconds(scenario.duration_ns)])
     replayed = failure.replayed
@@ -311,7 +311,7 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
     notes = _interruption(records, fields["scenario"])
     if error is not None:  # the report has its traceback
         headline = f"{error.event.get('signature')}: peer {error.host_id} fails {when}"
-        if error.host_id == TEST_PEER and is_service_test(scenario):
+        if error.host_id == TEST_PEER and scenario.test is not None:
             headline = shorten(failure_title(error.event), _MAX_COMMENT)
         return Failure(kind=failed.kind, headline=headline, evidence=(*report, *notes), **fields)
     headline, shown = f"{failed.kind}({about}) is Fail {when}", failed.evidence_near_failure(_MAX_LINES)

@@ -11,7 +11,6 @@ from simharness.bundle.files import write_directory, write_file
 from simharness.model.errors import EngineAbort, InputError, RefusedError
 from simharness.model.execution import MAX_MESSAGES
 from simharness.model.scenario import mutation_counts
-from simharness.model.service_test import is_service_test
 from simharness.properties.failures import VIEW, Failure, folder, folder_name, look_lines, replay_lines
 from simharness.properties.session_options import Session
 from simharness.run import run_to_bundle
@@ -79,7 +78,7 @@ def write_failure(failure: Failure, session: Session, *, with_bundle: bool = Tru
                 folder.joinpath(VIEW).write_text(draw_run(run_view, session.kinds), "utf-8")
                 rows = history_of(run_view, session.kinds)
                 # Other properties show their faults as steps.
-                faults = fault_lines(rows) or ["none"] if is_service_test(failure.scenario) else []
+                faults = fault_lines(rows) or ["none"] if failure.scenario.test else []
                 for title, lines in (("faults:", faults), ("what led to it:", history_lines(rows))):
                     history.extend([title, *(f"  {line}" for line in lines)] if lines else [])
             run_to_bundle(

@@ -43,6 +43,7 @@ from simharness.scenario.merged_tables import SCALARS, Document
 from simharness.scenario.peer_groups import Groups, find_kind, validate_peer
 from simharness.scenario.routes import Routes, mesh_size
 from simharness.scenario.schema import HEAD, SHRINK, TICK, Complain, Spec, by_reference, read, spec_of, split_overrides
+from simharness.scenario.service_test_table import read_test
 
 Reconfigure = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
 """A function that takes a peer's kind and raw `kind_config`, with the kind's table merged, and returns a replacement."""
@@ -88,6 +89,7 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
     snapshots = tuple(_snapshots(document, head.duration_ns))
     assertions = tuple(_assertions(document, names, head.duration_ns))
     shrink, _ = _named_table(document, "shrink", SHRINK, {})
+    test = read_test(document, peers)
     document.refuse_if_wrong()
     assert head.tick_ns is not None
     assert head.link is not None
@@ -104,6 +106,7 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
         snapshots=snapshots,
         assertions=tuple(assertions),
         shrink=ShrinkLimits(**shrink),
+        test=test,
     )
     return with_default_assertions(scenario)
 

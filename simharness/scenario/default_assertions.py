@@ -10,7 +10,6 @@ from simharness.model.assertions import Assertion
 from simharness.model.mutations import Stall
 from simharness.model.program_events import PROCESS_KINDS, PROGRAM_FAILED
 from simharness.model.scenario import PeerDecl, Scenario
-from simharness.model.service_test import is_service_test
 from simharness.registry import assertion_class
 
 _class: Any = cache(assertion_class)
@@ -36,7 +35,7 @@ def with_default_assertions(scenario: Scenario) -> Scenario:
         return scenario
     guards = {
         "stalls_occur": any(isinstance(fault, Stall) and fault.line for fault in scenario.mutations),
-        "test_applies": is_service_test(scenario),
+        "test_applies": scenario.test is not None,
     }
     needed = [_class(name)() for name, is_needed in guards.items() if is_needed]
     added = (

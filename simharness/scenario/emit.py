@@ -46,6 +46,8 @@ def _as_document(scenario: Scenario) -> dict[str, Any]:
     head: dict[str, Any] = {"name": scenario.name, "seed": scenario.seed, "duration_ns": scenario.duration_ns}
     if scenario.early_terminate_on_all_assertions_resolved:
         head["early_terminate_on_all_assertions_resolved"] = True
+    if scenario.test is not None:
+        head["test"] = {key: value for key, value in msgspec.to_builtins(scenario.test).items() if value}
     if scenario.default_tick_period_ns:
         head["default_tick"] = {"period_ns": scenario.default_tick_period_ns}
     head["default_link"] = {

@@ -16,7 +16,7 @@ from simharness.scenario.schema import Complain
 from simharness.scenario.source_files import SourceFile
 
 ARRAYS: Final = ("peers", "relays", "meshes", "links", "mutations", "snapshots", "assertions")
-TABLES: Final = ("default_tick", "default_link", "shrink", "base")
+TABLES: Final = ("default_tick", "default_link", "shrink", "test", "base")
 SCALARS: Final = ("name", "seed", "duration_ns", "early_terminate_on_all_assertions_resolved")
 _MAX_PROBLEMS: Final = 1_000
 """The most mistakes that are reported. The text of one may be much longer than the mistake."""

@@ -12,6 +12,7 @@ from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.model.mutations import After, Mutation, Triggered
 from simharness.model.safe_repr import shown
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
+from simharness.model.service_test import ServiceTestDecl
 from simharness.registry import assertion_class
 from simharness.scenario.schema import by_reference
 
@@ -36,6 +37,7 @@ class _ResolvedFile(msgspec.Struct):
     mutations: tuple[dict[str, Any], ...] = ()
     snapshots: tuple[SnapshotDecl, ...] = ()
     assertions: tuple[dict[str, Any], ...] = ()
+    test: ServiceTestDecl | None = None
 
 
 def read_resolved(text: str) -> Scenario:
@@ -63,6 +65,7 @@ def read_resolved(text: str) -> Scenario:
         triggered=tuple([_triggered(table) for table in document.mutations if "after" in table]),
         snapshots=document.snapshots,
         assertions=tuple(map(read_assertion, document.assertions)),
+        test=document.test,
     )
 
 

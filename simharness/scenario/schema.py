@@ -35,6 +35,7 @@ _POSITIVE: Final = (
     "window_ns",
     "min_steps",
     "nth",
+    "replicas",
 )
 _I32: Final = ("status_code", "signal")
 _SIGNED: Final = {"offset_ns": (-(2**63), 2**63 - 1), "drift_ppm": (1 - PPM, PPM)}

@@ -12,11 +12,11 @@ from graphlib import CycleError, TopologicalSorter
 from inspect import iscoroutinefunction, unwrap
 from os import PathLike
 from types import FunctionType
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, get_args
 
 from simharness.model.errors import ArgumentError
 from simharness.model.scenario import ID_RULE, is_valid_id
-from simharness.model.service_test import TEST_PEER
+from simharness.model.service_test import TEST_PEER, RestartPolicy, replica_ids
 from simharness.processes.net.names import service_of
 
 CommandLine = str | Sequence[str]
@@ -26,7 +26,7 @@ Ready = int | str | Callable[[str], object] | None
 
 _SHELL_SYNTAX: Final = re.compile(r"[$&|;<>`\n]|^\s*\w+=")
 _PORTS: Final = range(1, 65_536)
-_RESTARTS: Final = ("on-failure", "always", "no")
+_RESTARTS: Final = get_args(RestartPolicy)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -49,7 +49,7 @@ class Service:
     ready_seconds: int
     after: tuple[str, ...]
     replicas: int
-    restart: str
+    restart: RestartPolicy
     faults: bool
     executable: bool
     install: str
@@ -80,8 +80,7 @@ class ServiceSystem:
             InputError: If the name is unknown.
         """
         if name in self.services:
-            replicas = self.services[name].replicas
-            return (name,) if replicas == 1 else tuple([f"{name}-{number + 1}" for number in range(replicas)])
+            return replica_ids(name, self.services[name].replicas)
         if service_of(name) in self.services and name in self.peers(service_of(name)):
             return (name,)
         raise ArgumentError(f"service {name!r}", f"no such service; choose from {', '.join(self.services)}")

@@ -1,6 +1,6 @@
 """The program of the peer `test`: it starts the services and calls the test function.
 
-Usage: `python -m simharness.services.runner MODULE:FUNCTION [NAME=VALUE ...]`
+The table `[test]` of the scenario names the function and its arguments.
 """
 
 import ast
@@ -20,9 +20,10 @@ from hypothesis.configuration import set_hypothesis_home_dir
 from hypothesis.errors import UnsatisfiedAssumption
 
 from simharness.model.plain_values import decode
-from simharness.model.service_test import TEST_BEGAN, TEST_REJECTED, TEST_RETURNED
+from simharness.model.service_test import TEST_BEGAN, TEST_REJECTED, TEST_RETURNED, ServiceTestDecl
+from simharness.model.world_requests import GetTest
 from simharness.properties._hypothesis import aimed_draws
-from simharness.services.world import World, record
+from simharness.services.world import World, call, record
 
 
 class _RewritingLoader(importlib.machinery.SourceFileLoader):
@@ -46,14 +47,18 @@ class _RewritingFinder(importlib.abc.MetaPathFinder):
         return spec
 
 
-def main(reference: str, *assignments: str) -> None:
+def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     set_hypothesis_home_dir(".hypothesis")  # the default is a directory of the template
-    module_name, _, name = reference.partition(":")
+    declared = call(GetTest(), ServiceTestDecl)
+    module_name, _, name = declared.function.partition(":")
     sys.meta_path.insert(0, _RewritingFinder(module_name))
     module = importlib.import_module(module_name)
     test = getattr(module, name).service_test
-    sources = dict(assignment.split("=", 1) for assignment in assignments)
+    if sorted(test.system.by_peer) != sorted(declared.service_by_peer()):  # the file is older than the code
+        record(TEST_REJECTED, reason=f"its system now has other peers than the file: {', '.join(test.system.by_peer)}")
+        return
+    sources = declared.arguments
     arguments = {parameter: decode(source, vars(module)) for parameter, source in sources.items()}
     world, notes = World(test.system), list[str]()
     world._start_all()  # noqa: SLF001  # no API for users
@@ -83,4 +88,4 @@ def main(reference: str, *assignments: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main()

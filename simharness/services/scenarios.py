@@ -10,12 +10,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from simharness.model.errors import ArgumentError, InputError, Problem, ScenarioError, UnavailableError
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.model.service_test import RUNNER, TEST_PEER
+from simharness.model.service_test import RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
 from simharness.model.units import NS_PER_S
 from simharness.processes.host import module_search
 from simharness.processes.net.names import service_of
@@ -57,30 +56,35 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
     }
     own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), env, file.parent, root)
     configs[TEST_PEER] = own | {
-        "command": ["python", "-m", RUNNER, f"{module}:{test.bound_name()}"],
+        # The runner does not read the name of the module. It tells the template which packages to import ahead.
+        "command": ["python", "-m", RUNNER, module],
         "preload": [*_RUNNER_IMPORTS, *as_tuple(own.get("preload", ()), "preload")],
     }
     programs = {peer: _as_program(config) for peer, config in configs.items()}
     is_pure = all(programs.values()) and not any(service.executable for service in system.services.values())
     for peer, service in () if is_pure else system.by_peer.items():
         _require_command(peer, service, configs[peer])
-    kind, key = (PROGRAM_KIND, "args") if is_pure else (EXECUTABLE_KIND, "command")
+    kind = PROGRAM_KIND if is_pure else EXECUTABLE_KIND
     declared = {peer: (kind, (is_pure and programs[peer]) or config) for peer, config in configs.items()}
-    *services, runner = _declare(declared)
+    peers, function = _declare(declared), f"{module}:{test.bound_name()}"
+    services = {
+        name: ServiceDecl(replicas=service.replicas, restart=service.restart)
+        for name, service in system.services.items()
+    }
     require_plain_arguments(test, arguments)
 
     @st.composite
     def scenarios(draw: st.DrawFn) -> Scenario:
         seed, link = draw(seeds()), draw(_LINKS)
-        assignments = [f"{name}={argument_text(test, name, draw(strategy))}" for name, strategy in arguments.items()]
-        config = runner.kind_config | {key: [*runner.kind_config[key], *assignments]}
+        sources = {name: argument_text(test, name, draw(strategy)) for name, strategy in arguments.items()}
         return Scenario(
             name=test.bound_name(),
             seed=seed,
             duration_ns=system.timeout_seconds * NS_PER_S,
             default_link=link,
-            peers=(*services, replace(runner, kind_config=config)),
+            peers=peers,
             meshes=(MeshDecl(),),
+            test=ServiceTestDecl(function=function, arguments=sources, services=services),
         )
 
     return scenarios()

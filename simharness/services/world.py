@@ -10,10 +10,27 @@ from concurrent.futures import ThreadPoolExecutor
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar
 
+import msgspec
+
 from simharness.model.errors import ArgumentError
+from simharness.model.mutations import Heal, Partition, PeerKill, PeerPause, PeerResurrect
 from simharness.model.program_events import untagged
-from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, MISTAKES, REQUEST, SERVICE_READY, TEST_PEER
+from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, MISTAKES, SERVICE_READY, TEST_PEER
 from simharness.model.units import NS_PER_S
+from simharness.model.world_requests import (
+    REQUEST,
+    Envelope,
+    GetEvents,
+    GetFaultTimeLeft,
+    GetMore,
+    GetOutput,
+    GetStatus,
+    Inject,
+    PeerState,
+    StartPeer,
+    Status,
+    WorldRequest,
+)
 from simharness.services.asserting import only_asserts
 from simharness.services.definitions import ServiceSystem, as_tuple
 
@@ -57,16 +74,17 @@ def record(kind: str, **fields: object) -> None:
     _log.info({"kind": kind, **fields})
 
 
-def _call(name: str, *args: object) -> Any:
-    """Call the orchestrator of the run, and return its reply."""
+def call(request: WorldRequest, reply_type: Any = Any) -> Any:
+    """Send a request to the orchestrator of the run, and return its reply as a `reply_type`."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as channel:
         channel.bind(("", 0))
         reply, has_more = b"", True
         while has_more:
-            record(REQUEST, port=channel.getsockname()[1], call="more" if reply else name, args=args)
+            envelope = Envelope(channel.getsockname()[1], GetMore() if reply else request)
+            record(REQUEST, **msgspec.to_builtins(envelope))
             datagram = channel.recv(65_536)
             reply, has_more = reply + datagram[1:], bool(datagram[0])
-    return json.loads(reply)
+    return msgspec.convert(json.loads(reply), reply_type)
 
 
 def _pauses(seconds: float, first: float = 0.05) -> Iterator[float]:
@@ -230,7 +248,7 @@ class World:
         """
         for peer in self._system.peers(name):
             self._killed.append(peer)
-            _call("inject", {"kind": "peer_kill", "peer": peer, "keep_in_flight": True})
+            call(Inject(PeerKill(at_ns=0, peer=peer, keep_in_flight=True)))
 
     def start(self, name: str) -> None:
         """Start a service that was killed or has ended, and wait until it is ready.
@@ -245,7 +263,7 @@ class World:
         peers = self._system.peers(name)
         self._killed = [peer for peer in self._killed if peer not in peers]
         for peer in peers:
-            _call("inject", {"kind": "peer_resurrect", "peer": peer})
+            call(Inject(PeerResurrect(at_ns=0, peer=peer)))
         self._wait_until_ready(peers)
 
     def restart(self, name: str, down_seconds: float = 0.1) -> None:
@@ -272,7 +290,7 @@ class World:
         if not seconds > 0:
             raise ArgumentError("world.pause(seconds)", "must be positive")
         for peer in self._system.peers(name):
-            _call("inject", {"kind": "peer_pause", "peer": peer, "duration_ns": round(seconds * NS_PER_S)})
+            call(Inject(PeerPause(at_ns=0, peer=peer, duration_ns=round(seconds * NS_PER_S))))
 
     def partition(self, side: str | Sequence[str], other_side: str | Sequence[str] = ()) -> None:
         """Cut the network between two groups until `heal`. The default of `other_side` is all other services.
@@ -293,7 +311,7 @@ class World:
         if self._has_open_block:
             raise ArgumentError("world.partition", _OVERLAP)
         self._is_cut = True
-        _call("inject", {"kind": "partition", "peers_a": near, "peers_b": far})
+        call(Inject(Partition(at_ns=0, peers_a=tuple(near), peers_b=tuple(far))))
 
     def heal(self) -> None:
         """End all partitions.
@@ -303,7 +321,7 @@ class World:
             >>> assert world.retry(urlopen, "http://api-1:8000").status == 200
         """
         self._is_cut = False
-        _call("inject", {"kind": "heal"})
+        call(Inject(Heal(at_ns=0)))
 
     # --- observations ----------------------------------------------------------------------------------------------
 
@@ -316,7 +334,7 @@ class World:
             >>> orders = [event["order"] for event in world.events("Charged")]
             >>> assert len(orders) == len(set(orders)), "an order was charged twice"
         """
-        return untagged(_call("events", kind))  # type: ignore[no-any-return]  # a list stays a list
+        return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list
 
     def logs(self, name: str) -> list[str]:
         """Return the lines that a service has printed and logged.
@@ -324,7 +342,7 @@ class World:
         Example:
             >>> assert any("GET /" in line for line in world.logs("api"))
         """
-        return [line for peer in self._system.peers(name) for line in _call("output", peer)]
+        return [line for peer in self._system.peers(name) for line in call(GetOutput(peer), list[str])]
 
     # --- for the runner and for blocks -----------------------------------------------------------------------------
 
@@ -348,7 +366,8 @@ class World:
         while waiting:
             due = [peer for peer, service in waiting.items() if set(self._peers(service.after)).issubset(ready)]
             for peer in due:
-                _call("start", peer, waiting.pop(peer).restart)
+                del waiting[peer]
+                call(StartPeer(peer))
             self._wait_until_ready(due)
             ready += due
 
@@ -366,13 +385,14 @@ class World:
     def _why_not_ready(self, peer: str) -> str:
         """Return why a peer is not ready; an empty text if it is."""
         ready = self._system.by_peer[peer].ready
-        state, has_printed = _call("status", peer, ready if isinstance(ready, str) else "")
-        if state == "failed" or (state == "exited" and not (ready is None or (isinstance(ready, str) and has_printed))):
+        status = call(GetStatus(peer, ready if isinstance(ready, str) else ""), Status)
+        may_exit = ready is None or (isinstance(ready, str) and status.has_printed)  # a job, such as a migration
+        if status.state is PeerState.FAILED or (status.state is PeerState.EXITED and not may_exit):
             self._give_up(peer, "has ended")
-        if state == "down":
+        if status.state in (PeerState.WAITING, PeerState.DOWN):
             return "it is not running"
         if isinstance(ready, str):
-            return "" if has_printed else f"it has not printed {ready!r}"
+            return "" if status.has_printed else f"it has not printed {ready!r}"
         try:
             if isinstance(ready, int):
                 socket.create_connection((peer, ready), timeout=1).close()
@@ -384,7 +404,7 @@ class World:
         return ""
 
     def _give_up(self, peer: str, reason: str) -> NoReturn:
-        lines = [f"  {line}" for line in _call("output", peer)[-_LAST_LINES:]]
+        lines = [f"  {line}" for line in call(GetOutput(peer), list[str])[-_LAST_LINES:]]
         raise ServiceNotReadyError(
             "\n".join([f"{peer} {reason}", "Its last output:" if lines else "It has no output.", *lines])
         )
@@ -409,7 +429,7 @@ class FaultBlock:
         record(FAULTS_ENDED)
         self.state = "closed"
         if error_type is None:
-            time.sleep(_call("faults_left_ns") / NS_PER_S + 0.001)
+            time.sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + 0.001)
             self._world._wait_until_ready(self._world._system.by_peer)  # noqa: SLF001  # as above
 
     async def __aenter__(self) -> None:

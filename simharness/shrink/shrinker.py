@@ -22,7 +22,6 @@ from simharness.model.kind import KindRegistry
 from simharness.model.mutations import mutation_of
 from simharness.model.rng import Stream
 from simharness.model.scenario import Scenario, faults_of
-from simharness.model.service_test import is_service_test
 from simharness.model.units import NS_PER_S
 from simharness.run import kinds_of
 from simharness.scenario.emit import emit
@@ -196,7 +195,7 @@ class Shrinker:
         If its faults follow events, it gets `test_applies`. Else it would pass once an event is renamed (ruling K17).
         """
         scenario, occurred = self._written, [fault for fault, _ in self.failure.aimed]
-        faults = () if is_service_test(scenario) else faults_after_events(scenario)  # the loader adds it to those
+        faults = () if scenario.test else faults_after_events(scenario)  # the loader adds it to those
         if faults and all(fault in occurred for fault in faults):
             scenario = replace(scenario, assertions=(*scenario.assertions, Applies()))
         return Shrunk(scenario, self.failure, self._runs, complete=False)
@@ -251,7 +250,7 @@ class Shrinker:
 
         A fault after the tenth start needs nine restarts before it. At a fixed time it needs none.
         """
-        if not self.failure.aimed or self._removable <= _FEW_FAULTS or is_service_test(self.best.scenario):
+        if not self.failure.aimed or self._removable <= _FEW_FAULTS or self.best.scenario.test:
             return  # in a service test, a fault at a fixed time could leave its block
         scenario = passes.with_fixed_times(self.best.scenario, self.failure.aimed)
 
@@ -295,7 +294,7 @@ class Shrinker:
         origin, decided_ns = self.best.origin, self.failure.decided_ns
         if self.failure.assertion is not None and not self.failure.assertion.is_safety:
             decided_ns = None
-        if is_service_test(self.best.scenario):  # its duration is a timeout
+        if self.best.scenario.test:  # its duration is a timeout
             decided_ns = None
         # Leave one to two seconds. After a small change of the code, the failure or a precondition may come a little later.
         for at_ns in () if decided_ns is None else (self.failure.at_ns, decided_ns):

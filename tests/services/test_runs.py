@@ -89,5 +89,5 @@ def test_a_timeout_shows_where_each_peer_waits() -> None:
 def test_the_file_has_the_arguments_and_repeats_the_run(tmp_path) -> None:
     scenario = scenario_of(cases.passes_with_a_dataclass)
     tmp_path.joinpath("test.toml").write_text(emit(scenario, brief=True), "utf-8")
-    assert "order=Order(items=frozenset({'a', 'b', 'c'}), at=date(2020, 1, 2))" in emit(scenario)
+    assert "Order(items=frozenset({'a', 'b', 'c'}), at=date(2020, 1, 2))" in emit(scenario)
     assert sim.simulate(tmp_path / "test.toml").digest == sim.simulate(scenario).digest

@@ -36,7 +36,7 @@ def test_arguments_shrink_with_the_faults() -> None:
     with pytest.raises(PropertyFailedError) as raised:
         cases.adds_twice()
     scenario = raised.value.failure.scenario
-    assert scenario.peers[-1].kind_config["args"][1:] == ["paths=['add']"]
+    assert scenario.test.arguments == {"paths": "['add']"}
     assert (
         len(
             [
@@ -57,7 +57,7 @@ def test_faults_stay_in_their_blocks() -> None:
     for seed in range(25):
         run = examples.example(seed).ran.run
         assert [verdict.outcome for verdict in run.verdicts] == ["Pass"]
-        assert "number=2" not in run.scenario.peers[-1].kind_config["args"]
+        assert run.scenario.test.arguments["number"] != "2"
         assert sim.simulate(run.scenario).digest == run.digest
         ready = [event.at_ns for event in run.trace.of_kind("ServiceReady") if event.event["service"] == "stub"]
         blocks = list(zip([event.at_ns for event in run.trace.of_kind("FaultsBegan")], ready[1:], strict=True))

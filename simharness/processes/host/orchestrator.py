@@ -38,14 +38,29 @@ from simharness.model.service_test import (
     FAULTS_BEGAN,
     FAULTS_ENDED,
     MISTAKES,
-    REQUEST,
     SENDS,
     SERVICE_READY,
     TEST_PEER,
     TEST_REJECTED,
     TEST_RETURNED,
+    RestartPolicy,
 )
 from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.model.world_requests import (
+    REQUEST,
+    Envelope,
+    GetEvents,
+    GetFaultTimeLeft,
+    GetMore,
+    GetOutput,
+    GetStatus,
+    GetTest,
+    Inject,
+    PeerState,
+    StartPeer,
+    Status,
+    WorldRequest,
+)
 from simharness.processes.net import segments
 from simharness.processes.net.names import ADDRESS_LENGTH, service_of
 from simharness.processes.net.packets import Addresses, Packet
@@ -81,11 +96,8 @@ class Control(Protocol):
 class _Service:
     """The state of one peer."""
 
-    def __init__(self) -> None:
-        self.restart = ""
-        """Its restart policy. It is empty until the test starts the peer."""
-        self.state = "down"
-        """`running`, `down` while a start may follow, or for good `exited` or `failed`."""
+    def __init__(self, restart: RestartPolicy, state: PeerState) -> None:
+        self.restart, self.state = restart, state
         self.output: list[str] = []
         self.started_at_line = 0
 
@@ -96,9 +108,14 @@ class Orchestrator:
     engine: Control
 
     def __init__(self, scenario: Scenario) -> None:
-        self._services = {peer.id: _Service() for peer in scenario.peers}
-        self._services[TEST_PEER].restart = "no"
-        self._address = Addresses(self._services).of[TEST_PEER]
+        assert scenario.test is not None
+        self._test = test = scenario.test
+        self._services = {
+            peer: _Service(test.services[name].restart, PeerState.WAITING)
+            for peer, name in test.service_by_peer().items()
+        }
+        self._services[TEST_PEER] = _Service("no", PeerState.DOWN)
+        self._address = Addresses([peer.id for peer in scenario.peers]).of[TEST_PEER]
         self._faults: list[Mutation] = list(scenario.mutations)
         self._events: dict[str, list[dict[str, Any]]] = {}
         self._replies: dict[int, bytes] = {}
@@ -137,9 +154,7 @@ class Orchestrator:
     def _on_event(self, peer: str, event: Mapping[str, Any], now_ns: int) -> Action:
         kind, service = event["kind"], self._services[peer]
         if kind == REQUEST and peer == TEST_PEER:
-            if event["call"] != "more":
-                self._replies[event["port"]] = json.dumps(self._serve(event["call"], event["args"], now_ns)).encode()
-            return ScheduleTimer(now_ns + _REPLY_DELAY_NS, _START_TOKEN - event["port"])
+            return self._on_request(msgspec.convert(event, Envelope), now_ns)
         if kind == PROGRAM_FAILED and peer != TEST_PEER and self._is_excused(event["signature"], now_ns):
             event, kind = {**event, "kind": PROGRAM_ERROR_TOLERATED}, PROGRAM_ERROR_TOLERATED
         self._events.setdefault(kind, []).append({"peer": peer, **event})
@@ -170,29 +185,38 @@ class Orchestrator:
     def _on_exit(self, peer: str, *, has_failed: bool, now_ns: int) -> None:
         service = self._services[peer]
         if service.restart == "always" or (has_failed and service.restart == "on-failure"):
-            service.state = "down"
+            service.state = PeerState.DOWN
             self.engine.inject_now(PeerResurrect(at_ns=now_ns + _RESTART_DELAY_NS, peer=peer))
         else:
-            service.state = "failed" if has_failed else "exited"
+            service.state = PeerState.FAILED if has_failed else PeerState.EXITED
         if peer == TEST_PEER:
             self.engine.end_now()
 
-    def _serve(self, call: str, args: list[Any], now_ns: int) -> object:
-        """Return the reply to a request of `world`."""
-        match call, args:
-            case "start", [peer, restart]:
-                self._services[peer].restart = restart
-            case "status", [peer, text]:
+    def _on_request(self, envelope: Envelope, now_ns: int) -> ScheduleTimer:
+        """Serve a request, and return the timer at which the next datagram of its reply arrives."""
+        if not isinstance(envelope.request, GetMore):
+            reply = msgspec.to_builtins(self._serve(envelope.request, now_ns))
+            self._replies[envelope.port] = json.dumps(reply).encode()
+        return ScheduleTimer(now_ns + _REPLY_DELAY_NS, _START_TOKEN - envelope.port)
+
+    def _serve(self, request: WorldRequest, now_ns: int) -> object:
+        """Return the reply to a request of the test."""
+        match request:
+            case GetTest():
+                return self._test
+            case StartPeer(peer):
+                self._services[peer].state = PeerState.DOWN  # its host sees that at its next poll
+            case GetStatus(peer, text):
                 service = self._services[peer]
-                return service.state, any(text in line for line in service.output[service.started_at_line :])
-            case "output", [peer]:
+                return Status(service.state, any(text in line for line in service.output[service.started_at_line :]))
+            case GetOutput(peer):
                 return self._services[peer].output
-            case "events", [kind]:
+            case GetEvents(kind):
                 return self._events.get(kind, [])
-            case "inject", [fields]:
-                self._faults.append(msgspec.convert({**fields, "at_ns": now_ns}, Mutation))
+            case Inject(fault):
+                self._faults.append(msgspec.structs.replace(fault, at_ns=now_ns))
                 self.engine.inject_now(self._faults[-1])
-            case "faults_left_ns", []:
+            case GetFaultTimeLeft():
                 return max([0, *[over_ns(mutation) - now_ns for _, mutation in self.engine.aimed_triggers()]])
         return None
 
@@ -209,7 +233,7 @@ class Orchestrator:
             return []
         self._is_over = True
         error = f"the test function has not returned after {now_ns // NS_PER_S} s of virtual time"
-        if self._services[TEST_PEER].state != "running":
+        if self._services[TEST_PEER].state is not PeerState.RUNNING:
             error = "the test function has ended its process, and has not returned"
         return [RecordEvent({"kind": PROGRAM_FAILED, "error": error, "signature": "no return", "traceback": ""})]
 
@@ -233,10 +257,10 @@ class _Host:
         self.tick, self.snapshot = host.tick, host.snapshot
 
     def start(self, now_ns: int) -> Sequence[Action]:
-        if not self._service.restart:
+        if self._service.state is PeerState.WAITING:
             return [ScheduleTimer(now_ns + _START_POLL_NS, _START_TOKEN)]
         self._has_started = True
-        self._service.state, self._service.started_at_line = "running", len(self._service.output)
+        self._service.state, self._service.started_at_line = PeerState.RUNNING, len(self._service.output)
         return self._observed(self._host.start(now_ns), now_ns)
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
@@ -251,7 +275,8 @@ class _Host:
         return [*self._orchestrator.final_events(now_ns), *actions] if self.id == TEST_PEER else actions
 
     def close(self) -> None:
-        self._service.state = "down"
+        if self._service.state is not PeerState.WAITING:
+            self._service.state = PeerState.DOWN
         self._host.close()
 
     def _observed(self, actions: Sequence[Action], now_ns: int) -> Sequence[Action]:

@@ -1,0 +1,91 @@
+"""The requests that the peer of a service test sends to the orchestrator, and their replies (ruling SV5)."""
+
+from enum import StrEnum
+from typing import Final
+
+import msgspec
+
+from simharness.model.mutations import Mutation
+
+REQUEST: Final = "WorldRequest"
+"""The kind of the log record that carries a request. Both runtimes pass log records to the engine. This one is not recorded."""
+
+
+class _Request(msgspec.Struct, frozen=True, tag=True):
+    """The base of all requests."""
+
+
+class GetTest(_Request, frozen=True):
+    """Asks for the table `[test]` of the scenario."""
+
+
+class StartPeer(_Request, frozen=True):
+    """Starts a replica for the first time."""
+
+    peer: str
+
+
+class GetStatus(_Request, frozen=True):
+    """Asks for the `Status` of a replica."""
+
+    peer: str
+    text: str
+    """The text to look for in its output since its last start."""
+
+
+class GetOutput(_Request, frozen=True):
+    """Asks for the lines that a replica has printed and logged."""
+
+    peer: str
+
+
+class GetEvents(_Request, frozen=True):
+    """Asks for the events of one kind so far."""
+
+    kind: str
+
+
+class Inject(_Request, frozen=True):
+    """Applies a fault now. Its `at_ns` is ignored."""
+
+    fault: Mutation
+
+
+class GetFaultTimeLeft(_Request, frozen=True):
+    """Asks for the nanoseconds until the last drawn fault is over."""
+
+
+class GetMore(_Request, frozen=True):
+    """Asks for the next datagram of a long reply."""
+
+
+WorldRequest = GetTest | StartPeer | GetStatus | GetOutput | GetEvents | Inject | GetFaultTimeLeft | GetMore
+
+
+class Envelope(msgspec.Struct, frozen=True):
+    """The fields of the log record."""
+
+    port: int
+    """The UDP port at which the caller waits for the reply. Each thread has its own."""
+    request: WorldRequest
+
+
+class PeerState(StrEnum):
+    """The state of a replica."""
+
+    WAITING = "waiting"
+    """The test has not started it yet."""
+    RUNNING = "running"
+    DOWN = "down"
+    """It does not run now, and may start again."""
+    EXITED = "exited"
+    """It has ended with status 0, and its restart policy leaves it off."""
+    FAILED = "failed"
+    """The same after another status or a signal."""
+
+
+class Status(msgspec.Struct, frozen=True):
+    """The reply to `GetStatus`."""
+
+    state: PeerState
+    has_printed: bool
