@@ -13,7 +13,7 @@ from tests.processes.apps import kernel_probes
 from tests.processes.apps.kernel_probes import LIMITS, PROBES
 from tests.processes.running import run
 
-SLOW = ("linger_waits", "user_timeout_with_a_closed_window")
+SLOW = ("linger_waits", "user_timeout_with_a_closed_window", "a_second_connect_while_the_first_times_out")
 PAGE = " ".join(ROOT.joinpath("docs/reference/programs.md").read_text("utf-8").split())
 
 

@@ -124,6 +124,8 @@ class StreamSocket(InternetSocket):
         super().__init__(stack, stack.tcp_ports)
         self.connection = connection
         self.listener: Listener | None = None
+        self.is_connect_pending = False
+        """Whether no call of `connect` has yet told how the last attempt ended. Reading SO_ERROR does not count."""
         self._reads_no_more = False
 
     @property
@@ -212,18 +214,33 @@ class StreamSocket(InternetSocket):
         return accepted
 
     def connect(self, remote: Endpoint) -> None:
-        """Start to connect.
+        """Start to connect, unless an attempt is pending. `finish_connect` tells how the attempt has ended.
 
         Raises:
-            OSError: EALREADY or EISCONN, if the socket is already connecting or connected; ENETUNREACH.
+            OSError: EISCONN, also if the connection has ended since; ENETUNREACH.
         """
-        if self.listener is not None:
+        if self.is_connect_pending:
+            return
+        if self.listener is not None or self.connection is not None:
             raise failure(errno.EISCONN)
-        if self.connection is not None and self.connection.state is not TcpState.CLOSED:
-            raise failure(errno.EALREADY if self.connection.state is TcpState.CONNECTING else errno.EISCONN)
         self.connection = self.stack.connect(self._bound(), _destination(remote))
+        self.is_connect_pending = True
         self.apply_options()
         self.stack.on_change()
+
+    def finish_connect(self) -> int:
+        """Return how the pending attempt has ended: 0, an errno, or EALREADY if it goes on. After a failure the socket is new.
+
+        So on Linux a second non-blocking `connect` returns 0 or the error of the first, and only a third one EISCONN.
+        """
+        connection = self.connection
+        if connection is not None and connection.state is TcpState.CONNECTING:
+            return errno.EALREADY
+        self.is_connect_pending = False
+        if connection is not None and connection.state is not TcpState.CLOSED:
+            return 0
+        error, self.connection = self.take_error(), None
+        return error or errno.ECONNABORTED  # the program has taken the error, or another thread has
 
     def take_error(self) -> int:
         """Return the pending errno and clear it (SO_ERROR)."""

@@ -166,7 +166,8 @@ class Stack:
             OSError: ENETUNREACH, if no machine has the address; EADDRNOTAVAIL, if the connection exists.
         """
         local = Endpoint(self._source_address(local.address, remote.address), local.port)
-        if (local, remote) in self._connections:
+        earlier = self._connections.get((local, remote))
+        if earlier is not None and earlier.state is not TcpState.CLOSED:  # a closed one stays until the end of the turn
             raise failure(errno.EADDRNOTAVAIL)
         return self._add_connection(local, remote, None)
 

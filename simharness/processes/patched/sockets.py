@@ -196,18 +196,25 @@ class Socket:
         stream = self._stream()
         if isinstance(stream, UnixSocket):
             stream.connect_path(os.fsdecode(address))
-        else:
-            stream.connect(resolver.endpoint(address, self._family))
-        assert stream.connection is not None
-        if (self._timeout_ns == 0 or (self._timeout_ns is None and not stream.is_blocking)) and not isinstance(
-            stream, UnixSocket
-        ):
+            return self._wait_until_connected(stream, errno.EAGAIN)
+        was_pending = stream.is_connect_pending
+        stream.connect(resolver.endpoint(address, self._family))
+        if self._timeout_ns is None and stream.is_blocking:
+            return self._wait_until_connected(stream, errno.EALREADY if was_pending else errno.EINPROGRESS)
+        if was_pending:
+            return stream.finish_connect()
+        if not self._timeout_ns:
             return errno.EINPROGRESS  # also on the loopback network, as on Linux
+        # With a timeout, Python makes a non-blocking call, polls, and reads SO_ERROR. So the attempt stays pending.
+        wait_for(stream, WRITABLE, self._timeout_ns)
+        return stream.take_error()
+
+    def _wait_until_connected(self, stream: StreamSocket, if_unfinished: int) -> int:
         try:
             wait_for(stream, WRITABLE, self._timeout_ns)
         except BlockingIOError:  # SO_SNDTIMEO has passed
-            return errno.EAGAIN if isinstance(stream, UnixSocket) else errno.EINPROGRESS
-        return stream.take_error()
+            return if_unfinished
+        return stream.finish_connect()
 
     # --- data --------------------------------------------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ the file, so the kernel provides `epoll`, `poll`, `dup`, `fork` and `close`, and
 
 import _socket
 import errno
+import fcntl
 import os
 import select
 import socket
@@ -146,6 +147,18 @@ class VirtualFiles:
         self._hangups.register(end, 0)
         virtual.show(thread, descriptor)
         return descriptor
+
+    def reopen(self, thread: Thread, descriptor: int, dead: VirtualFile) -> VirtualFile:
+        """Put a new socket behind the descriptor of a released file. A Unix socket that has hung up cannot show more.
+
+        Copies of the descriptor, and `epoll` sets that have it, keep the old socket.
+        """
+        status, own = (thread.inject("fcntl", descriptor, command) for command in (fcntl.F_GETFL, fcntl.F_GETFD))
+        new = self.open(thread, dead.file, status & os.O_NONBLOCK)
+        thread.rewind()
+        thread.inject("dup3", new, descriptor, os.O_CLOEXEC if own & fcntl.FD_CLOEXEC else 0)
+        thread.inject("close", new)
+        return self.by_link[link_of(thread, descriptor)]
 
     def find(self, thread: Thread, descriptor: int) -> VirtualFile | None:
         """Return the virtual file of a descriptor, or None for a real file."""

@@ -224,6 +224,40 @@ def closed_port_refuses():
     return outcome(socket.create_connection, bound.getsockname())
 
 
+def connect_again(sock, address, *, reads_error=False):
+    """Wait for the end of an attempt to connect, and return the result of another call."""
+    wait_for(sock, select.POLLOUT)
+    error = sock.getsockopt(SOL_SOCKET, socket.SO_ERROR) if reads_error else None
+    return error, outcome(sock.connect, address)
+
+
+@probe
+def a_second_connect_tells_how_the_first_ended():
+    results = []
+    for timeout, reads_error in ((0, False), (0, True), (60, False), (None, False)):
+        server, sock = socket.socket(), socket.socket()
+        server.bind(HERE), sock.settimeout(timeout)
+        address = server.getsockname()
+        results += [outcome(sock.connect, address), connect_again(sock, address, reads_error=reads_error)]
+        server.listen()
+        results += [outcome(sock.connect, address), connect_again(sock, address, reads_error=reads_error)]
+        results += [outcome(sock.connect, address), os.get_blocking(sock.fileno()), sock.get_inheritable()]
+        far = server.accept()[0]
+        results.append((sock.send(b"x"), far.recv(1)))
+        abort(far), wait_for(sock, select.POLLIN)
+        results.append(outcome(sock.connect, address))
+    return results
+
+
+@probe
+def a_second_connect_while_the_first_times_out():
+    server, sock = socket.create_server(HERE, backlog=0), socket.socket()
+    address = server.getsockname()
+    _fills_the_backlog = socket.create_connection(address)
+    sock.setblocking(False), sock.setsockopt(IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1_000)
+    return outcome(sock.connect, address), outcome(sock.connect, address), connect_again(sock, address)
+
+
 @probe
 def ports_in_use():
     server, (near, far) = socket.create_server(HERE), connected()

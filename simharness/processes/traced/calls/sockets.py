@@ -8,6 +8,7 @@ import signal
 import socket
 import struct
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from simharness.processes.net import socket_options
@@ -15,7 +16,7 @@ from simharness.processes.net.errors import failure
 from simharness.processes.net.names import MAPPED_PREFIX, as_ipv6
 from simharness.processes.net.open_file import FAILED, HUNG_UP, READABLE, WRITABLE, OpenFile
 from simharness.processes.net.socket_files import DatagramSocket, InternetSocket, StreamSocket
-from simharness.processes.net.stream import Endpoint, TcpState
+from simharness.processes.net.stream import Endpoint
 from simharness.processes.traced.abi.x86_64 import SCRATCH_ADDRESS
 from simharness.processes.traced.calls import signals
 from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
@@ -353,32 +354,27 @@ def _connect(thread: Thread, descriptor: Int, address: int, length: Int) -> Wait
         virtual.file.connect(None if name[:2] == bytes(2) else _unpack_address(name))
     if not isinstance(file := virtual.file, StreamSocket):
         return 0
-    if virtual.end is None:  # the failure of an earlier attempt
-        raise failure(file.take_error() or errno.ECONNABORTED)
-    blocks = is_blocking(thread, descriptor)
-    if not (blocks and virtual.is_frozen):  # else a signal has interrupted this call
-        file.connect(_unpack_address(name))
-    if not blocks:
-        virtual.show(thread, descriptor)
-        raise failure(errno.EINPROGRESS)
-    return (yield from _wait_until_connected(thread, descriptor, virtual, file))
+    was_pending = file.is_connect_pending
+    if virtual.end is None and file.connection is None:  # an earlier attempt has failed, and a call has said so
+        if thread.has_signal():  # the calls that `reopen` injects would lose it
+            yield from thread.suspend(None)
+        virtual = files.reopen(thread, descriptor, virtual)
+    file.connect(_unpack_address(name))
+    if is_blocking(thread, descriptor):
+        error = yield from _wait_until_connected(thread, descriptor, virtual, file)
+    else:
+        error = file.finish_connect() if was_pending else errno.EALREADY
+    virtual.show(thread, descriptor)
+    return -(errno.EINPROGRESS if error == errno.EALREADY and not was_pending else error)
 
 
 def _wait_until_connected(thread: Thread, descriptor: int, virtual: VirtualFile, file: StreamSocket) -> Waiting[int]:
-    assert file.connection is not None
+    """Return how the pending attempt has ended, as `finish_connect` does."""
     virtual.is_frozen = True
-    try:
+    with suppress(BlockingIOError):  # SO_SNDTIMEO has passed
         yield from _wait(thread, descriptor, virtual, WRITABLE)
-    except BlockingIOError:  # SO_SNDTIMEO has passed
-        virtual.is_frozen = False
-        virtual.show(thread, descriptor)
-        raise failure(errno.EINPROGRESS) from None
     virtual.is_frozen = False
-    error = file.take_error()
-    if error and file.connection.state is TcpState.CLOSED:
-        file.connection = None
-    virtual.show(thread, descriptor)
-    return -error
+    return file.finish_connect()
 
 
 @handles("shutdown")

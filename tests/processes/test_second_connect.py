@@ -1,0 +1,25 @@
+"""A second `connect` to another machine tells how the first one ended. The probes compare the same with Linux, on one machine."""
+
+import pytest
+
+from simharness.model.errors import UnavailableError
+from simharness.model.mutations import PeerKill
+from tests.processes.apps import connecting
+from tests.processes.running import S
+from tests.processes.traced.support import python, run, what_is_missing
+
+
+@pytest.mark.parametrize(
+    "config",
+    [{"entry": connecting.__name__}, pytest.param(python("-S", connecting.__file__), marks=pytest.mark.slow)],
+    ids=["program", "executable"],
+)
+def test_refused_connected_and_timed_out(config: dict[str, object]) -> None:
+    if "command" in config and (reason := what_is_missing((), ())):
+        raise UnavailableError(reason)
+    ran = run({"a": config, "b": config}, seconds=200, mutations=(PeerKill(at_ns=2 * S, peer="b"),))
+    assert ran.printed() == [
+        "EINPROGRESS EALREADY ECONNREFUSED EINPROGRESS",
+        "EINPROGRESS EALREADY 0 EISCONN",
+        "EINPROGRESS EALREADY ETIMEDOUT EINPROGRESS",
+    ]
