@@ -34,7 +34,7 @@ _NAMED_CHECK: Final = "simharness.checks.named_check:NamedCheck"
 GENERIC_ASSERTIONS: Final = {
     "message_size_bounded": "simharness.checks.bounds:MessageSizeBounded",
     "event_count": "simharness.checks.counts:EventCount",
-    "rules_hold": "simharness.properties.steps:RulesHold",
+    "rules_hold": "simharness.properties.steps.rules_hold:RulesHold",
     "stalls_occur": "simharness.checks.stalls:StallsOccur",
     "test_applies": "simharness.checks.applies:Applies",
     "event_rate": "simharness.checks.counts:EventRate",

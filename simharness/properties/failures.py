@@ -25,7 +25,9 @@ from simharness.model.scenario import PeerDecl, Scenario, mutation_counts
 from simharness.model.service_test import TEST_PEER
 from simharness.model.units import NS_PER_MS
 from simharness.properties.session_options import Session, short
-from simharness.properties.steps import Replayed, RulesHold, example_code
+from simharness.properties.steps.code import example_code
+from simharness.properties.steps.rules_hold import RulesHold
+from simharness.properties.steps.step import Replayed
 from simharness.registry import GROUP, KINDS, Kinds
 from simharness.run import in_bundle_order
 from simharness.scenario.emit import emit

@@ -42,7 +42,9 @@ from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.faults.state import FaultState
 from simharness.properties.judge_run import abort_failure, rerun_and_diff
 from simharness.properties.session_options import Session
-from simharness.properties.steps import CHECK, TEARDOWN, Replayed, RulesHold, Step, reference_to, replay, without_steps
+from simharness.properties.steps.replay import replay
+from simharness.properties.steps.rules_hold import RulesHold, reference_to
+from simharness.properties.steps.step import CHECK, TEARDOWN, Replayed, Step, without_steps
 from simharness.properties.strategies import POOL
 from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate

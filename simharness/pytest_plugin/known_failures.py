@@ -22,7 +22,7 @@ from simharness.properties.judge_run import add_to_stats, judge_example, run_exa
 from simharness.properties.machine import limits_of
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session
 from simharness.properties.settings import Search
-from simharness.properties.steps import reference_to
+from simharness.properties.steps.rules_hold import reference_to
 from simharness.scenario.loader import loads
 
 _SWITCHED_OFF: Final = "`@seed`, `@reproduce_failure`, `database` or `phases` switches the record off"

@@ -28,8 +28,8 @@ from simharness.properties.faults.allowed import Faults
 from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.faults.state import FaultState
 from simharness.properties.machine import SimulationMachine
-from simharness.properties.shrinking import MachineOrigin
 from simharness.properties.strategies import POOL, logarithmic
+from simharness.properties.timeline import Timeline
 from simharness.properties.vacuity import EFFECT, FAULT
 from simharness.run import kinds_of
 from simharness.services import world
@@ -80,9 +80,13 @@ class ServiceMachine(SimulationMachine):
     _needs_effects: ClassVar[bool] = True
     _skips_examples: ClassVar[bool] = False
 
-    def _start(self, scenario: Scenario, declared: tuple[Declared, ...], delays: Effects | None = None) -> None:
-        del delays
-        super()._start(scenario, declared, self._delays)
+    def _start(self, scenario: Scenario, declared: tuple[Declared, ...], observer: Effects | None = None) -> Timeline:
+        del observer
+        example: Any = self._example
+        timeline: Any = super()._start(scenario, declared, example.effects)
+        timeline.advance, origin = self._advance, example.origin
+        example.origin = lambda: replace(origin(), faults=_FAULTS)  # the test could have left out each fault
+        return timeline  # type: ignore[no-any-return]  # a `Timeline`
 
     def _advance(self, to_ns: int) -> None:
         del to_ns
@@ -100,9 +104,10 @@ class ServiceMachine(SimulationMachine):
 
     def _inject_faults(self, draws: Draws) -> None:
         """Let faults follow random messages, each with a chance in proportion to its weight."""
+        assert self._example is not None
         weights, schedules = MessageWeights(), dict[str, _FaultSchedule]()
         kinds, peers = list[str](), list[str]()
-        self._goals |= {f"example:{self.name}": False} if self._skips_examples else {}
+        self._example.goals |= {f"example:{self.name}": False} if self._skips_examples else {}
         for record in self._events():
             event, sender = record.event, str(record.host_id)
             if sender == TEST_PEER and event["kind"] == TEST_REJECTED:
@@ -113,8 +118,8 @@ class ServiceMachine(SimulationMachine):
                 reject()
             if sender == TEST_PEER and event["kind"] == FAULTS_BEGAN:
                 kinds, peers = event["faults"], event["peers"]
-                self._goals |= {f"{FAULT}{kind}": True for kind in kinds}
-                self._goals |= {EFFECT: False} if self._needs_effects else {}
+                self._example.goals |= {f"{FAULT}{kind}": True for kind in kinds}
+                self._example.goals |= {EFFECT: False} if self._needs_effects else {}
                 schedules, client, weight = {}, TEST_PEER, FULL_WEIGHT
             elif SENDS in event["kind"] and (sender in peers or event.get("to") in peers):
                 weight = weights.weigh(sender, str(event.get("to")), event["kind"])
@@ -141,10 +146,6 @@ class ServiceMachine(SimulationMachine):
         later = msgspec.structs.replace(after, delay_ns=after.delay_ns + draws(_FAULTS.duration_ms) * NS_PER_MS)
         ends = [Triggered(after=later, mutation=end) for end in end_of(fault, 0, base)]
         return [Triggered(after=after, mutation=fault), *ends]
-
-    def origin(self) -> MachineOrigin:
-        """Return what the test could have drawn in place of the example. It could have left out each fault."""
-        return replace(super().origin(), faults=_FAULTS)
 
 
 def _between(fault: Any, peer: str, other: str) -> Mutation:

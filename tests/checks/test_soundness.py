@@ -9,7 +9,7 @@ from simharness.checks.stalls import StallsOccur
 from simharness.model.assertions import Assertion
 from simharness.model.execution import Termination
 from simharness.model.scenario import PeerDecl
-from simharness.properties.steps import RulesHold
+from simharness.properties.steps.rules_hold import RulesHold
 from simharness.systems.supervisor.assertions import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from tests.checks.literal import Reading

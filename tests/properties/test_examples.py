@@ -1,5 +1,7 @@
 """What the examples of a property look like: independent of each other, with faults that leave the system time to work."""
 
+from unittest.mock import patch
+
 import pytest
 from hypothesis import find
 
@@ -8,6 +10,7 @@ from simharness.checks.counts import EventCount
 from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.model.units import NS_PER_MS
 from simharness.properties import session_options
+from simharness.properties.judge import Judge
 from simharness.properties.session_options import Options
 from simharness.scenario.emit import emit
 from tests.properties.running import explore
@@ -27,15 +30,14 @@ class Streams(SimulationMachine):
 def examples() -> list[object]:
     """Return the scenarios of all examples."""
     found: list[object] = []
+    judge = Judge.judge
 
-    class Recorded(Streams):
-        """Keeps the scenario of each example."""
+    def record(self, example, origin, **options) -> None:
+        found.append(example.run.scenario)
+        judge(self, example, origin, **options)
 
-        def _finish(self, *arguments: object) -> None:
-            found.append(self.run.scenario("x"))
-            super()._finish(*arguments)
-
-    _, error = explore(Recorded)
+    with patch.object(Judge, "judge", record):
+        _, error = explore(Streams)
     assert error is None
     return found
 

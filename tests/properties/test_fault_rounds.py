@@ -7,7 +7,8 @@ from hypothesis import strategies as st
 import simharness as sim
 from simharness.model.mutations import Heal, Partition, Restart
 from simharness.properties.effects import Effects
-from simharness.properties.faults.rounds import Plan, Round, Rounds, has_rounds
+from simharness.properties.faults.plan import ScriptedPlan
+from simharness.properties.faults.rounds import Round, RoundsPlan, Schedule, has_rounds
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.properties.simulation import Simulation
 from simharness.registry import KINDS
@@ -69,7 +70,8 @@ ROUND = Round(
 
 def _faults_of(each_round, exposed=()):
     run = Simulation(BASE, KINDS, (), Effects(), exposed=exposed)
-    Rounds(Plan((each_round,), length_ms=400, down_ms=10, pause_ms=100), run, 3_200 * MS).advance(1_700 * MS)
+    schedule = Schedule((each_round,), length_ms=400, down_ms=10, pause_ms=100)
+    RoundsPlan(schedule, run, 3_200 * MS, fallback=ScriptedPlan(run)).advance(1_700 * MS)
     return run.mutations
 
 

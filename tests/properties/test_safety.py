@@ -12,7 +12,7 @@ from simharness.model.execution import Termination
 from simharness.model.mutations import PeerKill, PeerResurrect, kind_of
 from simharness.properties.session_options import DEV, FIX
 from simharness.properties.simulation import Simulation
-from simharness.properties.steps import RulesHold
+from simharness.properties.steps.rules_hold import RulesHold
 from simharness.registry import KINDS
 from simharness.run import Run
 from simharness.shrink.shrinker import Shrinker
@@ -104,7 +104,7 @@ def test_a_violation_ends_the_example_at_its_step(claim, profile):
         assertions = (gets_done, sim.EventCount(event_kind="Done", min=1), claim)
 
         def check_invariants(self, *arguments):
-            times.append(0 if self._run is None else self.now_ns)
+            times.append(0 if self._timeline_or_none is None else self.now_ns)
             super().check_invariants(*arguments)
 
     stats, error = explore(Machine, profile=profile)

@@ -28,6 +28,7 @@ from simharness.model.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import composite
 from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.drawn_times import DrawnTimesPlan, Pace
 from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.faults.names import (
     BANDWIDTH_DROP,
@@ -48,7 +49,9 @@ from simharness.properties.faults.names import (
     PROCESS_EXIT,
     RESTART,
 )
+from simharness.properties.faults.plan import FaultPlan
 from simharness.properties.faults.state import FaultState
+from simharness.properties.simulation import Simulation
 from simharness.properties.strategies import logarithmic, pick
 
 
@@ -65,6 +68,25 @@ _AIMABLE_AT_PEERS: Final = (
     *(PEER_KILL, PEER_PAUSE, PEER_SLOW, PROCESS_EXIT, CLOCK_OFFSET, CLOCK_DRIFT, RESTART),
     *(DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE),
 )
+
+
+class AfterEventsPlan(FaultPlan):
+    """Lets the rules add faults only after events. A fault at a drawn time seldom hits a short state, such as an election."""
+
+    def __init__(self, run: Simulation, allowed: Faults, pace: Pace) -> None:
+        super().__init__(run)
+        self._events, self._pace = allowed.events, pace
+
+    def kinds_after_event(self) -> tuple[str, ...]:
+        """Return the fault kinds that a rule may now tie to an event."""
+        if self._events is None or not self._pace.allows_after_event or not (self._events or self._run.event_counts):
+            return ()
+        return tuple([kind for kind in self._pace.kinds if aimable(kind, self._run.fault_state)])
+
+    def or_fallback(self) -> FaultPlan:
+        """Give up after a quarter of the time without events. Else hosts that record nothing would often have no fault."""
+        is_silent = self._run.now_ns >= self._pace.last_ns // 4 and not self._run.event_counts
+        return DrawnTimesPlan(self._run, after_events=self) if is_silent else self
 
 
 class Events(Protocol):

@@ -56,7 +56,7 @@ class Round(NamedTuple):
     """A later cut lets the answers to the message through."""
 
 
-class Plan(NamedTuple):
+class Schedule(NamedTuple):
     """The rounds of one example, which repeat, and the times that they share."""
 
     rounds: tuple[Round, ...]
@@ -75,7 +75,7 @@ def has_rounds(allowed: Faults, scenario: Scenario) -> bool:
 
 
 @st.composite
-def plans(draw: st.DrawFn, allowed: Faults, last_ns: int) -> Plan:
+def schedules(draw: st.DrawFn, allowed: Faults, last_ns: int) -> Schedule:
     """Return the rounds of one example. Each part is the same in all rounds or changes: some bugs need one fault many times."""
 
     def changing(strategy: st.SearchStrategy[Any]) -> list[Any]:
@@ -97,7 +97,7 @@ def plans(draw: st.DrawFn, allowed: Faults, last_ns: int) -> Plan:
         "cut_later_ms": part(st.sampled_from((0, 30, 60, 100))),
     }
     length_ms = max(1, last_ns // draw(_ROUNDS) // NS_PER_MS)
-    return Plan(
+    return Schedule(
         rounds=tuple(starmap(Round, zip(*[parts[field] for field in Round._fields], strict=True))),
         length_ms=length_ms,
         down_ms=min(changing(allowed.down_ms)),  # the peer is back while the others still count on its promises
@@ -105,22 +105,24 @@ def plans(draw: st.DrawFn, allowed: Faults, last_ns: int) -> Plan:
     )
 
 
-class Rounds(FaultPlan):
+class RoundsPlan(FaultPlan):
     """Injects rounds into a run while its time passes, so they also come while a rule waits for an answer.
 
     Args:
-        plan: The rounds.
+        schedule: The rounds.
         run: The run. It must have an observer.
         last_ns: No fault begins at this time or later.
+        fallback: The plan for a run in which no round begins.
     """
 
-    def __init__(self, plan: Plan, run: Simulation, last_ns: int) -> None:
+    def __init__(self, schedule: Schedule, run: Simulation, last_ns: int, fallback: FaultPlan) -> None:
         assert run.delays is not None
         super().__init__(run)
-        self._plan, self._last_ns, self._deliveries = plan, last_ns, run.delays.deliveries
-        self._rounds = cycle(plan.rounds)
+        self._schedule, self._last_ns, self._deliveries = schedule, last_ns, run.delays.deliveries
+        self._fallback = fallback
+        self._rounds = cycle(schedule.rounds)
         self._round = next(self._rounds)
-        self._waits_from_ns = min(plan.length_ms, last_ns // 8 // NS_PER_MS) * NS_PER_MS
+        self._waits_from_ns = min(schedule.length_ms, last_ns // 8 // NS_PER_MS) * NS_PER_MS
         self._awaited: str | None = None
         self._seen = 0
         self._kinds: Counter[str] = Counter()
@@ -152,25 +154,31 @@ class Rounds(FaultPlan):
                     self._begin(messages[self._round.message % len(messages)], servers)
         run.advance(max(run.now_ns, to_ns))
 
+    def or_fallback(self) -> FaultPlan:
+        """Give up after half of the time without a round: no two servers talk to each other."""
+        return self._fallback if self._run.now_ns >= self._last_ns // 2 and not self.has_begun else self
+
     def _servers(self) -> tuple[str, ...]:
         """Return the peers that are no clients; all peers if that leaves no link."""
         peers, clients = self._run.fault_state.peers, self._run.clients
         return tuple([peer for peer in peers if peer not in clients]) if len(peers) - len(clients) > 1 else peers
 
     def _begin(self, message: Delivery, servers: Sequence[str]) -> None:
-        run, state, plan, this = self._run, self._run.fault_state, self._plan, self._round
+        run, state, schedule, this = self._run, self._run.fault_state, self._schedule, self._round
         ends = _hub_first(message, self._recent)
         centre = next((end for end in (ends if this.cuts_hub else ends[::-1]) if end in state.exposed), None)
         cut_ns = run.now_ns + this.cut_later_ms * NS_PER_MS
         if centre is None or cut_ns >= self._last_ns or message.source == message.target:
             return
-        length_ms = plan.length_ms
+        length_ms = schedule.length_ms
         for peer, kind in zip(ends, (this.at_hub, this.at_spoke), strict=True):
             if kind == RESTART and state.takes(kind, peer):
-                run.inject(Restart(at_ns=run.now_ns, peers=(peer,), down_ns=plan.down_ms * NS_PER_MS))
+                run.inject(Restart(at_ns=run.now_ns, peers=(peer,), down_ns=schedule.down_ms * NS_PER_MS))
             elif kind == PEER_PAUSE and state.takes(kind, peer):
-                run.inject(PeerPause(at_ns=run.now_ns, peer=peer, duration_ns=plan.pause_ms * NS_PER_MS))
-                length_ms = max(length_ms, plan.pause_ms + plan.length_ms // 2)  # the peer wakes up behind the cut
+                run.inject(PeerPause(at_ns=run.now_ns, peer=peer, duration_ns=schedule.pause_ms * NS_PER_MS))
+                length_ms = max(
+                    length_ms, schedule.pause_ms + schedule.length_ms // 2
+                )  # the peer wakes up behind the cut
         if self.has_begun:
             run.inject(Heal(at_ns=cut_ns))
         run.inject(_cut(this, cut_ns, centre, ends[ends[0] == centre], servers, state.exposed))

@@ -1,0 +1,154 @@
+"""`RulesHold`: the assertion of a scenario file that runs saved steps again."""
+
+import re
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from simharness.checks.checker import Checker, whole_stream
+from simharness.model.assertions import ReplayingAssertion
+from simharness.model.code_reference import load_reference, reference_of
+from simharness.model.errors import InputError
+from simharness.model.mutations import Mutation, kind_of
+from simharness.model.process import side_effects_limited
+from simharness.model.safe_repr import describe_exception, responsible_frame, shown
+from simharness.model.scenario import Scenario
+from simharness.properties.steps.replay import replay
+from simharness.properties.steps.step import (
+    TEARDOWN,
+    Replayed,
+    Step,
+    StepError,
+    step_of,
+)
+
+_MUTATION: Final = re.compile(r"(\d{1,20}): (\w+)")
+_LOCAL: Final[dict[str, Callable[[], Any]]] = {}
+"""The machines that no import can find, such as those of a test function, by a reference with `<`."""
+
+
+def reference_to(factory: partial[Any]) -> str:
+    """Return the name under which a scenario finds a machine: a class with the arguments of its constructor."""
+    cls: Any = factory.func
+    if getattr(sys.modules.get(cls.__module__), cls.__qualname__, None) is cls and not (
+        factory.args or factory.keywords
+    ):
+        return reference_of(factory.func)
+    reference = f"{cls.__module__}:<local>.{cls.__name__}"
+    _LOCAL[reference] = factory
+    return reference
+
+
+def _line_of(mutation: Mutation) -> str:
+    return f"{mutation.at_ns}: {kind_of(mutation)}"
+
+
+class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold"):
+    """The rules and invariants of `machine` raise no exception in these steps.
+
+    A failing property writes this assertion. The steps run again under the faults of the scenario, without a search.
+    """
+
+    machine: str
+    """The subclass of `SimulationMachine`, as `module:Class`."""
+    steps: tuple[str, ...]
+    """For each step its time in ns, its code, and the choices that give its arguments."""
+    injected: tuple[str, ...] | None = None
+    """The time and the kind of each mutation of the scenario that the steps have injected. They inject it again."""
+    error: str | None = None
+    """The exception with which the steps once failed."""
+
+    @classmethod
+    def of(cls, machine: str, steps: Sequence[Step], injected: Sequence[Mutation], error: StepError) -> "RulesHold":
+        """Return the assertion of steps that have failed."""
+        mutations = tuple(map(_line_of, injected))
+        return cls(machine=machine, steps=tuple(map(str, steps)), injected=mutations or None, error=error.signature)
+
+    @classmethod
+    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+        """Yield the lines that have another form than a property writes."""
+        del complete
+        for field, read in (("steps", step_of), ("injected", _MUTATION.fullmatch)):
+            for index, line in enumerate(values.get(field, ())):
+                if read(line) is None:
+                    yield f"{field}[{index}]", f"{shown(line)} is damaged; let the property write the file again"
+
+    def code_references(self) -> tuple[str, ...]:
+        """Return the machine."""
+        return (self.machine,)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return the checker."""
+        return _StepsChecker(self, scenario)
+
+    def injects(self, mutation: Mutation) -> bool:
+        """Tell whether a step has injected a mutation of this kind at this time."""
+        return _line_of(mutation) in (self.injected or ())
+
+    def rewritten(self, scenario: Scenario) -> Scenario:
+        """Return the file that the property would write for these steps under these faults. It stays as it is if they pass."""
+        result = self.replayed(scenario)
+        if result.error is None:
+            return scenario
+        claim = self.of(self.machine, result.steps, result.injected, result.error)
+        claims = tuple([claim if other == self else other for other in scenario.assertions])
+        return replace(result.scenario, assertions=claims)
+
+    def replayed(self, scenario: Scenario) -> Replayed:
+        """Run the steps under the faults of a scenario.
+
+        Raises:
+            InputError: If the machine cannot be loaded.
+        """
+        mutations = list(scenario.mutations)
+        for line in self.injected or ():
+            alike = [index for index, item in enumerate(mutations) if _line_of(item) == line]
+            if alike:
+                del mutations[alike[-1]]  # a step comes after the faults of its instant
+        steps = [step for line in self.steps if (step := step_of(line)) is not None]
+        with side_effects_limited():
+            return replay(self._factory(), replace(scenario, mutations=tuple(mutations)), steps)
+
+    def _factory(self) -> Callable[[], Any]:
+        reference = self.machine
+        if reference in _LOCAL:
+            return _LOCAL[reference]
+        if "<" in reference:
+            rule = (
+                "only its own test can build this property. Define it at the top level of a module, without arguments"
+            )
+            raise InputError(file=reference, field="machine", rule=rule)
+        machine = load_reference(reference, field="machine")
+        # A file from an unknown source must not call other code.
+        if not (isinstance(machine, type) and getattr(machine, "_is_property", False)):
+            raise InputError(file=reference, field="machine", rule="is not a subclass of SimulationMachine")
+        return machine
+
+
+class _StepsChecker(Checker):
+    """Repeats the steps when the run is over, in a run of their own: after a fix they may give other commands than the file has."""
+
+    def __init__(self, assertion: RulesHold, scenario: Scenario) -> None:
+        super().__init__()
+        self._assertion, self._scenario = assertion, scenario
+
+    def on_end(self, end_ns: int, *, cut: bool) -> None:
+        del cut
+        result = self._assertion.replayed(self._scenario)
+        if result.error is not None:
+            function, error = result.error
+            code = f": {frame.line}" if (frame := responsible_frame(error)) and frame.line else ""
+            self.note = f"{function} raised {describe_exception(error)}{code}"
+            self.conclude("Fail", whole_stream(min(end_ns, result.steps[-1].end_ns)))
+            return
+        function = (self._assertion.error or TEARDOWN).partition(":")[0]
+        if not result.left_out and function not in (TEARDOWN, *result.functions):
+            self.note = f"{function} once failed, but is no rule or invariant now. If it has a new name, edit `error`"
+            self.conclude("Inconclusive")
+            return
+        differs = not set(result.injected).issubset(self._scenario.mutations)
+        self.note = result.left_out or ("the steps now give other commands than the file has" if differs else "")
+        self.conclude("Inconclusive" if result.left_out else "Pass")

@@ -1,0 +1,121 @@
+"""A step of a user's code, and the result of steps that ran again."""
+
+import re
+import sys
+from collections.abc import Container, Sequence
+from typing import Final, NamedTuple
+from unittest import SkipTest
+
+from hypothesis.errors import HypothesisException
+
+from simharness.model.errors import SimharnessError
+from simharness.model.mutations import Mutation
+from simharness.model.safe_repr import file_and_line
+from simharness.model.scenario import Scenario
+from simharness.properties._hypothesis import decode_choices, encode_choices
+from simharness.shrink.origin import Choices
+
+CHECK: Final = "check_invariants"
+"""The step that only checks the invariants, after time has passed. Each other step checks them too."""
+TEARDOWN: Final = "teardown"
+"""The last step, after the quiet phase."""
+_LINE: Final = re.compile(r"(?P<at_ns>\d{1,20}): (?P<code>.*?state\.(?P<rule>\w+)\(.*?)(?:  # (?P<choices>[\w+/=]+))?")
+_ADDRESS: Final = re.compile(r" at 0x[0-9a-f]+")
+
+
+class Step(NamedTuple):
+    """One call of a rule."""
+
+    at_ns: int
+    rule: str
+    choices: Choices = ()
+    """The choices from which its arguments were drawn."""
+    code: str = ""
+    """The call as Python. Only a step that was repeated has it."""
+    end_ns: int = 0
+    notes: tuple[str, ...] = ()
+    """What it has passed to `hypothesis.note`."""
+    made: tuple[str, ...] = ()
+    """The names of the values that it has added to bundles, such as `keys_0`."""
+    used: tuple[tuple[int, str], ...] = ()
+    """For each argument from a bundle: the index of its choice, and the name of the value."""
+
+    def __str__(self) -> str:
+        """Return its line in a scenario file."""
+        choices = f"  # {encode_choices(self.choices)}" if self.choices else ""
+        return f"{self.at_ns}: {self.code or f'state.{self.rule}()'}{choices}"
+
+
+def without_steps(steps: Sequence[Step], gone: Container[int]) -> list[tuple[Step, ...]]:
+    """Return ways to remove steps so that the others draw the same values from their bundles as before.
+
+    A choice is a position in the bundle. Versions of Hypothesis count it from the newest value or from the oldest.
+    """
+    ways = []
+    for from_newest in (True, False):
+        kept, names, lost = [], list[str](), set[str]()
+        for index, step in enumerate(steps):
+            choices = list(step.choices)
+            for position, name in step.used:
+                before = names[names.index(name) + 1 :] if from_newest else names[: names.index(name)]
+                shift = sum(other.rpartition("_")[0] == name.rpartition("_")[0] for other in before if other in lost)
+                choices[position] = max(0, choices[position] - shift)
+            names += step.made
+            if index in gone:
+                lost.update(step.made)
+            else:
+                kept.append(step._replace(choices=tuple(choices)))
+        ways.append(tuple(kept))
+    return list(dict.fromkeys(ways))
+
+
+def one_line(code: str) -> str:
+    """Return the code of a step in one line that is the same in every process."""
+    return _ADDRESS.sub("", re.sub(r"\n +", " ", code).replace("\n)", ")").replace("\n", "; "))
+
+
+def step_of(line: str) -> Step | None:
+    """Return the step of a line of a scenario file; None if the line is damaged."""
+    match = _LINE.fullmatch(line)
+    choices = None if match is None else decode_choices(match["choices"] or "")
+    return (
+        None if match is None or choices is None else Step(int(match["at_ns"]), match["rule"], choices, match["code"])
+    )
+
+
+class StepError(NamedTuple):
+    """An exception of a rule, an invariant or `teardown`."""
+
+    function: str
+    error: BaseException
+
+    @property
+    def signature(self) -> str:
+        """What must stay the same while the example shrinks. The message may hold drawn values, so it is left out."""
+        return f"{self.function}: {type(self.error).__name__} ({file_and_line(self.error)})"
+
+
+class Replayed(NamedTuple):
+    """The result of some steps."""
+
+    scenario: Scenario
+    """The scenario until the last step, with the mutations that the steps have injected. It has no assertions."""
+    steps: tuple[Step, ...]
+    """The steps that ran."""
+    injected: tuple[Mutation, ...]
+    error: StepError | None = None
+    left_out: str = ""
+    """Why the first step that did not run as given did not; empty if all did."""
+    is_valid: bool = True
+    """False if `assume` or a strategy has rejected the example."""
+    dispatches: int = 0
+    functions: tuple[str, ...] = ()
+    """The names of the machine's rules and invariants."""
+
+
+def is_step_error(error: BaseException) -> bool:
+    """Tell whether an exception of a user's code is a failure of the system. The others control Hypothesis or report bad input."""
+    pytest = sys.modules.get("pytest")  # its `fail` raises no `Exception`
+    if pytest is not None and isinstance(error, pytest.fail.Exception):
+        return not isinstance(error, pytest.xfail.Exception)
+    return isinstance(error, Exception) and not isinstance(error, HypothesisException | SimharnessError | SkipTest)
