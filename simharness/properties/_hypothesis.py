@@ -1,7 +1,7 @@
 """Every use of Hypothesis' private API. A new version of Hypothesis can break this module and no other."""
 
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from hashlib import shake_256
@@ -327,46 +327,6 @@ def take_over_searches(base: type[RuleBasedStateMachine], search: Callable[..., 
     hypothesis.stateful.get_state_machine_test = test_of  # type: ignore[assignment]  # the same arguments
 
 
-class _SearchOver(BaseException):
-    """The time of a search is over. Hypothesis passes a `BaseException` on at once."""
-
-
-def _until(is_over: Callable[[], bool], run_example: Callable[..., None]) -> Callable[..., None]:
-    """Return a test that ends its search after a passing example. Once an example has failed, Hypothesis must report that."""
-    has_failed = False
-
-    @wraps(run_example)
-    def run(*args: Any, **kwargs: Any) -> None:
-        __tracebackhide__ = True
-        nonlocal has_failed
-        try:
-            run_example(*args, **kwargs)
-        except BaseException as error:
-            has_failed |= not isinstance(error, StopTest | UnsatisfiedAssumption)
-            raise
-        if not has_failed and is_over():
-            raise _SearchOver
-
-    return run
-
-
-def run_loop(
-    build: Any, named: Any, decorators: Mapping[str, object], is_over: Callable[[], bool] | None, **options: Any
-) -> None:
-    """Run Hypothesis' search on the machines of `build`, until its examples are used or `is_over` returns true.
-
-    `named` gives the key in its database; `decorators` are attributes.
-    """
-    __tracebackhide__ = True
-    build = wraps(named, updated=())(build)
-    build.__dict__.update(decorators)
-    test: Any = get_state_machine_test(build, **options)
-    if is_over is not None:
-        test.hypothesis.inner_test = _until(is_over, test.hypothesis.inner_test)
-    with suppress(_SearchOver):
-        test(*[build for _ in signature(test).parameters])  # older versions of Hypothesis take the factory
-
-
 def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tuple[_T, Choices]]:
     """Yield what a strategy draws with some choices, and the choices that it used. Yield nothing if it rejects them."""
     try:
@@ -378,12 +338,12 @@ def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tup
     yield value, draws.choices
 
 
-def example_runner(machine: Any, chosen: settings) -> Callable[[st.DataObject], object]:
+def example_runner(machine: Any, chosen: settings, **options: Any) -> Callable[[st.DataObject], object]:
     """Return Hypothesis' loop of rules and invariants as a function. It runs one example inside another test.
 
     `machine` is a class or a function that builds one.
     """
-    test: Any = get_state_machine_test(machine, settings=chosen)
+    test: Any = get_state_machine_test(machine, settings=chosen, **options)
     takes_class = bool(signature(test).parameters)  # in older versions of Hypothesis
     return partial(test.hypothesis.inner_test, *([machine] if takes_class else []))
 

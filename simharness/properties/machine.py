@@ -12,7 +12,6 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, ClassVar, Final, Self
 
-from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from msgspec.structs import replace
@@ -21,7 +20,6 @@ from simharness import registry
 from simharness.model.canonical_json import unwritable
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import ArgumentError, InputError, choose
-from simharness.model.execution import Limits
 from simharness.model.fault_ends import LASTING
 from simharness.model.host import Answer
 from simharness.model.kind import Kind
@@ -38,10 +36,12 @@ from simharness.properties.faults.after_events import triggered
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.judge import Judge
-from simharness.properties.machine_example import AssertionFailedError, Keep, MachineExample, Setup
+from simharness.properties.machine_example import AssertionFailedError, MachineExample, Setup
+from simharness.properties.machine_search import MIN_STEPS, limits_of, search_machine, test_case_of
 from simharness.properties.read_only import Hosts
+from simharness.properties.search import Keep
 from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
-from simharness.properties.settings import MIN_STEPS, Search, search_of, test_case_of
+from simharness.properties.settings import DEFAULT_MAX_STEPS
 from simharness.properties.simulation import Simulation
 from simharness.properties.steps.rules_hold import RulesHold
 from simharness.properties.steps.runner import StepRunner
@@ -132,7 +132,7 @@ class SimulationMachine(RuleBasedStateMachine):
     """The length of the quiet phase at the end of an example: all faults end, then time passes. 0 for none."""
     max_examples: ClassVar[int] = DEFAULT_MAX_EXAMPLES
     """The number of examples, before the profile scales it."""
-    max_steps: ClassVar[int] = 40
+    max_steps: ClassVar[int] = DEFAULT_MAX_STEPS
     """The maximum number of rules in one example."""
     max_dispatches: ClassVar[int] = 500_000
     """The maximum number of dispatches (ticks, deliveries, timers) in one example. An example with more fails."""
@@ -151,7 +151,7 @@ class SimulationMachine(RuleBasedStateMachine):
     """Whether the drawn scenario is the whole example, with its own length, faults and snapshots. Steps only check it."""
     _own_settings: Mapping[str, Any] = MappingProxyType({})
     """What `@settings` has set, apart from the attributes above."""
-    _search: Search
+    _judge: Judge | Keep
     _parts = Rules([], [], [])
     _own_code: tuple[Callable[..., Any], ...] = ()
     """The rules, invariants and `teardown` that a user wrote."""
@@ -194,7 +194,6 @@ class SimulationMachine(RuleBasedStateMachine):
         self._session = session_options.current()
         self._steps = StepRunner(self, self._parts, self._own_code)
         self._last_ns, self._snapped_at_ns = 0, -1
-        self._keep: Keep | None = None
         self._outer_error = sys.exc_info()[1]
 
     # --- what a user's rules and invariants call -------------------------------------------------------------------
@@ -463,7 +462,7 @@ class SimulationMachine(RuleBasedStateMachine):
 
         :meta private:
         """
-        if self._example is not None and self._keep is None and self.run.newly_failed() is not None:
+        if self._example is not None and isinstance(self._judge, Judge) and self.run.newly_failed() is not None:
             raise AssertionFailedError
 
     def _steps_of_time(self) -> st.SearchStrategy[int]:
@@ -510,31 +509,14 @@ class SimulationMachine(RuleBasedStateMachine):
         del self.teardown  # a cycle of references
         error = sys.exc_info()[1]
         if self._example is not None:
-            self._example.end(None if error is self._outer_error else error, self._keep or self._judge)
-
-    @property
-    def _judge(self) -> Judge:
-        search = self._search
-        return Judge(
-            name=self.name,
-            session=self._session,
-            max_examples=search.max_examples,
-            shrinks=search.shrinks,
-            prints_blob=bool(search.setting("print_blob")),
-            machine=type(self).__name__,
-        )
+            self._example.end(None if error is self._outer_error else error, self._judge)
 
 
 def _is_built_in(function: Callable[..., Any]) -> bool:
     return function.__module__ in (__name__, RuleBasedStateMachine.__module__)
 
 
-def _run_search(machine: Any, factory: Callable[[], Any], given: settings | None, **options: Any) -> None:
-    __tracebackhide__ = True
-    search_of(machine, factory, given).run(None if machine is factory else machine, **options)
-
-
-_hypothesis.take_over_searches(SimulationMachine, _run_search)
+_hypothesis.take_over_searches(SimulationMachine, search_machine)
 (_BEGIN,) = rules_of(SimulationMachine).initializers
 _AFTER_EVENT: Final = SimulationMachine.after_event
 _RULES: Final = {kind: _fault(kind) for kind in FAULTS}
@@ -554,16 +536,3 @@ def property_named(name: str) -> type[SimulationMachine]:
         rule = "must be a subclass of SimulationMachine"
         raise InputError(file=system.properties[name], field=f"property {name}", rule=rule)
     return machine
-
-
-def limits_of(machine: SimulationMachine | type[SimulationMachine]) -> Limits:
-    """Return the limits of one example of a machine."""
-    return Limits(machine.max_dispatches, machine.max_pending)
-
-
-def required_counters(machine: type[SimulationMachine]) -> tuple[str, ...]:
-    """Return the counters that `--sim-coverage` requires of a machine."""
-    faults = machine.faults
-    aimed = [f"event:{name}" for name in faults.events or ()]
-    named = () if faults.is_default else faults.kinds
-    return (*named, *aimed) if machine.requires is None else machine.requires

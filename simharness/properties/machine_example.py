@@ -1,6 +1,6 @@
 """`MachineExample`: one example of a property, from its first draw until the judge gets it."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, ClassVar, Final, NamedTuple, Protocol
@@ -28,6 +28,7 @@ from simharness.properties.faults.policy import Policy
 from simharness.properties.faults.state import FaultState
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example, run_example
+from simharness.properties.search import Keep
 from simharness.properties.shrinking import MachineOrigin
 from simharness.properties.steps.rules_hold import RulesHold, reference_to
 from simharness.properties.steps.runner import StepRunner
@@ -37,9 +38,6 @@ from simharness.properties.vacuity import CLAIM, EFFECT, Goals, goals_of_faults
 from simharness.run import kinds_of
 
 _ONE_IN_TWENTY: Final = st.sampled_from((False,) * 19 + (True,))
-
-Keep = Callable[[Example, Callable[[], MachineOrigin]], object]
-"""Takes an example and its origin in place of a `Judge`. A sweep gives the verdict itself."""
 
 
 class AssertionFailedError(AssertionError):
@@ -89,14 +87,14 @@ class MachineExample:
         """The latest time for rules."""
         self.goals: Goals = {}
         self._scripted = [kind_of(mutation_of(fault)) for fault in faults_of(self.base)]
-        self.effects = Effects()
+        self._effects = Effects()
         self._timeline: Timeline | None = None
 
     @property
     def observer(self) -> Effects | None:
         """The observer of the run. It costs time at each message, so it is None if no fault can need it."""
         kinds = (*self._policy.kinds, *[kind for kind in self._scripted if kind in FAULTS])
-        return self.effects if needs_observer(kinds) or self._machine.quiet_ms or self._steps.own_code else None
+        return self._effects if needs_observer(kinds) or self._machine.quiet_ms or self._steps.own_code else None
 
     def start(self, timeline: Timeline, draws: Draws) -> None:
         """Give a new run of `base` its fault plan."""
@@ -140,7 +138,7 @@ class MachineExample:
         self._steps.close_step()
         if run.abort is None and (error is None or isinstance(error, AssertionFailedError)):
             with suppress(EngineAbort):  # it is in `run.abort` then
-                example = Example(run.finish(name), self.effects, limits)
+                example = Example(run.finish(name), self._effects, limits)
         elif run.abort is None:
             if not (error is not None and failed_in and is_step_error(error)):
                 if isinstance(error, UnsatisfiedAssumption) and isinstance(judge, Judge):
@@ -148,7 +146,7 @@ class MachineExample:
                 return
             example = self._example_of(timeline, StepError(failed_in, error))
         if run.abort is not None:
-            example = Example(run.aborted(name, run.abort), self.effects, limits)
+            example = Example(run.aborted(name, run.abort), self._effects, limits)
         elif isinstance(error, AssertionFailedError) and worst_outcome(example.run.verdicts) != "Fail":
             rule = (
                 "failed after a step and holds with later events; remove `safety=True`, or derive it from `Assertion`"

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from types import FunctionType, MappingProxyType
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from hypothesis import strategies as st
 
@@ -13,10 +13,13 @@ from simharness.model.execution import DEFAULT_LIMITS, Limits
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
-from simharness.properties._hypothesis import example_runner, sampler
+from simharness.properties import session_options
+from simharness.properties._hypothesis import sampler
 from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine
-from simharness.properties.settings import search_of
+from simharness.properties.machine_search import searchable_machine
+from simharness.properties.search import Searchable
+from simharness.properties.settings import choose_settings
 from simharness.shrink.origin import Origin
 
 SEPARATOR: Final = "::"
@@ -54,10 +57,12 @@ def _code_of_user(name: str, seed: int) -> Iterator[None]:
 
 
 class SeededExamples:
-    """The examples of a property, by seed."""
+    """The examples of a test, by seed. The test is a subclass of `SimulationMachine`, or a function with `@sim.test`."""
 
-    def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
-        self.name, self.machine, self._sample = name, machine, sampler(_examples(machine))
+    def __init__(self, name: str, test: Any) -> None:
+        self.name = name
+        self.test: Searchable = searchable_machine(test) if isinstance(test, type) else test.searchable()
+        self._sample = sampler(_examples(self.test))
 
     def example(self, seed: int) -> DrawnExample:
         """Run an example and return it, with the faults that the rules of the property have injected.
@@ -74,19 +79,14 @@ class SeededExamples:
         )
 
 
-def _examples(machine: type[SimulationMachine]) -> st.SearchStrategy[DrawnExample]:
-    """Return the examples of a property, without a verdict. Each one runs while it is drawn."""
+def _examples(test: Searchable) -> st.SearchStrategy[DrawnExample]:
+    """Return the examples of a test, without a verdict. Each one runs while it is drawn."""
     kept: list[DrawnExample] = []
 
     def keep(example: Example, origin: Callable[[], Origin]) -> None:
         kept.append(DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin))
 
-    def build() -> SimulationMachine:
-        state = machine()
-        state._keep = keep  # noqa: SLF001  # it exists for this module
-        return state
-
-    run_example = example_runner(build, search_of(machine).hypothesis_settings())
+    run_example = test.runner(keep, choose_settings(test.settings, session_options.current().options).hypothesis)
 
     @st.composite
     def examples(draw: st.DrawFn) -> DrawnExample:
@@ -107,7 +107,9 @@ def examples_of(target: str) -> SeededExamples:
         InputError: If it names no property.
     """
     test = load_reference(target.replace(SEPARATOR, ":", 1).partition(SEPARATOR)[0])
-    machine = test.build_machine() if hasattr(test, "service_test") else getattr(test, "machine", test)
+    if hasattr(test, "service_test"):
+        return SeededExamples(target, test)
+    machine = getattr(test, "machine", test)
     if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
         raise InputError(
             file=target,
@@ -131,4 +133,4 @@ def scenarios(machine: type[SimulationMachine]) -> st.SearchStrategy[Scenario]:
         ... def test_a_run_is_deterministic(scenario):
         ...     assert sim.simulate(scenario).digest == sim.simulate(scenario).digest
     """
-    return _examples(machine).map(lambda example: example.scenario)
+    return _examples(searchable_machine(machine)).map(lambda example: example.scenario)

@@ -70,6 +70,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """The session's settings; each has a command-line option of the same name."""
 
     profile: Profile = DEV
+    has_profile: bool = False
+    """Whether `--sim-profile` was given."""
     seconds: int | None = None
     """`--sim-seconds`: each property searches for this long on the wall clock, in place of its number of examples."""
     examples: int | None = None
@@ -80,7 +82,9 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     overrides: Overrides = Overrides()
     """`--bug` and `--sim-option`."""
     seed: int | str | None = None
-    """The Hypothesis seed of every machine; None lets Hypothesis choose."""
+    """`--hypothesis-seed`. While a test runs under pytest, the seed of its search, so that a report can name it."""
+    random_seed: int | None = None
+    """The seed of the searches that get no other; None lets Hypothesis choose. It has no option."""
     hypothesis_profile: str = ""
     """`--hypothesis-profile`."""
     artefacts: str = ROOT
@@ -165,7 +169,7 @@ class Session:
         self.kinds = KINDS
         self.observer = Observer()
         self.around_search: Callable[[Any], AbstractContextManager[object]] = nullcontext
-        """Encloses each `Search`. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
+        """Encloses each search. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
         self.test_id = ""
         """Node id of the running test, if pytest runs it."""
         self.applied_overrides: set[int] = set()

@@ -19,10 +19,9 @@ from simharness.bundle.files import write_file
 from simharness.model.errors import InputError, RefusedError
 from simharness.properties.failures import Failure, PropertyFailedError, failure_error, file_name
 from simharness.properties.judge_run import add_to_stats, judge_example, run_example
-from simharness.properties.machine import limits_of
+from simharness.properties.search import Searchable, run_examples
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session
-from simharness.properties.settings import Search
-from simharness.properties.steps.rules_hold import reference_to
+from simharness.properties.settings import choose_settings
 from simharness.scenario.loader import loads
 
 _SWITCHED_OFF: Final = "`@seed`, `@reproduce_failure`, `database` or `phases` switches the record off"
@@ -75,7 +74,7 @@ class KnownFailures:
     """The failures of the running test's property, in `known/` of the output directory.
 
     Args:
-        search: The search of the property.
+        test: The property or the service test.
         key: Identifies the record, together with the name of the property.
         session: The running test.
         root: The root directory of pytest. Unlike the working directory, it is the same in each session of a project.
@@ -86,29 +85,28 @@ class KnownFailures:
     """
 
     def __init__(
-        self, search: Search, key: str, session: Session, root: Path, expects: Callable[[Exception], bool] | None
+        self, test: Searchable, key: str, session: Session, root: Path, expects: Callable[[Exception], bool] | None
     ) -> None:
-        self._search, self._session, self._expects = search, session, expects
-        name, options = search.machine.name, session.options
+        self._test, self._session, self._expects = test, session, expects
+        self._remembers = choose_settings(test.settings, session.options).remembers
+        name, options = test.name, session.options
         # A file holds the planted bugs and options of its session, so it says nothing about a session with others.
         identity = " ".join((f"{key}::{name}", *options.overrides.words("--sim-option")))
         self._path = _folder(options, root).joinpath(f"{file_name(identity, name)}.json")
         self._shown_path = os.path.relpath(self._path, options.directory)
-        self._records = _read(self._path, options) if search.remembers else []
+        self._records = _read(self._path, options) if self._remembers else []
         self._stats = session.stats(name)
         self._repeated: list[Options] = []
         """The searches of the records whose file did not fail."""
         self.expected: Failure | None = None
         """A known failure that still fails, as the marker expects. It must not hide others, so the search runs too."""
-        reference_to(search.rebuilder)  # a file may name it, although no import can find it
-        if not search.remembers and os.path.exists(self._path):  # noqa: PTH110  # `Path.exists` can raise
+        if not self._remembers and os.path.exists(self._path):  # noqa: PTH110  # `Path.exists` can raise
             self._stats.notes.append(f"the known failure {self._shown_path} did not run: {_SWITCHED_OFF}")
 
-    def run(self, *, has_random_seed: bool, announce: Callable[[str], None]) -> None:
+    def run(self, announce: Callable[[str], None]) -> None:
         """Run each record: its scenario file and, unless that fails, its search.
 
         Args:
-            has_random_seed: Whether any seed will do for the session. Then its search may be one of those that failed.
             announce: Shows a line before an additional search.
 
         Raises:
@@ -120,16 +118,17 @@ class KnownFailures:
             session.options = record.search_options(own)  # the report says how to find the failure again
             if not self._still_fails(record) and session.options not in self._repeated:
                 self._repeated.append(session.options)
-        if has_random_seed and self._expects is None:
+        # If any seed will do, the session takes that of a failure, and saves one search.
+        if own.seed == own.random_seed and self._expects is None:
             own = next((other for other in self._repeated if replace(other, seed=own.seed) == own), own)
         for options in self._repeated:
             line = f"repeats the search that failed earlier: {' '.join(options.words())}"
             self._stats.notes.append(line)
             if options != own:
-                announce(f"{self._search.machine.name}: {line}\n  To skip it, remove {self._shown_path}")
+                announce(f"{self._test.name}: {line}\n  To skip it, remove {self._shown_path}")
                 session.options = options
                 try:
-                    self._search.explore()
+                    run_examples(self._test)
                 except PropertyFailedError as error:
                     self._raise_unless_expected(error)
         session.options = own
@@ -141,13 +140,13 @@ class KnownFailures:
         if not record.scenario:
             return False
         try:
-            example = run_example(loads(record.scenario, session.kinds), session.kinds, limits_of(self._search.machine))
+            example = run_example(loads(record.scenario, session.kinds), session.kinds, self._test.limits)
         except RefusedError:  # it names code or a setting that is gone, so the seed decides
             return False
         result = judge_example(example, session.kinds, twice=False, test_id=session.test_id)
         if result.failure is None:
             return False
-        failure = replace(result.failure, known_from=self._shown_path, machine=self._search.cls.__name__)
+        failure = replace(result.failure, known_from=self._shown_path, machine=self._test.class_name)
         self._stats.examples += 1
         add_to_stats(self._stats, example.run.scenario.seed, replace(result, failure=failure))
         self._raise_unless_expected(failure_error(failure, session))
@@ -166,7 +165,7 @@ class KnownFailures:
         The earlier ones stay, even if they have passed: code that is broken in a new way may not reach them.
         """
         session, options = self._session, self._session.options
-        if not self._search.remembers or (failure is not None and failure.known_from):
+        if not self._remembers or (failure is not None and failure.known_from):
             return
         if failure and self.expected and self._expects and self._expects(failure_error(failure, session)):
             return  # else each session would add another record of the expected failure

@@ -8,20 +8,27 @@ import sys
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from pathlib import Path
-from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
-from simharness.pytest_plugin.session_state import OPTIONS, SENT_SEED, add_options, option, reported, seed
+from simharness.pytest_plugin.session_state import (
+    OPTIONS,
+    SENT_SEED,
+    add_options,
+    option,
+    reported,
+    seed,
+    service_test_of,
+)
 
 if TYPE_CHECKING:
     from simharness.pytest_plugin.session_hooks import Recorder
 
 SCENARIOS: Final = "simharness_scenarios"
 """The configuration option that names the files and directories whose TOML files are tests."""
-_MACHINES: Final = "simharness.properties.machine"
-"""This module is loaded if a test module defines a property."""
+_SEARCH: Final = "simharness.properties.search"
+"""This module is loaded once a property is defined, or a service test runs."""
 _RECORDER: Final = "simharness-recorder"
 _HEADER: Final = re.compile(rb"^#[# ]*reproduces *:", re.MULTILINE)
 
@@ -87,17 +94,13 @@ def _is_scenario(path: Path, parent: pytest.Collector) -> bool:
 @pytest.hookimpl(tryfirst=True)
 def pytest_pycollect_makeitem(collector: pytest.Collector, name: str, obj: object) -> pytest.Collector | None:
     """Collect a property that has no `TestCase` line; report an invalid one in place of its test."""
-    service_test = _service_test_of(obj)
+    service_test = service_test_of(obj)
     if service_test is not None:
         service_test.bound_name()  # it refuses a test that its peer would not find
         service_test.take_decorators(obj)
     # `import simharness` loads no machine yet, and a test function may define one.
-    is_used = _MACHINES in sys.modules or obj is sys.modules["simharness"] or service_test is not None
+    is_used = _SEARCH in sys.modules or obj is sys.modules["simharness"] or service_test is not None
     return load_recorder(collector.config).collect_property(collector, name, obj) if is_used else None
-
-
-def _service_test_of(obj: object) -> Any:
-    return obj.__dict__.get("service_test") if type(obj) is FunctionType else None
 
 
 def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest.CallInfo[Any], report: Any) -> None:
@@ -115,9 +118,7 @@ def pytest_runtest_makereport(
     report = yield
     errors = sys.modules.get("simharness.model.errors")
     # A service test skips inside the simulation, usually by `importorskip`.
-    skips = (
-        (pytest.skip.Exception,) if call.when == "call" and _service_test_of(getattr(item, "function", None)) else ()
-    )
+    skips = (pytest.skip.Exception,) if call.when == "call" and service_test_of(getattr(item, "function", None)) else ()
     if errors and call.excinfo and isinstance(call.excinfo.value, (errors.UnavailableError, *skips)):
         path, line, _ = item.reportinfo()
         report.outcome, report.longrepr = "skipped", (str(path), (line or 0) + 1, f"Skipped: {call.excinfo.value}")
@@ -131,8 +132,8 @@ def pytest_runtest_makereport(
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     """Fail a test whose property has run without the rest of the plugin. Its Pass may be vacuous."""
-    if _MACHINES in sys.modules and not item.config.pluginmanager.has_plugin(_RECORDER):
-        session = sys.modules[_MACHINES].session_options.current()
+    if _SEARCH in sys.modules and not item.config.pluginmanager.has_plugin(_RECORDER):
+        session = sys.modules[_SEARCH].session_options.current()
         if session.close_test():
             pytest.fail(
                 "import simharness at the top of the test module, so that pytest can judge its properties",

@@ -23,9 +23,10 @@ from simharness.properties import session_options
 from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, failure_error, folder
 from simharness.properties.faults.allowed import ENDS
 from simharness.properties.judge_run import divergence_failure
-from simharness.properties.machine import SimulationMachine, limits_of, required_counters
+from simharness.properties.machine import SimulationMachine
+from simharness.properties.search import Searchable
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options
-from simharness.properties.settings import Search, SettingError, profile_setting
+from simharness.properties.settings import OwnSettings, SettingError, choose_settings
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary
 from simharness.pytest_plugin.collect import (
@@ -75,14 +76,17 @@ def options_of(config: pytest.Config) -> Options:
         raise pytest.UsageError(_usage_text(error)) from None
     if given("--sim-seconds") and given("--sim-examples"):
         raise pytest.UsageError("--sim-seconds: cannot be combined with --sim-examples; give one of them")
+    seed = config.getoption("hypothesis_seed", None)
     return Options(
         profile=profile,
+        has_profile=given("--sim-profile") is not None,
         seconds=given("--sim-seconds"),
         examples=given("--sim-examples"),
         twice=bool(given("--sim-check-determinism")),
         coverage=bool(given("--sim-coverage")),
         overrides=overrides,
-        seed=_seed(config, derandomize=profile.derandomize),
+        seed=int(seed) if str(seed).lstrip("-").isdigit() else seed,
+        random_seed=session_state.seed(config),
         hypothesis_profile=config.getoption("hypothesis_profile", None) or "",
         artefacts=given("--sim-artefacts") or ROOT,
         directory=str(config.invocation_params.dir),
@@ -91,14 +95,6 @@ def options_of(config: pytest.Config) -> Options:
 
 def _usage_text(error: RefusedError) -> str:
     return "; ".join(f"{field.replace('--option', '--sim-option')}: {rule}" for _, field, rule in error.problems)
-
-
-def _seed(config: pytest.Config, *, derandomize: bool) -> int | str:
-    """Return the seed of the machines: the given one, 0 for a fixed profile, or else the random seed of the session."""
-    given = config.getoption("hypothesis_seed", None)
-    if given is not None:
-        return int(given) if str(given).lstrip("-").isdigit() else str(given)
-    return 0 if derandomize else session_state.seed(config)
 
 
 class Recorder:
@@ -112,7 +108,7 @@ class Recorder:
         session_options.start(self._session)
         self._config = config
         self._item: pytest.Item | None = None
-        self._searches: list[Search] = []
+        self._searches: list[Searchable] = []
         """The searches of the running test."""
         self._is_worker = hasattr(config, "workerinput")
         self._shared_names: frozenset[str] = frozenset()
@@ -159,51 +155,46 @@ class Recorder:
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
         """Store the id of the running test. An earlier test may have started another session, as a sweep does."""
         session_options.start(self._session)
-        self._session.test_id, self._session.options = item.nodeid, self._options
+        self._session.test_id, self._session.options = item.nodeid, self._seeded_options(OwnSettings())
         self._item, self._searches = item, []
         self._session.applied_overrides.clear()
 
-    def _seeded_options(self, search: Search | None = None) -> Options:
-        """Return the options with the seed of a search, or with that of each search that has no settings."""
-        if search is not None and search.seed is not None:
-            return replace(self._options, seed=search.seed if type(search.seed) is int else None)
-        has_profile = session_state.option(self._config, "--sim-profile")
-        is_fixed = self._options.profile.derandomize if has_profile else profile_setting("derandomize")
-        is_fixed = is_fixed if search is None else search.own.get("derandomize", is_fixed)
-        return replace(self._options, seed=_seed(self._config, derandomize=is_fixed))
+    def _seeded_options(self, own: OwnSettings) -> Options:
+        """Return the options with the seed of a search that has these settings, so that a report can name it."""
+        seed = choose_settings(own, self._options).seed
+        return replace(self._options, seed=seed if type(seed) in (int, str) else None)  # `@seed` takes any value
 
     @contextmanager
-    def _with_progress(self, search: Search) -> Iterator[None]:
+    def _with_progress(self, test: Searchable) -> Iterator[None]:
         """Enclose a search, and show the slow steps of its runs."""
         __tracebackhide__ = True
-        self._observer.begin(search.machine.name)
-        with listening(self._observer.step), self._around_search(search):
+        self._observer.begin(test.name)
+        with listening(self._observer.step), self._around_search(test):
             yield
 
     @contextmanager
-    def _around_search(self, search: Search) -> Iterator[None]:
+    def _around_search(self, test: Searchable) -> Iterator[None]:
         """Run the known failures of a property before its search. Afterwards judge the whole, and remember how it ended."""
         __tracebackhide__ = True
         session = self._session
-        session.options = self._seeded_options(search)
-        self._searches.append(search)
+        session.options = self._seeded_options(test.settings)
+        self._searches.append(test)
         try:
-            known = KnownFailures(search, self._key(), session, self._config.rootpath, _expectation_of(self._item))
+            known = KnownFailures(test, self._key(), session, self._config.rootpath, _expectation_of(self._item))
         except InputError as error:  # no line of the user's code has caused it
             raise pytest.fail.Exception(without_controls(str(error)), pytrace=False) from None
-        stats = session.stats(search.machine.name)
+        stats = session.stats(test.name)
         stats.goals, stats.largest = {}, (0, None)  # a test may search several times under one name
         self._observer.known = known
-        has_random_seed = session.options.seed == session_state.seed(self._config)
         failure: Failure | None
         try:
             try:
-                known.run(has_random_seed=has_random_seed, announce=self._observer.announce)
+                known.run(self._observer.announce)
                 yield
             except PropertyFailedError as error:
-                failure = self._with_difference(search, error.failure)
+                failure = self._with_difference(test, error.failure)
             else:
-                failure = self._judge_passed(search) or known.expected
+                failure = self._judge_passed(test) or known.expected
             if failure is not None:
                 stats.failures[failure.kind] = failure
                 raise failure_error(failure, session)  # noqa: TRY301  # it is remembered like any other
@@ -220,20 +211,20 @@ class Recorder:
             return test_id.partition("::")[0]
         return f"{test_id}-{len(self._searches) - 1}"
 
-    def _judge_passed(self, search: Search) -> Failure | None:
+    def _judge_passed(self, test: Searchable) -> Failure | None:
         """Return the failure of a property whose examples have passed, if its largest one differs between processes.
 
         Raises:
             VacuousError: If it has tested nothing.
         """
         __tracebackhide__ = True
-        name = search.machine.name
+        name = test.name
         stats = self._session.stats(name)
         missed = missed_goals(stats.goals) if stats.goals else [_NO_EXAMPLE]
         if missed:
             raise VacuousError(without_controls("\n".join(f"{name}: {line}" for line in missed)), pytrace=False)
         largest = stats.largest[1]
-        if largest is None or not (comparison := self._compare(search, largest, has_failed=False)).lines:
+        if largest is None or not (comparison := self._compare(test, largest, has_failed=False)).lines:
             return None
         failure = divergence_failure(largest, comparison.lines, test_id=self._session.test_id)
         if comparison.shares_state:
@@ -245,23 +236,23 @@ class Recorder:
         if "-packages" not in str(getattr(sys.modules.get(fixturedef.func.__module__), "__file__", "")):
             self._own_fixtures[fixturedef.argname] = None
 
-    def _compare(self, search: Search, scenario: Scenario, *, has_failed: bool) -> Comparison:
+    def _compare(self, test: Searchable, scenario: Scenario, *, has_failed: bool) -> Comparison:
         """Run an example in new processes (ruling X4). If that is left out, the summary says why."""
         fixtures = [name for name in getattr(self._item, "fixturenames", ()) if name in self._own_fixtures]
-        self._observer.comparing(search.machine.name)
-        comparison = compare_processes(scenario, limits_of(search.machine), has_failed=has_failed, fixtures=fixtures)
-        self._session.stats(search.machine.name).left_out = comparison.left_out
+        self._observer.comparing(test.name)
+        comparison = compare_processes(scenario, test.limits, has_failed=has_failed, fixtures=fixtures)
+        self._session.stats(test.name).left_out = comparison.left_out
         return comparison
 
-    def _with_difference(self, search: Search, failure: Failure) -> Failure:
+    def _with_difference(self, test: Searchable, failure: Failure) -> Failure:
         """Return a failure that says if its scenario differs between processes, or else the largest example, with larger sets."""
-        largest = self._session.stats(search.machine.name).largest[1]
+        largest = self._session.stats(test.name).largest[1]
         if largest is None:
             return failure
-        comparison = self._compare(search, failure.scenario, has_failed=failure.shown_by_file)
+        comparison = self._compare(test, failure.scenario, has_failed=failure.shown_by_file)
         if comparison.lines or comparison.left_out or largest == failure.scenario:
             return replace(failure, differs=comparison.lines, hash_seeds=comparison.hash_seeds)
-        lines = self._compare(search, largest, has_failed=False).lines
+        lines = self._compare(test, largest, has_failed=False).lines
         return replace(failure, differs=(f"in a larger example, {lines[0]}", *lines[1:])) if lines else failure
 
     @pytest.hookimpl(wrapper=True)
@@ -275,7 +266,8 @@ class Recorder:
         if isinstance(error, PropertyFailedError):
             report.longrepr = str(error)
         elif isinstance(error, SettingError) or (
-            isinstance(error, _REFUSALS) and (self._searches or _is_service_test(item))
+            isinstance(error, _REFUSALS)
+            and (self._searches or session_state.service_test_of(getattr(item, "function", None)))
         ):
             report.longrepr = self.refusal_text(error)
         by_name = self._session.close_test() if call.when == "call" else {}
@@ -284,14 +276,14 @@ class Recorder:
         if collected is not None and isinstance(report.longrepr, tuple):  # a skip would name a line of Hypothesis
             report.longrepr = (*definition_of(collected), report.longrepr[2])
         if by_name and not isinstance(error, UnavailableError):
-            machines, summaries = {search.machine.name: search.machine for search in self._searches}, []
+            searched, summaries = {test.name: test for test in self._searches}, []
             for name, stats in by_name.items():
                 with ended_by_signals():
                     report.sections += self._write(name, stats, histories, is_shared=collected is None)
-                machine = machines.get(name)
-                requires = () if machine is None else required_counters(machine)
+                test = searched.get(name)
+                requires = () if test is None else test.required_counters
                 # The quiet phase ends all faults, also with mutations that the property does not name.
-                unused = () if machine is None else ENDS.difference(machine.faults.kinds, requires)
+                unused = () if test is None else ENDS.difference(test.faults.kinds, requires)
                 summaries.append(summary.summary_of(name, stats, requires, unused, is_green=report.passed))
             if isinstance(error, PropertyFailedError):
                 report.longrepr = describe(error.failure, self._session, histories.get(error.failure.headline, ()))
@@ -361,7 +353,7 @@ class Recorder:
         writer = terminalreporter._tw  # noqa: SLF001  # pytest has no public access to its width and colours
         terminalreporter.write_line("")
         terminalreporter.write(summary.table(totals, width=writer.fullwidth, colour=bool(writer.hasmarkup)))
-        terminalreporter.write_line(f"simharness: {' '.join(self._seeded_options().words())}")
+        terminalreporter.write_line(f"simharness: {' '.join(self._seeded_options(OwnSettings()).words())}")
         for line in summary.covered(totals, is_timed=bool(self._options.seconds)):
             terminalreporter.write_line(f"simharness: {without_controls(line)}")
         for line in summary.silent_counters(totals):
@@ -390,10 +382,6 @@ def _expectation_of(item: pytest.Item | None) -> Callable[[Exception], bool] | N
     if raises is None:
         return None
     return getattr(raises, "matches", lambda error: isinstance(error, raises))
-
-
-def _is_service_test(item: pytest.Item) -> bool:
-    return hasattr(getattr(item, "function", None), "service_test")
 
 
 def _machine_of(test: object) -> type[SimulationMachine] | None:

@@ -3,6 +3,7 @@
 import secrets
 from argparse import ArgumentTypeError
 from collections.abc import Sequence
+from types import FunctionType
 from typing import Any, Final
 
 import pytest
@@ -72,6 +73,11 @@ def seed(config: pytest.Config) -> int:
         sent = getattr(config, "workerinput", {}).get(SENT_SEED)
         config.stash[SEED] = secrets.randbits(32) if sent is None else sent
     return config.stash[SEED]
+
+
+def service_test_of(obj: object) -> Any:
+    """Return the `ServiceTest` of a function with `@sim.test`; None for anything else that a module holds."""
+    return obj.__dict__.get("service_test") if type(obj) is FunctionType else None
 
 
 def reported(terminalreporter: Any) -> list[Any]:

@@ -50,17 +50,17 @@ def test(
             declared.take_decorators(run)
             run_test(declared, fixed)
 
-        def build_machine() -> Any:
-            """Return the machine of a test without fixtures, for a sweep."""
-            from simharness.services.search import machine_for_sweep  # noqa: PLC0415  # see the module
+        def searchable() -> Any:
+            """Return the test without fixtures, for a sweep."""
+            from simharness.services.search import searchable_for_sweep  # noqa: PLC0415  # see the module
 
             declared.take_decorators(run)
-            return machine_for_sweep(declared)
+            return searchable_for_sweep(declared)
 
         run.__dict__.update(
             service_test=declared,
             service_wrapper=run,
-            build_machine=build_machine,
+            searchable=searchable,
             __signature__=inspect.Signature(others),
         )
         return run

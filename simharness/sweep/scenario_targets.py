@@ -22,7 +22,7 @@ from simharness.properties import session_options
 from simharness.properties.failures import run_command
 from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.judge_run import ExampleResult, judge_example, label_of_run, run_example
-from simharness.properties.machine import property_named, required_counters
+from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, SeededExamples, examples_of
 from simharness.properties.shrinking import runs_differ
 from simharness.properties.vacuity import Goals
@@ -208,11 +208,11 @@ class PropertyTarget(ExampleTarget):
     @property
     def requires_effects(self) -> bool:
         """False for the default faults: they include disk crashes, and correct code need not use its disk."""
-        return not self._examples.machine.faults.is_default
+        return not self._examples.test.faults.is_default
 
     def coverage_gaps(self, totals: Totals) -> list[str]:
         """Return the counters that `--sim-coverage` requires and that stayed zero."""
-        return [f"no {name}" for name in required_counters(self._examples.machine) if not totals.counters[""][name]]
+        return [f"no {name}" for name in self._examples.test.required_counters if not totals.counters[""][name]]
 
 
 def _files_of_test(test_id: str) -> list[Path]:

@@ -9,7 +9,9 @@ from pathlib import Path
 import simharness as sim
 from simharness.properties import session_options
 from simharness.properties.failures import PropertyFailedError
+from simharness.properties.machine_search import searchable_machine
 from simharness.properties.session_options import DEV, Options, PropertyStats
+from simharness.properties.settings import SearchSettings, choose_settings
 
 REPO = Path(__file__).parents[2]
 
@@ -23,6 +25,11 @@ def explore(machine, *, profile=DEV, **options) -> tuple[PropertyStats, Property
         except PropertyFailedError as error:
             return own.stats(machine.name), error
         return own.stats(machine.name), None
+
+
+def settings_of(machine) -> SearchSettings:
+    """Return the settings of a machine's search in the current session."""
+    return choose_settings(searchable_machine(machine).settings, session_options.current().options)
 
 
 def pytest_command(*args: str) -> list[str]:

@@ -17,8 +17,7 @@ from simharness.properties import session_options
 from simharness.properties._hypothesis import loaded_profile
 from simharness.properties.failures import PropertyFailedError
 from simharness.properties.session_options import CI, Options
-from simharness.properties.settings import search_of
-from tests.properties.running import explore
+from tests.properties.running import explore, settings_of
 from tests.properties.test_rules import COUNTER, commands
 
 
@@ -57,6 +56,11 @@ def machine(limit=1_000, **members):
     return type("Pushes", (Pushes,), members)
 
 
+def sizes(pushes):
+    chosen = pushes.TestCase.settings
+    return {"max_examples": chosen.max_examples, "stateful_step_count": chosen.stateful_step_count}
+
+
 def drawn(pushes, **options):
     assert explore(pushes, **options)[1] is None
     return pushes._drawn
@@ -66,7 +70,7 @@ def test_settings_change_only_what_they_name():
     """The deadline does not come back, and a subclass inherits settings and may have its own."""
     base = settings(max_examples=3, print_blob=True)(machine(max_steps=7))
     derived = settings(stateful_step_count=5)(type("Derived", (base,), {}))
-    chosen = search_of(derived).hypothesis_settings()
+    chosen = settings_of(derived).hypothesis
     assert (chosen.max_examples, chosen.stateful_step_count, chosen.deadline) == (3, 5, None)
     assert (derived.TestCase.settings.print_blob, base.TestCase.settings.stateful_step_count) == (True, 7)
     assert (explore(derived)[0].examples, explore(derived, profile=CI)[0].examples) == (3, 6)
@@ -105,7 +109,7 @@ def test_a_setting_that_cannot_work_is_refused(values):
 )
 def test_known_failures_follow_the_settings_of_the_database(values, remembers):
     """`derandomize` is the exception: Hypothesis sets it in CI."""
-    assert search_of(settings(**values)(machine())).remembers is remembers
+    assert settings_of(settings(**values)(machine())).remembers is remembers
 
 
 def test_phases_switch_shrinking_off():
@@ -119,9 +123,7 @@ def test_a_health_check_can_be_suppressed():
     """Those that measure time always are."""
     with pytest.raises(FailedHealthCheck, match="should return None"):
         explore(machine(push=rule()(lambda _: 1)))
-    chosen = search_of(
-        settings(suppress_health_check=[HealthCheck.large_base_example])(machine())
-    ).hypothesis_settings()
+    chosen = settings_of(settings(suppress_health_check=[HealthCheck.large_base_example])(machine())).hypothesis
     assert {HealthCheck.too_slow, HealthCheck.large_base_example} <= set(chosen.suppress_health_check)
 
 
@@ -129,14 +131,14 @@ def test_a_profile_gives_what_the_property_does_not_set():
     """Its deadline is meant for other tests, so it is no error."""
     with profile(max_examples=2, stateful_step_count=3, deadline=1):
         assert explore(machine())[0].examples == 2
-        assert search_of(machine()).sizes == {"max_examples": 2, "stateful_step_count": 3}
-        assert search_of(machine(max_examples=100, max_steps=9)).sizes == {
+        assert sizes(machine()) == {"max_examples": 2, "stateful_step_count": 3}
+        assert sizes(machine(max_examples=100, max_steps=9)) == {
             "max_examples": 100,
             "stateful_step_count": 9,
         }
     with profile(database=None):
-        assert not search_of(machine()).remembers
-    assert search_of(machine()).sizes == {"max_examples": 100, "stateful_step_count": 40}
+        assert not settings_of(machine()).remembers
+    assert sizes(machine()) == {"max_examples": 100, "stateful_step_count": 40}
 
 
 def test_a_seed_fixes_the_examples():

@@ -25,13 +25,12 @@ from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
 from simharness.properties.failures import describe, folder_name, replay_lines
 from simharness.properties.session_options import CI, FIX, NIGHTLY, Options, Session
-from simharness.properties.settings import search_of
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.loader import loads
 from simharness.systems.swim.assertions import ConvergenceAfter, NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.strategies import swim_meshes
-from tests.properties.running import explore
+from tests.properties.running import explore, settings_of
 from tests.properties.toy import StreamHost, StreamKind
 
 
@@ -350,7 +349,7 @@ def test_profiles_scale_the_budget():
     counts = {}
     for profile in (FIX, CI, NIGHTLY):
         with session_options.using(Options(profile=profile, seed=1)):
-            chosen = search_of(NoGap).hypothesis_settings()
+            chosen = settings_of(NoGap).hypothesis
         counts[profile.name] = chosen.max_examples
         assert chosen.deadline is None
         assert HealthCheck.too_slow in chosen.suppress_health_check

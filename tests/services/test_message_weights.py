@@ -5,6 +5,7 @@ import socket
 import simharness as sim
 from simharness.properties._hypothesis import draw_from
 from simharness.services.message_weights import FULL_WEIGHT, MessageWeights
+from simharness.services.scenarios import scenarios_of
 
 
 def divisors(*lines: str) -> list[int]:
@@ -51,6 +52,6 @@ def sends_two_commands(world):
 
 def test_a_reply_without_words_is_named_by_its_request() -> None:
     """SV3. Otherwise a saved fault would move to another reply when the code gets one more request."""
-    ((scenario, _),) = draw_from(sends_two_commands.build_machine().scenarios, ())
+    ((scenario, _),) = draw_from(scenarios_of(sends_two_commands.service_test, {}), ())
     kinds = [event.kind for event in sim.simulate(scenario).trace.events if event.kind.startswith("store sends")]
     assert kinds == ["store sends test: reply to PING", "store sends test: reply to INCR"]

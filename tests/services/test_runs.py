@@ -7,11 +7,12 @@ import simharness as sim
 from simharness.model.mutations import After, PeerPause, Triggered
 from simharness.properties._hypothesis import draw_from
 from simharness.scenario.emit import emit
+from simharness.services.scenarios import scenarios_of
 from tests.services.apps import cases
 
 
 def scenario_of(test) -> sim.Scenario:
-    ((scenario, _),) = draw_from(test.build_machine().scenarios, ())
+    ((scenario, _),) = draw_from(scenarios_of(test.service_test, test.service_test.strategies), ())
     return scenario
 
 

@@ -53,7 +53,7 @@ def test_arguments_shrink_with_the_faults() -> None:
 @pytest.mark.slow
 def test_faults_stay_in_their_blocks() -> None:
     """SV3: after a block, each service answers at the first attempt. The file of an example repeats its run."""
-    examples, faults = SeededExamples("test", cases.has_faults_only_in_blocks.build_machine()), 0
+    examples, faults = SeededExamples("test", cases.has_faults_only_in_blocks), 0
     for seed in range(25):
         run = examples.example(seed).ran.run
         assert [verdict.outcome for verdict in run.verdicts] == ["Pass"]
@@ -73,7 +73,7 @@ def test_an_explicit_example_runs_first() -> None:
 
 
 def test_a_sweep_says_that_it_leaves_out_explicit_examples() -> None:
-    example = SeededExamples("test", cases.fails_its_example.build_machine()).example(0)
+    example = SeededExamples("test", cases.fails_its_example).example(0)
     assert example.ran.goals["example:fails_its_example"] is False
 
 
@@ -112,7 +112,7 @@ def test_another_fixture_is_refused_by_name(value) -> None:
 def test_a_strategy_of_other_values_is_refused_before_the_search(strategy, message: str) -> None:
     test = sim.test(cases.ONE, path=strategy)(cases.takes_a_path)
     with mock.patch.object(cases, "temporary", test, create=True), pytest.raises(sim.InputError) as raised:
-        test.build_machine()
+        test.searchable()
     assert message in str(raised.value)
 
 

@@ -1,0 +1,97 @@
+"""The search for a failure, which is the same for a property and for a service test."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+import hypothesis
+from hypothesis import strategies as st
+from hypothesis.errors import StopTest, UnsatisfiedAssumption
+
+from simharness.model.execution import Limits
+from simharness.properties import session_options
+from simharness.properties.faults.allowed import Faults
+from simharness.properties.judge import Judge
+from simharness.properties.judge_run import Example
+from simharness.properties.settings import OwnSettings, choose_settings
+from simharness.shrink.origin import Origin
+
+ExampleRunner = Callable[[st.DataObject], object]
+"""Draws one example and runs it."""
+Keep = Callable[[Example, Callable[[], Origin]], object]
+"""Takes an example and its origin in place of a `Judge`. A sweep gives the verdict itself."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Searchable:
+    """A property or a service test. This is all that searches, sweeps and the pytest plugin know of it."""
+
+    name: str
+    settings: OwnSettings
+    limits: Limits
+    runner: Callable[[Judge | Keep, hypothesis.settings], ExampleRunner]
+    """Returns the function that runs its examples under some settings, and hands each one over."""
+    faults: Faults = Faults()  # noqa: RUF009  # it is frozen
+    """The faults that it declares. A service test declares none: it names them while it runs."""
+    required_counters: tuple[str, ...] = ()
+    """The counters that must not stay zero with `--sim-coverage`."""
+    class_name: str = ""
+    """The class of a property, for the code in the report of a failure."""
+
+
+def search(test: Searchable) -> None:
+    """Search for a failure. Under pytest the known failures run first, and a vacuous Pass is refused.
+
+    Raises:
+        PropertyFailedError: If an example fails.
+    """
+    __tracebackhide__ = True
+    with session_options.current().around_search(test):
+        run_examples(test)
+
+
+class _TimeIsUp(BaseException):
+    """Ends a search. Hypothesis passes a `BaseException` on at once."""
+
+
+def run_examples(test: Searchable) -> None:
+    """Let Hypothesis draw examples, until one fails or their number or time is used up.
+
+    Raises:
+        PropertyFailedError: If an example fails.
+    """
+    __tracebackhide__ = True
+    session = session_options.current()
+    chosen, seconds = choose_settings(test.settings, session.options), session.options.seconds
+    judge = Judge(
+        name=test.name,
+        session=session,
+        max_examples=chosen.hypothesis.max_examples,
+        shrinks=chosen.shrinks,
+        prints_blob=chosen.prints_blob,
+        machine=test.class_name,
+    )
+    run_example, has_failed = test.runner(judge, chosen.hypothesis), False
+    is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
+
+    def example(data: st.DataObject) -> None:
+        __tracebackhide__ = True
+        nonlocal has_failed
+        try:
+            run_example(data)
+        except BaseException as error:
+            has_failed |= not isinstance(error, StopTest | UnsatisfiedAssumption)
+            raise
+        # Hypothesis repeats a failing example before it reports it. If that passes, it must still report the first run.
+        if not has_failed and is_time_up():
+            raise _TimeIsUp
+
+    example.__name__ = test.name  # part of the key in Hypothesis' database
+    loop: Any = chosen.hypothesis(hypothesis.given(st.data())(example))
+    if chosen.seed is not None:
+        loop = hypothesis.seed(chosen.seed)(loop)
+    if test.settings.reproduce_failure is not None:
+        loop = hypothesis.reproduce_failure(*test.settings.reproduce_failure)(loop)
+    with suppress(_TimeIsUp):
+        loop()
