@@ -35,7 +35,7 @@ GENERIC_ASSERTIONS: Final = {
     "message_size_bounded": "simharness.checks.bounds:MessageSizeBounded",
     "event_count": "simharness.checks.counts:EventCount",
     "rules_hold": "simharness.properties.steps.rules_hold:RulesHold",
-    "stalls_occur": "simharness.checks.stalls:StallsOccur",
+    "stalls_occur": "simharness.checks.stalls_occur:StallsOccur",
     "test_applies": "simharness.checks.applies:Applies",
     "event_rate": "simharness.checks.counts:EventRate",
     "relay_queue_depth_bounded": "simharness.checks.bounds:RelayQueueDepthBounded",

@@ -26,7 +26,7 @@ from simharness.model.units import NS_PER_S
 from simharness.run import kinds_of
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
-from simharness.shrink import passes, stalls
+from simharness.shrink import passes, single_stalls
 from simharness.shrink.origin import Candidate, Choices, Origin
 from simharness.shrink.signature import (
     FailureSignature,
@@ -63,7 +63,7 @@ def measure(candidate: Candidate) -> tuple[Any, ...]:
     injected = faults_of(scenario)
     return (
         len(scenario.peers),
-        stalls.count_drawn(scenario),
+        single_stalls.count_drawn(scenario),
         len(injected),
         len(candidate.origin.steps),
         candidate.origin.rule_steps,
@@ -164,7 +164,7 @@ class Shrinker:
             lambda: self.best.origin.with_fewer_steps(self.best.scenario),
             self._edits(passes.without_series),
             self._edits(passes.without_faults),
-            self._edits(lambda scenario: stalls.with_single_stalls(scenario, self.failure.stalls)),
+            self._edits(lambda scenario: single_stalls.with_single_stalls(scenario, self.failure.stalls)),
             self._edits(passes.without_peers),
             self._with_fewer_peers,
         ]

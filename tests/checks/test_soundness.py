@@ -5,7 +5,7 @@ from hypothesis import event, given
 from hypothesis import strategies as st
 
 from simharness.checks.applies import Applies
-from simharness.checks.stalls import StallsOccur
+from simharness.checks.stalls_occur import StallsOccur
 from simharness.model.assertions import Assertion
 from simharness.model.execution import Termination
 from simharness.model.scenario import PeerDecl

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.model.mutations import Restart, Stall
 from simharness.processes.python.frames import SourceLine
-from simharness.processes.python.stalls import label_of
+from simharness.processes.python.stall_points import label_of
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads

@@ -27,11 +27,11 @@ from simharness.processes.net.stack import Stack
 from simharness.processes.patched import file_locks, file_times, machine, networking, refusals, sandbox, signals
 from simharness.processes.patched.kernel import KERNEL
 from simharness.processes.patched.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
+from simharness.processes.patched.program_stalls import ProgramStalls
 from simharness.processes.patched.scheduler import ThreadScheduler
 from simharness.processes.patched.turns import Turns
 from simharness.processes.python import deadlocks, frames, object_hashes, output, randomness, unhandled, waiters
 from simharness.processes.python.failures import Failures
-from simharness.processes.python.stalls import Stalls
 
 _SIGNAL_STATUS: Final = 128
 """By convention, a program that ends because of signal N exits with this status plus N."""
@@ -90,7 +90,7 @@ class Program:
         frames.set_entry(start.entry)
         sys.path[:0] = start.python_path
         self._failures.tolerate = start.tolerate
-        self._turns.add_stalls = Stalls(self._scheduler, self.log, start.seed).add
+        self._turns.add_stalls = ProgramStalls(self._scheduler, self.log, start.seed).add
         self._turns.at_last_turn = self._inspect
         self._turns.after_running_alone = lambda: unhandled.add_unread_errors(
             self._failures, unhandled.all_futures(), is_killed=False

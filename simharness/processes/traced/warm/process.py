@@ -19,7 +19,7 @@ from simharness.processes.python import frames, output, unhandled, waiters
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import COMMAND_CODE
 from simharness.processes.traced.guest import CALL_GUEST, request
-from simharness.processes.traced.warm.stalls import GuestStalls
+from simharness.processes.traced.warm.guest_stalls import GuestStalls
 
 
 class _TracerLog(EventLog):

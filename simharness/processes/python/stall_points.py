@@ -1,4 +1,4 @@
-"""Stalls the threads and event loops of a program, as a busy machine does (ruling PG10).
+"""Finds the points at which threads and event loops can stall, as on a busy machine (ruling PG10).
 
 A program computes in almost no virtual time. Without stalls, no thread is interrupted, and a timeout rarely ends with a reply.
 
@@ -10,19 +10,12 @@ import asyncio
 import ctypes
 import dis
 import sys
-import threading
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
 from functools import cache
 from types import FrameType
 from typing import Any, Final
 
-from simharness.model.mutations import Stall
-from simharness.model.program_events import PROGRAM_STALLED
-from simharness.processes.host.event_log import EventLog
-from simharness.processes.host.stall_faults import StallFaults
-from simharness.processes.patched.scheduler import ThreadScheduler
-from simharness.processes.python import frames, waiters
+from simharness.processes.python import waiters
 from simharness.processes.python.call_watch import CALLS, CallWatch
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 
@@ -121,7 +114,8 @@ class _Profiler:
                 self._visit(SourceLine.of(caller), frame)
 
 
-def _running_profiler() -> _Profiler | None:
+def running_profiler() -> _Profiler | None:
+    """Return the profiler of the running thread, if the thread is watched."""
     profiler = getattr(sys.getprofile(), "__self__", None)
     return profiler if isinstance(profiler, _Profiler) else None
 
@@ -130,7 +124,7 @@ class StallPoints(ABC):
     """Finds the points at which the threads and event loops of a process can stall."""
 
     def __init__(self) -> None:
-        self._calls = CallWatch(_is_program, _running_profiler)
+        self._calls = CallWatch(_is_program, running_profiler)
 
     def start_watching(self, stack: list[FrameType]) -> None:
         """Visit the points of the running thread, which has these frames."""
@@ -140,7 +134,7 @@ class StallPoints(ABC):
 
     def stop_watching(self, stack: list[FrameType], *, all_threads: bool) -> None:
         """End what `start_watching` has begun. `all_threads` says that no other thread needs its points either."""
-        if _running_profiler() is not None:
+        if running_profiler() is not None:
             sys.setprofile(None)
             self._calls.stop(stack, all_threads=all_threads)
 
@@ -179,57 +173,6 @@ class StallPoints(ABC):
             loop: The event loop, if it is between two callbacks.
             profiled: The frame for which Python has called the profile function.
         """
-
-
-class Stalls(StallPoints):
-    """The stalls of one process. Until the first fault is added, nothing is watched."""
-
-    def __init__(self, scheduler: ThreadScheduler, log: EventLog, seed: int) -> None:
-        super().__init__()
-        self._scheduler, self._log, self._faults = scheduler, log, StallFaults(seed)
-
-    def add(self, faults: Sequence[Stall], origin_ns: int) -> None:
-        """Begin faults. `origin_ns` is the steady time at the start of the run."""
-        if self._scheduler.on_resume is None:
-            self._scheduler.on_resume = self.watch_thread
-            self.watch_loops()
-        for fault in faults:
-            self._faults.add(fault, origin_ns)
-
-    def _is_active(self) -> bool:
-        return self._faults.is_active(self._scheduler.time_source.now_ns) and not self._log.is_closed
-
-    def watch_thread(self) -> None:
-        """Start or stop to watch the running thread. If the only thread runs an event loop, the stalls of the loop are enough."""
-        is_wanted = self._is_active() and (self._scheduler.thread_count > 1 or asyncio._get_running_loop() is None)
-        if is_wanted and sys.getprofile() is None:
-            self.start_watching(frames.frames_of(sys._getframe(1)))  # with this frame, the list would be in a cycle
-        elif not is_wanted and _running_profiler() is not None:
-            self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=not self._faults.active)
-
-    def may_stall(self) -> bool:
-        """Tell whether a fault has begun and was not seen to end."""
-        return bool(self._faults.active)
-
-    def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
-        """Stall the running thread here if a fault says so."""
-        if not self._is_active():
-            return
-        label = label_of(line)
-        if (hit := self._faults.visit(label)) is None:
-            return
-        now_ns = self._scheduler.now_ns()
-        if loop is None:
-            timers_ns = [thread.deadline_ns or now_ns for thread in self._scheduler.waiting]
-        else:
-            timers_ns = timers_of(loop, now_ns + hit.fault.fault.delay_ns)
-        delay_ns = hit.fault.length_ns((at_ns - now_ns for at_ns in timers_ns), needs_timer=loop is not None)
-        names = {thread.ident: thread.name for thread in threading.enumerate()}
-        ident = self._scheduler.current.ident
-        thread = waiters.name_of("thread" if loop is None else "the event loop of thread", names.get(ident, ident))
-        self._log.add(PROGRAM_STALLED, thread=thread, line=label, nth=hit.nth, delay_ns=delay_ns, code=line.quoted())
-        store_locals(profiled)
-        self._scheduler.stall(now_ns + delay_ns)
 
 
 def store_locals(profiled: FrameType | None) -> None:

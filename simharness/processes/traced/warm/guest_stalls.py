@@ -8,7 +8,7 @@ from time import monotonic_ns, sleep
 from types import FrameType
 from typing import Any, Final
 
-from simharness.processes.python import frames, stalls, waiters
+from simharness.processes.python import frames, stall_points, waiters
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.traced.guest import request
 
@@ -18,7 +18,7 @@ _TRACE_FUNCTION: Final = ctypes.PYFUNCTYPE(
 )
 
 
-class GuestStalls(stalls.StallPoints):
+class GuestStalls(stall_points.StallPoints):
     """The stalls of one process. Until `begin`, nothing is watched."""
 
     def __init__(self) -> None:
@@ -80,17 +80,17 @@ class GuestStalls(stalls.StallPoints):
         is_single = len(threading._active) == 1  # type: ignore[attr-defined]  # `active_count` would take a lock
         if loop is None and is_single and isinstance(asyncio._get_running_loop(), asyncio.BaseEventLoop):
             return
-        label = stalls.label_of(line)
+        label = stall_points.label_of(line)
         longest_ns = request("visit", label)
         if longest_ns is None:
             self._is_active = False
             threading.settrace(None)
             self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=True)
         elif longest_ns:
-            timers_ns = None if loop is None else stalls.timers_of(loop, monotonic_ns() + longest_ns)
+            timers_ns = None if loop is None else stall_points.timers_of(loop, monotonic_ns() + longest_ns)
             name = waiters.name_of(
                 "thread" if loop is None else "the event loop of thread", threading.current_thread().name
             )
             delay_ns = request("stall", {"thread": name, "line": label, "code": line.quoted()}, timers_ns)
-            stalls.store_locals(profiled)
+            stall_points.store_locals(profiled)
             sleep(delay_ns / _NS)

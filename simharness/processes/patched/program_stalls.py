@@ -1,0 +1,68 @@
+"""Stalls the threads and event loops of a program. The process decides by itself, because it is the only one of its peer."""
+
+import asyncio
+import sys
+import threading
+from collections.abc import Sequence
+from types import FrameType
+from typing import Any
+
+from simharness.model.mutations import Stall
+from simharness.model.program_events import PROGRAM_STALLED
+from simharness.processes.host.event_log import EventLog
+from simharness.processes.host.stall_faults import StallFaults
+from simharness.processes.patched.scheduler import ThreadScheduler
+from simharness.processes.python import frames, waiters
+from simharness.processes.python.frames import SourceLine
+from simharness.processes.python.stall_points import StallPoints, label_of, running_profiler, store_locals, timers_of
+
+
+class ProgramStalls(StallPoints):
+    """The stalls of one process. Until the first fault is added, nothing is watched."""
+
+    def __init__(self, scheduler: ThreadScheduler, log: EventLog, seed: int) -> None:
+        super().__init__()
+        self._scheduler, self._log, self._faults = scheduler, log, StallFaults(seed)
+
+    def add(self, faults: Sequence[Stall], origin_ns: int) -> None:
+        """Begin faults. `origin_ns` is the steady time at the start of the run."""
+        if self._scheduler.on_resume is None:
+            self._scheduler.on_resume = self.watch_thread
+            self.watch_loops()
+        for fault in faults:
+            self._faults.add(fault, origin_ns)
+
+    def _is_active(self) -> bool:
+        return self._faults.is_active(self._scheduler.time_source.now_ns) and not self._log.is_closed
+
+    def watch_thread(self) -> None:
+        """Start or stop to watch the running thread. If the only thread runs an event loop, the stalls of the loop are enough."""
+        is_wanted = self._is_active() and (self._scheduler.thread_count > 1 or asyncio._get_running_loop() is None)
+        if is_wanted and sys.getprofile() is None:
+            self.start_watching(frames.frames_of(sys._getframe(1)))  # with this frame, the list would be in a cycle
+        elif not is_wanted and running_profiler() is not None:
+            self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=not self._faults.active)
+
+    def may_stall(self) -> bool:
+        """Tell whether a fault has begun and was not seen to end."""
+        return bool(self._faults.active)
+
+    def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
+        """Stall the running thread here if a fault says so."""
+        if not self._is_active():
+            return
+        label = label_of(line)
+        if (hit := self._faults.visit(label)) is None:
+            return
+        now_ns = self._scheduler.now_ns()
+        if loop is None:
+            timers_ns = [thread.deadline_ns or now_ns for thread in self._scheduler.waiting]
+        else:
+            timers_ns = timers_of(loop, now_ns + hit.fault.fault.delay_ns)
+        delay_ns = hit.fault.length_ns((at_ns - now_ns for at_ns in timers_ns), needs_timer=loop is not None)
+        names = {thread.ident: thread.name for thread in threading.enumerate()}
+        ident = self._scheduler.current.ident
+        thread = waiters.name_of("thread" if loop is None else "the event loop of thread", names.get(ident, ident))
+        self._log.add(PROGRAM_STALLED, thread=thread, line=label, nth=hit.nth, delay_ns=delay_ns, code=line.quoted())
+        store_locals(profiled)
+        self._scheduler.stall(now_ns + delay_ns)
