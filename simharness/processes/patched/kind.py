@@ -5,7 +5,7 @@ import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import Annotated, Any, Final, Literal
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -17,6 +17,7 @@ from simharness.model.kind import ConfigError, PeerFacts, Validated
 from simharness.model.program_events import (
     PROGRAM_KIND,
 )
+from simharness.processes.host.machine_config import MachineConfig
 from simharness.processes.host.machine_host import MachineKind, check_real_paths
 from simharness.processes.host.module_search import (
     SEARCHED,
@@ -36,31 +37,13 @@ _TOLERATED: Final = re.compile(rf"({_NAME}|never awaited)( at .+:\d+( \(unread\)
 _PLATFORMS: Final = ("linux", "darwin")
 
 
-class ProgramConfig(msgspec.Struct):
+class ProgramConfig(MachineConfig):
     """The `kind_config` of a program."""
 
     entry: str = ""
     """`module:function`, or `module` to run it like `python -m`. It is required."""
-    args: list[str] = []
+    args: list[str] = msgspec.field(default_factory=list)
     """The elements of `sys.argv` after the first."""
-    env: dict[str, str] = {}
-    """Environment variables."""
-    preload: list[str] = []
-    """Modules that are imported once for all peers. Installed modules that the program imports at its top are always included."""
-    python_path: list[str] = []
-    """Real directories in which the peer looks for Python modules first."""
-    writable: list[str] = []
-    """Real files and directories that the program may change."""
-    thread_order: Literal["first", "drawn"] = "first"
-    """Which thread runs next: the one that has waited longest, or a random one."""
-    power_loss: bool = False
-    """Whether a kill is a loss of power, which takes content and names that were not synced."""
-    decoder: str = ""
-    """`module:function` that describes data of the program in the picture of a run. It returns None for data of another format."""
-    tolerate: list[str] = []
-    """Failures that do not fail the run, such as `ConnectionError` with its subclasses, or `exit status 3`."""
-    turn_seconds: Annotated[int, msgspec.Meta(ge=1, le=3600)] = 60
-    """How long the program may compute in real time without waiting."""
 
 
 class ProgramKind(MachineKind):

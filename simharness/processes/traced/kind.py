@@ -4,7 +4,7 @@ import os
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal
+from typing import Any, Final, Literal
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -14,6 +14,7 @@ from simharness.model.errors import UnavailableError
 from simharness.model.host import Host, HostContext
 from simharness.model.kind import PeerFacts, Validated
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_STARTED
+from simharness.processes.host.machine_config import MachineConfig
 from simharness.processes.host.machine_host import Boots, MachineHost, MachineKind, check_real_paths
 from simharness.processes.host.module_search import wrong_preload
 from simharness.processes.patched.process_protocol import DisconnectedError, TurnEnd, TurnStart
@@ -24,35 +25,17 @@ from simharness.processes.traced.tracer_process import TracerProcess, tracer
 _FORBIDDEN_TARGETS: Final = ("/proc/", "/sys/", "/dev/")
 
 
-class ExecutableConfig(msgspec.Struct):
+class ExecutableConfig(MachineConfig):
     """The `kind_config` of an executable."""
 
-    command: list[str] = []
+    command: list[str] = msgspec.field(default_factory=list)
     """The program and its arguments. It is required."""
-    env: dict[str, str] = {}
-    """Environment variables."""
-    files: dict[str, str] = {}
+    files: dict[str, str] = msgspec.field(default_factory=dict)
     """The initial contents of the disk: each path of the peer, with a real file or directory, or "" for an empty directory."""
-    setup: list[list[str]] = []
+    setup: list[list[str]] = msgspec.field(default_factory=list)
     """Commands that prepare the disk, such as `initdb`. They run once, and their result is cached."""
-    preload: list[str] = []
-    """Modules that a Python command imports late. Its template imports them once, if the peers can share them."""
     stop_signal: Literal["SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"] = "SIGTERM"
     """The signal that the fault `process_signal` sends."""
-    python_path: list[str] = []
-    """Real directories in which the peer looks for Python modules first."""
-    writable: list[str] = []
-    """Real files and directories that the peer may change."""
-    thread_order: Literal["first", "drawn"] = "first"
-    """Which thread runs next: the one that has waited longest, or a random one."""
-    power_loss: bool = False
-    """Whether a kill is a loss of power, which takes content and names that were not synced."""
-    decoder: str = ""
-    """`module:function` that describes data of the peer in the picture of a run."""
-    tolerate: list[str] = []
-    """Failures that do not fail the run, such as `exit status 1`."""
-    turn_seconds: Annotated[int, msgspec.Meta(ge=1, le=3600)] = 60
-    """How long a thread may compute in real time without waiting."""
 
 
 class _Peer:

@@ -1,0 +1,28 @@
+"""The settings that programs and executables share."""
+
+from typing import Annotated, Literal
+
+import msgspec
+
+
+class MachineConfig(msgspec.Struct):
+    """The part of a `kind_config` that means the same in both runtimes."""
+
+    env: dict[str, str] = {}
+    """Environment variables."""
+    preload: list[str] = []
+    """Modules that are imported once for all peers. Installed modules that the code imports at its top are always included."""
+    python_path: list[str] = []
+    """Real directories in which the peer looks for Python modules first."""
+    writable: list[str] = []
+    """Real files and directories that the peer may change."""
+    thread_order: Literal["first", "drawn"] = "first"
+    """Which thread runs next: the one that has waited longest, or a random one."""
+    power_loss: bool = False
+    """Whether a kill is a loss of power, which takes content and names that were not synced."""
+    decoder: str = ""
+    """`module:function` that describes data of the peer in the picture of a run. It returns None for data of another format."""
+    tolerate: list[str] = []
+    """Failures that do not fail the run, such as `ConnectionError` with its subclasses, or `exit status 3`."""
+    turn_seconds: Annotated[int, msgspec.Meta(ge=1, le=3600)] = 60
+    """How long a thread may compute in real time without waiting."""
