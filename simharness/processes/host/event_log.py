@@ -1,13 +1,16 @@
 """Collects the events of a program or an executable, in a form that is equal in equal runs."""
 
+import json
 import numbers
 import re
 import sys
+from collections import deque
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
-from simharness.model.program_events import OBJECT_TAG, tagged
+from simharness.model.program_events import OBJECT_TAG, PROGRAM_PRINTED, tagged
+from simharness.model.records import ENGINE_EVENTS
 from simharness.model.safe_repr import without_shortened_addresses
 
 _ADDRESS: Final = re.compile(r"\b0x[0-9a-fA-F]{6,}\b")
@@ -15,6 +18,23 @@ _HEX_NUMBER: Final = re.compile(r"0x[0-9a-fA-F]+")
 _OBJECT_TEXT: Final = re.compile(r"<.* at 0x\.\.\.>")
 _MIN_INTEGER: Final = -(2**63)
 _MAX_INTEGER: Final = 2**64 - 1
+_LAST_LINES: Final = 12
+
+
+def is_event(value: object) -> bool:
+    """Tell whether a printed or logged value is an event of the code under test: a mapping with a `kind`."""
+    return isinstance(value, Mapping) and isinstance(kind := value.get("kind"), str) and bool(kind)
+
+
+def _printed_event(line: str) -> dict[str, Any] | None:
+    if not (line.startswith("{") and '"kind"' in line):  # few lines are worth parsing
+        return None
+    try:
+        fields: dict[str, Any] = json.loads(line)
+    except (ValueError, RecursionError):
+        return None
+    # A reserved kind stays a line, and is not refused: the user cannot change what a third-party server prints.
+    return fields if is_event(fields) and fields["kind"] not in ENGINE_EVENTS else None
 
 
 class EventLog:
@@ -22,7 +42,9 @@ class EventLog:
 
     def __init__(self) -> None:
         self._events: list[dict[str, Any]] = []
-        self._parts: dict[str, str] = {}  # incomplete lines, by stream
+        self._parts: dict[str, bytes] = {}  # incomplete lines, by stream
+        self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
+        """The latest printed lines. They explain a failure that has no traceback."""
         self._path_prefixes = re.compile("(?!)")
         self.directory = "/"
         """The program's directory. Texts show it as a dot."""
@@ -38,16 +60,25 @@ class EventLog:
         """Record one event."""
         self._events.append({"kind": kind, **{name: self.plain(value) for name, value in fields.items()}})
 
-    def print(self, stream: str, text: str) -> None:
-        """Record each complete line."""
-        *lines, self._parts[stream] = (self._parts.get(stream, "") + text).split("\n")
+    def add_own_event(self, fields: Mapping[Any, Any]) -> None:
+        """Record what the code under test has printed or logged, if `is_event` accepts it."""
+        self.add(fields["kind"], **{str(name): value for name, value in fields.items() if name != "kind"})
+
+    def print(self, stream: str, data: bytes) -> None:
+        """Record each complete line. A JSON object with a `kind` is an event of that kind; other lines are `ProgramPrinted`."""
+        *lines, self._parts[stream] = (self._parts.get(stream, b"") + data).split(b"\n")
         for line in lines:
-            self.add("ProgramPrinted", stream=stream, text=self.text(line))
+            text = line.decode("utf-8", "backslashreplace")
+            if (fields := _printed_event(text)) is not None:
+                self.add_own_event(fields)
+            else:
+                self.last_lines.append(text)
+                self.add(PROGRAM_PRINTED, stream=stream, text=self.text(text))
 
     def finish_lines(self) -> None:
         """Record printed text without a final line break."""
         for stream in [stream for stream, part in self._parts.items() if part]:
-            self.print(stream, "\n")
+            self.print(stream, b"\n")
 
     def take(self) -> list[dict[str, Any]]:
         """Return the events since the last call."""

@@ -125,7 +125,7 @@ class Program:
             self._excuse_exit_in_handler(frame for frame, _ in traceback.walk_tb(exit_.__traceback__))
             if exit_.code is None or isinstance(exit_.code, int):
                 return exit_.code or 0
-            self.log.add("ProgramPrinted", stream="stderr", text=str(exit_.code))
+            self.log.print("stderr", f"{exit_.code}\n".encode("utf-8", "backslashreplace"))
             return 1
         except BaseException as error:  # noqa: BLE001  # a program that fails is an event, not an error of the run
             self._failures.add_error(error)
@@ -148,7 +148,6 @@ class Program:
 
     def _end(self, status: int) -> NoReturn:
         gc.collect()  # as Python does at exit, so that the finalizers of cycles run
-        self.log.finish_lines()
         self._exit(status)
 
     def _exit(self, status: int) -> NoReturn:
@@ -162,6 +161,7 @@ class Program:
         self._turns.run_without_program()
 
     def _record_end(self, kind: str, number: int, *, by_signal: int) -> None:
+        self.log.finish_lines()
         is_killed = by_signal in self._scenario_signals
         if number and not is_killed and not self._end_is_explained:
             self._failures.add(f"exit {kind} {number}", f"the program ended itself with {kind} {number}")
@@ -173,6 +173,7 @@ class Program:
 
         Return whether the program must run on alone, to show whether it reads the errors that it holds (ruling PG7).
         """
+        self.log.finish_lines()
         futures = unhandled.all_futures()
         if reason != "end":
             unhandled.add_unread_errors(self._failures, futures, is_killed=reason == "kill")

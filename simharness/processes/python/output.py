@@ -6,9 +6,10 @@ import sys
 import traceback
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
+from threading import get_ident
 from typing import Any
 
-from simharness.processes.host.event_log import EventLog
+from simharness.processes.host.event_log import EventLog, is_event
 
 
 class LineWriter(io.TextIOBase):
@@ -19,13 +20,18 @@ class LineWriter(io.TextIOBase):
 
     def __init__(self, log: EventLog, name: str, descriptor: int) -> None:
         self._log, self.name, self._descriptor = log, name, descriptor
-        self.muted = False
+        self.muted_threads: list[int] = []
+        """The threads that write a log record, which is already an event. Other threads may print while a handler waits."""
 
     def write(self, text: str) -> int:
         """Record each complete line."""
-        if not self.muted:
-            self._log.print(self.name, text)
+        self.write_bytes(text.encode(self.encoding, self.errors))
         return len(text)
+
+    def write_bytes(self, data: bytes) -> None:
+        """Record each complete line of encoded text."""
+        if get_ident() not in self.muted_threads:
+            self._log.print(self.name, data)
 
     def writable(self) -> bool:
         """Return True."""
@@ -49,7 +55,7 @@ class ByteWriter(io.RawIOBase):
 
     def write(self, data: Any) -> int:
         """Record the text of these bytes."""
-        self._lines.write(bytes(data).decode("utf-8", "backslashreplace"))
+        self._lines.write_bytes(bytes(data))
         return len(data)
 
     def writable(self) -> bool:
@@ -67,23 +73,19 @@ def running_log_call() -> Mapping[str, Any]:
     return frame.f_locals if frame.f_globals is vars(logging) else {}
 
 
-def _is_event(message: object) -> bool:
-    return isinstance(message, Mapping) and isinstance(message.get("kind"), str)
-
-
 def watch_dropped_events(observe: Callable[[Any], object]) -> None:
     """Call `observe` with each event that a logger drops, because of a level or a filter, or because it is disabled."""
     is_enabled_for, passes = logging.Logger.isEnabledFor, logging.Logger.filter
 
     def watched_is_enabled_for(logger: logging.Logger, level: int) -> bool:
         is_enabled = is_enabled_for(logger, level)
-        if not is_enabled and _is_event(message := running_log_call().get("msg")):
+        if not is_enabled and is_event(message := running_log_call().get("msg")):
             observe(message)
         return is_enabled
 
     def watched_filter(logger: logging.Logger, record: logging.LogRecord) -> Any:
         result = passes(logger, record)
-        if not result and _is_event(record.msg):
+        if not result and is_event(record.msg):
             observe(record.msg)
         return result
 
@@ -99,14 +101,14 @@ def install(log: EventLog) -> None:
 
     @contextmanager
     def muted() -> Iterator[None]:
-        before = [stream.muted for stream in streams]
+        thread = get_ident()
         for stream in streams:
-            stream.muted = True
+            stream.muted_threads.append(thread)
         try:
             yield
         finally:
-            for stream, was_muted in zip(streams, before, strict=True):
-                stream.muted = was_muted
+            for stream in streams:
+                stream.muted_threads.remove(thread)
 
     record_logging(log, muted)
 
@@ -120,12 +122,9 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
     """
     original = logging.Logger.callHandlers
 
-    def add_event(message: Any) -> None:
-        log.add(message["kind"], **{str(name): value for name, value in message.items() if name != "kind"})
-
     def call_handlers(self: logging.Logger, record: logging.LogRecord) -> None:
-        if _is_event(record.msg):
-            add_event(record.msg)
+        if is_event(record.msg):
+            log.add_own_event(record.msg)
         else:
             text = record.getMessage()
             if record.exc_info and record.exc_info[1] is not None:
@@ -135,4 +134,4 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
             original(self, record)
 
     logging.Logger.callHandlers = call_handlers
-    watch_dropped_events(add_event)
+    watch_dropped_events(log.add_own_event)

@@ -177,7 +177,7 @@ class Machine:
         is_expected = self._sent_signal and self._sent_signal in {number, os.WEXITSTATUS(status) - _SIGNAL_STATUS}
         is_expected = is_expected or (self.python.is_end_explained and not number and os.WEXITSTATUS(status) == 1)
         if number in _CRASHES or (is_main and status and not is_expected):
-            self.output.finish_lines()
+            self.log.finish_lines()
             name = f"exit signal {number}" if number else f"exit status {os.WEXITSTATUS(status)}"
             cause = f"was ended by {signal.strsignal(number)} (signal {number})" if number else f"ended with {name}"
             self.output.add_failure(name, f"{process.name} {cause}", shows_output=True)
@@ -187,13 +187,13 @@ class Machine:
         self.processes.kill_all()
         self.virtual_files.update()
         self.stack.process_ended()
-        self.output.finish_lines()
+        self.log.finish_lines()
         end = {"signal": os.WTERMSIG(status)} if os.WIFSIGNALED(status) else {"status": os.WEXITSTATUS(status)}
         self.log.add("ProgramEnded", **end)
 
     def _inspect(self, reason: str) -> None:
         """Record where the threads wait at the end of the run."""
-        self.output.finish_lines()
+        self.log.finish_lines()
         calls = {
             process: [f"{process.name} in {thread.call_name}" for thread in process.threads]
             for process in self.processes.alive

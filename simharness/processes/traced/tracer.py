@@ -118,7 +118,7 @@ class Tracer:
         try:
             return machine.run_turn(turn)
         except PowerLostError:
-            machine.output.finish_lines()
+            machine.log.finish_lines()
             return TurnEnd(machine.stack.take_outgoing(), machine.log.take(), None)
         except EscapeError as escape:
             return TurnEnd([], machine.log.take(), None, escaped=describe_escape(escape.call, "", escape.objection))
