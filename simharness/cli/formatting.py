@@ -19,7 +19,13 @@ from simharness.model import canonical_json
 from simharness.model.assertions import Verdict, worst_outcome
 from simharness.model.errors import EngineAbort, InputError
 from simharness.model.kind import Kind
-from simharness.model.program_events import PROGRAM_FAILED, program_report
+from simharness.model.program_events import (
+    PROGRAM_ERROR_TOLERATED,
+    PROGRAM_FAILED,
+    ignored_errors,
+    ignored_lines,
+    program_report,
+)
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.service_test import TEST_BEGAN
@@ -38,6 +44,7 @@ _ABSENT: Final = "absent:"
 _PROGRAMS: Final = "programs"
 _INDENT: Final = " " * 13
 _REPORTED: Final = re.compile(rb'\{"kind":"(Program|%s)' % TEST_BEGAN.encode())
+_TOLERATED: Final = b'{"kind":"%s"' % PROGRAM_ERROR_TOLERATED.encode()
 _EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
 
 
@@ -161,6 +168,13 @@ def quotes(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:
         by_reference[_PROGRAMS] = "\n".join(f"{_INDENT}{printable(line)}" for line in report)
     named = dict.fromkeys(kind for verdict in verdicts if (kind := bounded_kind(verdict)) is not None)
     return by_reference | {f"{_ABSENT}{kind}": remark for kind, remark in _remarks(tuple(named), bundle).items()}
+
+
+def ignored(bundle: Bundle) -> list[str]:
+    """Return a line for each signature of the errors that have failed nothing."""
+    records = [canonical_json.parse(line) for line in bundle.lines() if _TOLERATED in line]
+    counts = ignored_errors((record["host_id"], record["event"]) for record in records)
+    return [printable(line) for line in ignored_lines(counts)]
 
 
 def _remarks(names: Sequence[str], bundle: Bundle) -> dict[str, str]:

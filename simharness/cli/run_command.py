@@ -274,12 +274,15 @@ def _run_one(
         formatting.print_bugs(bugs)
         print(f"scenario     {file}  seed {scenario.seed}  {formatting.exact_seconds(scenario.duration_ns)} virtual")
     quotes: dict[str, str] = {}
+    ignored: list[str] = []
     waits = None if args.json else LinkWaits(scenario)
 
     drive = _CountingDriver()
 
     def inspect(bundle: Bundle, verdicts: Sequence[Verdict]) -> None:
         quotes.update(formatting.quotes(verdicts, bundle))
+        if any(peer.kind in PROCESS_KINDS for peer in scenario.peers):
+            ignored.extend(formatting.ignored(bundle))
         if args.output and not args.json:
             _print_output(bundle)
 
@@ -305,6 +308,7 @@ def _run_one(
         return ABORTED, report | {"bundle": kept, "error": formatting.plain_abort(abort)}
     _remove_old_page(Path(f"{result.bundle}.html"))
     if waits is not None:
+        formatting.print_list("ignored", ignored)
         _print_result(result, quotes, waits.note)
         if any(verdict.outcome == "Fail" for verdict in result.verdicts):
             _show_page(args, path, ("replay", str(path)), drive.dispatches, scenario, kinds)

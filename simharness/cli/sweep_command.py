@@ -5,6 +5,7 @@ import os
 import shlex
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from contextlib import closing, nullcontext
 from pathlib import Path
@@ -17,8 +18,10 @@ from simharness.cli.arguments import refuse_with
 from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.model.errors import UsageError
+from simharness.model.program_events import ignored_lines
 from simharness.model.safe_repr import printable
 from simharness.model.units import NS_PER_S, U63_MAX
+from simharness.properties.coverage import ignored_counts
 from simharness.properties.failures import with_hash_seed
 from simharness.properties.vacuity import missed_goals
 from simharness.sweep.process_comparison import Comparison
@@ -281,6 +284,8 @@ def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: _Sum
         _print("no effect", f"{kind} was injected and never had an effect")
     for line in () if summary.failure else missed_goals(totals.goals):
         _print("untested", line)
+    for line in ignored_lines(ignored_counts(sum(totals.counters.values(), Counter[str]()))):
+        _print("ignored", line)
 
 
 def _print_failures(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> None:

@@ -6,9 +6,11 @@ so that a check receives what the program logged (ruling PG5).
 
 import numbers
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
+from enum import StrEnum
 from typing import Any, Final, NoReturn
 
 from simharness.model.service_test import RUNNER, TEST_BEGAN, is_test_event
@@ -86,7 +88,7 @@ PROGRAM_PRINTED: Final = "ProgramPrinted"
 PROGRAM_FAILED: Final = "ProgramFailed"
 """The event of an error that no code of a program handles, of a deadlock, or of an exit with an error status."""
 PROGRAM_ERROR_TOLERATED: Final = "ProgramErrorTolerated"
-"""The same event for a failure that the setting `tolerate` names."""
+"""The same event for an error that fails nothing. Its `excuse` says why; without one, the setting `tolerate` names it."""
 PROGRAM_WAITING: Final = "ProgramWaiting"
 """The event at the end of a run that says where the threads and tasks of a program wait."""
 PROGRAM_STALLED: Final = "ProgramStalled"
@@ -102,6 +104,43 @@ _MAX_STALLS: Final = 8
 _MAX_FAILURES: Final = 3
 _MAX_TRACEBACK_LINES: Final = 30
 _MAX_WAITING_GROUPS: Final = 5
+
+
+class Symptom(StrEnum):
+    """The field `symptom` of a failure that an outage can cause. Other failures have none."""
+
+    OUTAGE_ERROR = "outage error"
+    """An error such as a lost connection or a timeout."""
+    EXIT_STATUS = "exit status"
+
+
+def symptom_field(symptom: Symptom | None) -> dict[str, str]:
+    """Return the field for the event of a failure."""
+    return {} if symptom is None else {"symptom": symptom.value}
+
+
+class Excuse(StrEnum):
+    """Why an error fails nothing."""
+
+    TOLERATED = "tolerated"
+    OUTAGE = "explained by a fault"
+    LOGGED = "caught and logged"
+
+
+def ignored_errors(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> Counter[str]:
+    """Count the errors that have failed nothing, by signature and excuse. Each event comes with its peer."""
+    counts = Counter[str]()
+    for peer, event in events:
+        if event["kind"] == PROGRAM_ERROR_TOLERATED:
+            # An exit status has no line, so only its peer tells two of them apart.
+            where = f" of {peer}" if event.get("symptom") == Symptom.EXIT_STATUS else ""
+            counts[f"{event.get('signature')}{where} ({event.get('excuse', Excuse.TOLERATED)})"] += 1
+    return counts
+
+
+def ignored_lines(counts: Mapping[str, int]) -> list[str]:
+    """Return a line for each of the `ignored_errors`, the most frequent first."""
+    return [f"{counts[name]} x {name}" for name in sorted(counts, key=lambda name: (-counts[name], name))]
 
 
 def as_logged(kind_tag: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -125,7 +164,7 @@ def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901  # one
         case {"kind": "ProgramFailed", "error": error, "traceback": str(text)}:
             return text.rstrip() or str(error)
         case {"kind": "ProgramErrorTolerated", "signature": signature, "error": error}:
-            return f"(tolerated: {signature}) {error}"
+            return f"({event.get('excuse', Excuse.TOLERATED)}: {signature}) {error}"
         case {"kind": "ProgramWaiting", "places": list(places)}:
             return "\n".join(f"(waits at the end) {location}" for location in places)
         case {"kind": "ProgramSocketFault", "fault": fault, "target": target}:
@@ -210,6 +249,8 @@ def _error_lines(event: Mapping[str, Any]) -> list[str]:
     lines = _OWN_FRAME.sub("", program_output(event) or "").split("\n")
     if len(lines) > _MAX_TRACEBACK_LINES:
         lines = [lines[0], "  ...", *lines[-_MAX_TRACEBACK_LINES:]]
+    if "not_excused" in event:
+        lines.append(f"(no fault explains this: {event['not_excused']})")
     if "tolerate" in event and not is_from_test_function(event):
         lines.append(f'(if this is expected, set tolerate = ["{event["tolerate"]}"] for the program)')
     return lines

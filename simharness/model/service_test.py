@@ -19,6 +19,8 @@ SERVICE_READY: Final = "ServiceReady"
 FAULTS_BEGAN: Final = "FaultsBegan"
 """The event with the `faults` and the `peers` that a block of `world.faults` allows."""
 FAULTS_ENDED: Final = "FaultsEnded"
+EVENTS_READ: Final = "EventsRead"
+"""The event of the first call of `world.events` for the kind `of`. That kind must occur in some example."""
 SENDS: Final = " sends "
 """Inside such a block each message is an event, of a kind such as `api sends db: COMMIT`. Faults follow these events."""
 
@@ -26,7 +28,7 @@ MISTAKES: Final = (
     *(AssertionError, AttributeError, IndexError, KeyError, NameError, NotImplementedError),
     *(RecursionError, TypeError, UnboundLocalError, ValueError, ZeroDivisionError),
 )
-"""Errors that no fault excuses. Their subclasses do not count: a reply that is cut off gives a `JSONDecodeError`."""
+"""Errors that show a bug, whatever they are raised from. Their subclasses do not count: clients derive their errors from them."""
 
 
 def is_message_event(kind: str) -> bool:
@@ -36,7 +38,14 @@ def is_message_event(kind: str) -> bool:
 
 def is_test_event(kind: str) -> bool:
     """Tell whether a service test records a kind of events by itself. Reports leave these out."""
-    return kind in (TEST_BEGAN, TEST_RETURNED, SERVICE_READY, FAULTS_BEGAN, FAULTS_ENDED) or is_message_event(kind)
+    return kind in (
+        TEST_BEGAN,
+        TEST_RETURNED,
+        SERVICE_READY,
+        FAULTS_BEGAN,
+        FAULTS_ENDED,
+        EVENTS_READ,
+    ) or is_message_event(kind)
 
 
 RestartPolicy = Literal["on-failure", "always", "no"]

@@ -7,17 +7,19 @@ that came late, early or not at all. A kill or a restart always counts. The name
 - `drop:<reason>`;
 - `event:<kind>` and `event:<kind>:<probe kind>`;
 - `transition:<from>-><to>:<reason>`, for an event with these fields whose kind ends in `Transition`;
+- `ignored:<signature> (<excuse>)`, for an error of a program that has failed nothing;
 - `precondition:<assertion kind>`, for a verdict other than Inconclusive;
 - `inconclusive:<assertion kind>`, for an Inconclusive one.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from simharness.model.assertions import Verdict
 from simharness.model.errors import InputError
 from simharness.model.mutations import Restart, kind_of
+from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, ignored_errors
 from simharness.model.records import EventRecord, MutationRecord, Record
 from simharness.model.scenario import Scenario
 from simharness.properties.effects import Effects
@@ -30,6 +32,12 @@ _OPEN: Final = ("drop:", "event:", "transition:")
 DECIDED: Final = "precondition:"
 INCONCLUSIVE: Final = "inconclusive:"
 """Prefixes of the counters of verdicts, which an assertion kind follows."""
+IGNORED: Final = "ignored:"
+
+
+def ignored_counts(counters: Mapping[str, int]) -> dict[str, int]:
+    """Return the counters of the errors that have failed nothing, without their prefix."""
+    return {name.removeprefix(IGNORED): seen for name, seen in counters.items() if name.startswith(IGNORED)}
 
 
 def fixed_counters() -> tuple[str, ...]:
@@ -71,6 +79,9 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
             counts[f"transition:{event['from']}->{event['to']}:{event['reason']}"] += 1
         elif "probe_kind" in event:
             counts[f"event:{kind}:{event['probe_kind']}"] += 1
+    if counts[f"event:{PROGRAM_ERROR_TOLERATED}"]:
+        for name, seen in ignored_errors((record.host_id, record.event) for record in events).items():
+            counts[f"{IGNORED}{name}"] = seen
     for verdict in verdicts:
         prefix = INCONCLUSIVE if verdict.outcome == "Inconclusive" else DECIDED
         counts[f"{prefix}{verdict.kind}"] += 1

@@ -5,6 +5,7 @@ example at least. pytest and `sweep` both ask `missed_goals`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from difflib import get_close_matches
 from dis import opmap
 from inspect import getattr_static, unwrap
 from sys import stdlib_module_names
@@ -20,8 +21,9 @@ from simharness.model.assertions import Assertion
 from simharness.model.code_reference import reference_of
 from simharness.model.kind import KindRegistry
 from simharness.model.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of
-from simharness.model.records import OPERATION, EventRecord, MutationRecord
+from simharness.model.records import ENGINE_EVENTS, OPERATION, EventRecord, MutationRecord
 from simharness.model.scenario import Scenario
+from simharness.model.service_test import EVENTS_READ
 from simharness.properties.consistency import linearizable, sequentially_consistent
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.faults.allowed import ENDS, Faults
@@ -40,6 +42,9 @@ FAULT: Final = "fault:"
 CLAIM: Final = "claim:"
 """The goal that the property can fail."""
 
+READ: Final = "read:"
+"""The prefix of the goal that a kind of events occurs which a service test reads."""
+
 _INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
 """No record may show what these faults do to a process, such as lost memory. So they count as soon as they are applied."""
 _HISTORY_CHECKS: Final = (reference_of(linearizable), reference_of(sequentially_consistent))
@@ -56,6 +61,7 @@ _MESSAGES: Final = {
     "check": "every verdict of {} is Inconclusive: the check found no case to judge. " + _MORE_TIME,
     "template": "{} gave no assertion in any example. It needs peers of its kind, a quiet phase (`quiet_ms`) or its fault",
     "event": "no {} occurred in any example, so its upper bound tested nothing. Use `max = 0` if it must never occur",
+    "read": "the test reads the events {}, which occur in no example. Use `world.never` if they must never occur",
     "name": "no host records {}. Correct the name, or add it to the `event_kinds` of the host kind",
     "peer": "faults are limited to {}, which no example has. Correct `peers` of the faults",
     "fault": "the fault {} cannot apply to any example: no peer accepts it, or it needs more peers, links or relays. Remove it",
@@ -72,7 +78,17 @@ def add_goals(total: Goals, goals: Mapping[str, bool]) -> None:
 def missed_goals(total: Mapping[str, bool]) -> list[str]:
     """Return a sentence with a remedy for each goal that no example has reached."""
     missed = (goal.partition(":") for goal, is_reached in total.items() if not is_reached)
-    return [_MESSAGES[prefix].format(subject) for prefix, _, subject in missed]
+    occurred = [goal.removeprefix(READ) for goal, is_reached in total.items() if is_reached and goal.startswith(READ)]
+    return [
+        _MESSAGES[prefix].format(subject) + (_suggestion(subject, occurred) if prefix + colon == READ else "")
+        for prefix, colon, subject in missed
+    ]
+
+
+def _suggestion(kind: str, occurred: Iterable[str]) -> str:
+    by_lower_case = {name.lower(): name for name in sorted(occurred)}
+    close = [by_lower_case[name] for name in get_close_matches(kind.lower(), by_lower_case)]
+    return f". Did you mean {' or '.join(close)}?" if close else ""
 
 
 def can_fail(function: Callable[..., object], owner: type) -> bool:
@@ -143,6 +159,18 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[str, b
         elif kind_of(assertion) in _HISTORY_CHECKS:
             add_goals(goals, _goals_of_history(run))
     return goals
+
+
+def goals_of_reads(run: Run) -> Goals:
+    """Return whether each kind of events occurs that a test reads. An assertion on an empty list holds for any code.
+
+    Kinds that this example does not read count too. Another one may read them, and they are the suggestions for a misspelt name.
+    """
+    events = [record.event for record in run.records if isinstance(record, EventRecord)]
+    read = {f"{READ}{event['of']}": False for event in events if event["kind"] == EVENTS_READ}
+    kinds = dict.fromkeys(event["kind"] for event in events)
+    # `world.events` does not return the events of the engine.
+    return read | {f"{READ}{kind}": True for kind in kinds if kind not in ENGINE_EVENTS}
 
 
 def _goals_of_history(run: Run) -> Goals:

@@ -10,10 +10,11 @@ from rich.console import Console
 from rich.table import Table
 
 from simharness.checks.typo_hint import remark
+from simharness.model.program_events import ignored_lines
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.service_test import is_test_event
 from simharness.model.units import NS_PER_S
-from simharness.properties.coverage import DECIDED, INCONCLUSIVE
+from simharness.properties.coverage import DECIDED, INCONCLUSIVE, ignored_counts
 from simharness.properties.session_options import PropertyStats
 from simharness.properties.vacuity import FAULT
 from simharness.registry import KINDS
@@ -81,7 +82,7 @@ def _reachable(stats: PropertyStats) -> list[str]:
 
 
 def covered(summaries: Sequence[PropertySummary], *, is_timed: bool = False) -> Iterator[str]:
-    """Yield two lines for every passed property: what its examples covered, and what none of them reached."""
+    """Yield lines for every passed property: what its examples covered, what none reached, and the errors that it ignored."""
     for item in summaries:
         if not item.is_green:
             continue
@@ -106,6 +107,7 @@ def covered(summaries: Sequence[PropertySummary], *, is_timed: bool = False) -> 
         yield f"{item.name} " + (
             f"never reached: {', '.join(missed)}" if missed else "reached all its faults and declared events"
         )
+        yield from (f"{item.name} ignored {line}" for line in ignored_lines(ignored_counts(item.counters)))
 
 
 def _remarks(stats: PropertyStats) -> dict[str, str]:

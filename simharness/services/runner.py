@@ -80,6 +80,7 @@ def main() -> None:
         for note in notes:
             error.add_note(note)
         raise
+    world._check_forbidden_kinds()  # noqa: SLF001  # as above
     if result is not None:
         raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")
     if any(block.state == "unused" for block in world._blocks):  # noqa: SLF001  # as above

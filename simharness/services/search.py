@@ -27,7 +27,7 @@ from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.properties.settings import OwnSettings, changed_settings
 from simharness.properties.shrinking import MachineOrigin
 from simharness.properties.simulation import Simulation
-from simharness.properties.vacuity import EFFECT, FAULT, Goals
+from simharness.properties.vacuity import EFFECT, FAULT, Goals, goals_of_reads
 from simharness.run import Run
 from simharness.services.definitions import ServiceTest
 from simharness.services.fault_plan import SERVICE_FAULTS, FaultsAfterMessages
@@ -165,7 +165,9 @@ def _end_if_rejected(run: Run, judge: Judge | Keep) -> None:
 
 
 def _goals(run: Run, *, is_explicit: bool) -> Goals:
-    """Return what a Pass must have reached. The few runs of an `@example` may well have no fault with an effect."""
+    """Return what a Pass must have reached. The few runs of an `@example` may well miss an event, or the effect of a fault."""
     blocks = _events_of_test(run, FAULTS_BEGAN)
     goals = {f"{FAULT}{kind}": True for block in blocks for kind in block["faults"]}
-    return goals | ({EFFECT: False} if blocks and not is_explicit else {})
+    if is_explicit:
+        return goals
+    return goals | goals_of_reads(run) | ({EFFECT: False} if blocks else {})

@@ -4,10 +4,12 @@ import asyncio
 import json
 import logging
 import socket
+import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction
+from types import TracebackType
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar
 
 import msgspec
@@ -15,7 +17,14 @@ import msgspec
 from simharness.model.errors import ArgumentError
 from simharness.model.mutations import Heal, Partition, PeerKill, PeerPause, PeerResurrect
 from simharness.model.program_events import untagged
-from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, MISTAKES, SERVICE_READY, TEST_PEER
+from simharness.model.service_test import (
+    EVENTS_READ,
+    FAULTS_BEGAN,
+    FAULTS_ENDED,
+    MISTAKES,
+    SERVICE_READY,
+    TEST_PEER,
+)
 from simharness.model.units import NS_PER_S
 from simharness.model.world_requests import (
     REQUEST,
@@ -31,6 +40,7 @@ from simharness.model.world_requests import (
     Status,
     WorldRequest,
 )
+from simharness.processes.python.outage_errors import asks_for_retry, grpc_status, http_status
 from simharness.services.asserting import only_asserts
 from simharness.services.definitions import ServiceSystem, as_tuple
 
@@ -56,9 +66,7 @@ _RETRY_SECONDS: Final = 90
 """Longer than the faults of a block, with the time that TCP then needs to resend."""
 _OVERLAP: Final = "a block cannot overlap another one, or a partition by hand: the end of one partition heals all"
 _LAST_LINES: Final = 15
-_CLIENT_ERROR, _SERVER_ERROR = 400, 500
-_TRY_AGAIN: Final = (408, 429)
-"""Request Timeout and Too Many Requests: the two errors of a client after which the same request may succeed."""
+_CLIENT_ERROR: Final = 400
 _GRPC_REFUSALS: Final = (
     *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
     *("FAILED_PRECONDITION", "OUT_OF_RANGE", "UNIMPLEMENTED", "UNAUTHENTICATED"),
@@ -87,6 +95,10 @@ def call(request: WorldRequest, reply_type: Any = Any) -> Any:
     return msgspec.convert(json.loads(reply), reply_type)
 
 
+def _events(kind: str) -> list[dict[str, Any]]:
+    return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list
+
+
 def _pauses(seconds: float, first: float = 0.05) -> Iterator[float]:
     """Yield growing pauses until the time is over. Each attempt costs real time, and a pause almost none."""
     deadline, pause = time.monotonic() + seconds, first
@@ -95,25 +107,11 @@ def _pauses(seconds: float, first: float = 0.05) -> Iterator[float]:
         pause = min(2 * pause, 1)
 
 
-def _http_status(value: object) -> int:
-    """Return the status of a response, or of an error of an HTTP client; 0 if it has none."""
-    response = getattr(value, "response", value)
-    status = getattr(response, "status_code", getattr(response, "status", None))
-    return status if isinstance(status, int) else 0
-
-
-def _asks_for_retry(value: object) -> bool:
-    """Tell whether a response, or an error of an HTTP client, has a status after which a client tries again."""
-    status = _http_status(value)
-    return status >= _SERVER_ERROR or status in _TRY_AGAIN
-
-
 def _is_permanent(error: Exception) -> bool:
     """Tell whether another attempt would fail too: the error is a mistake, or the server has refused the request."""
-    code = getattr(error, "code", None)
-    is_refused = callable(code) and getattr(code(), "name", "") in _GRPC_REFUSALS
+    is_refused = grpc_status(error) in _GRPC_REFUSALS
     is_mistake = type(error) in MISTAKES or isinstance(error, AssertionError)
-    return is_mistake or is_refused or (_http_status(error) >= _CLIENT_ERROR and not _asks_for_retry(error))
+    return is_mistake or is_refused or (http_status(error) >= _CLIENT_ERROR and not asks_for_retry(error))
 
 
 class ServiceNotReadyError(Exception):
@@ -143,6 +141,9 @@ class World:
         self._killed: list[str] = []
         self._is_cut = False
         self._blocks: list[FaultBlock] = []
+        self._read_kinds: list[str] = []
+        self._forbidden_kinds: dict[str, TracebackType] = {}
+        """Each with the call of `never`, so that a later failure shows that line."""
 
     # --- the workload ----------------------------------------------------------------------------------------------
 
@@ -162,7 +163,7 @@ class World:
         """
         attempts = _Attempts(
             lambda: function(*args, **kwargs),
-            lambda result: not _asks_for_retry(result),
+            lambda result: not asks_for_retry(result),
             _is_permanent,
             _RETRY_SECONDS,
             TimeoutError,
@@ -330,11 +331,29 @@ class World:
 
         A service records one with a log record such as `log.info({"kind": "Charged", "order": 1})`.
 
+        If the kind occurs in no example, the test fails as vacuous: the name may be misspelt. Use `never` for such a kind.
+
         Example:
             >>> orders = [event["order"] for event in world.events("Charged")]
             >>> assert len(orders) == len(set(orders)), "an order was charged twice"
         """
-        return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list
+        if kind not in self._read_kinds:
+            self._read_kinds.append(kind)
+            record(EVENTS_READ, of=kind)
+        return _events(kind)
+
+    def never(self, kind: str) -> None:
+        """Claim that no event of this kind occurs, from the start of the services until the test function returns.
+
+        Raises:
+            AssertionError: If one has occurred. A later one fails the test when its function returns.
+
+        Example:
+            >>> world.never("Refunded")
+        """
+        caller = sys._getframe(1)  # noqa: SLF001  # it is documented
+        self._forbidden_kinds[kind] = TracebackType(None, caller, caller.f_lasti, caller.f_lineno)
+        self._check_forbidden_kinds()
 
     def logs(self, name: str) -> list[str]:
         """Return the lines that a service has printed and logged.
@@ -349,6 +368,11 @@ class World:
     @property
     def _has_open_block(self) -> bool:
         return any(block.state == "open" for block in self._blocks)
+
+    def _check_forbidden_kinds(self) -> None:
+        for kind, claimed_at in self._forbidden_kinds.items():
+            if events := _events(kind):
+                raise AssertionError(f"{kind} must never occur, but it did: {events[0]}").with_traceback(claimed_at)
 
     def _open_block(self, kinds: Sequence[str], peers: Sequence[str]) -> None:
         if self._has_open_block or self._is_cut:

@@ -74,6 +74,7 @@ def test_exit_at_once() -> None:
             "signature": "exit status 4",
             "traceback": "",
             "tolerate": "exit status 4",
+            "symptom": "exit status",
         },
         {"kind": "ProgramEnded", "status": 4},
     ]

@@ -38,8 +38,6 @@ FAILURES = {
     "fails_eventually": ("test", "no success in 2 s; the last call returned 0"),
     "fails_eventually_async": ("test", "the last call returned False"),
     "fails_in_a_client": ("test", "assert 2 == 1"),
-    "fails_by_an_error_before_faults": ("api", "the database is down"),
-    "fails_by_a_mistake_after_faults": ("api", "KeyError"),
     "fails_without_restart": ("test", "api has ended"),
     "fails_to_become_ready": ("test", "Does it listen on 0.0.0.0:80?\nIts last output:\n  booting\n  listening"),
     "fails_with_a_wrong_name": ("test", "no such service; choose from api"),

@@ -37,7 +37,6 @@ from simharness.model.scenario import Scenario
 from simharness.model.service_test import (
     FAULTS_BEGAN,
     FAULTS_ENDED,
-    MISTAKES,
     SENDS,
     SERVICE_READY,
     TEST_PEER,
@@ -61,6 +60,7 @@ from simharness.model.world_requests import (
     Status,
     WorldRequest,
 )
+from simharness.processes.host.outages import Outages
 from simharness.processes.net import segments
 from simharness.processes.net.names import ADDRESS_LENGTH, service_of
 from simharness.processes.net.packets import Addresses, Packet
@@ -76,8 +76,6 @@ _WORDS: Final = re.compile(rb"(?<![A-Za-z0-9])[A-Za-z_]{3,}(?![A-Za-z0-9])")
 """Words of a protocol, such as `COMMIT` or `POST`. Those next to a digit are parts of ids."""
 _HEAD_BYTES, _HEAD_WORDS = 64, 3
 _OUTPUT: Final = (PROGRAM_PRINTED, "ProgramLogged", PROGRAM_FAILED, PROGRAM_ERROR_TOLERATED)
-_ERROR: Final = re.compile(r"(\w+) at .*|exit status \d+")
-_NEVER_EXCUSED: Final = ("NotSimulatedError", "deadlock", *[error.__name__ for error in MISTAKES])
 
 
 class Control(Protocol):
@@ -117,6 +115,7 @@ class Orchestrator:
         self._services[TEST_PEER] = _Service("no", PeerState.DOWN)
         self._address = Addresses([peer.id for peer in scenario.peers]).of[TEST_PEER]
         self._faults: list[Mutation] = list(scenario.mutations)
+        self._outages = Outages(scenario)
         self._events: dict[str, list[dict[str, Any]]] = {}
         self._replies: dict[int, bytes] = {}
         self._last_heads: dict[tuple[str, str], str] = {}
@@ -138,6 +137,8 @@ class Orchestrator:
                 yield self._on_event(peer, action.event, now_ns)
                 continue
             yield action
+            if isinstance(action, Send):
+                self._outages.add_contact(peer, action.to)
             if self._allows_faults and isinstance(action, Send) and action.to not in described:
                 head = _head_of(action)
                 if head is not None:  # later segments of the turn continue this message
@@ -155,8 +156,9 @@ class Orchestrator:
         kind, service = event["kind"], self._services[peer]
         if kind == REQUEST and peer == TEST_PEER:
             return self._on_request(msgspec.convert(event, Envelope), now_ns)
-        if kind == PROGRAM_FAILED and peer != TEST_PEER and self._is_excused(event["signature"], now_ns):
-            event, kind = {**event, "kind": PROGRAM_ERROR_TOLERATED}, PROGRAM_ERROR_TOLERATED
+        if kind == PROGRAM_FAILED and peer != TEST_PEER:
+            event = self._outages.judge(peer, event, self._all_faults(), now_ns)
+            kind = event["kind"]
         self._events.setdefault(kind, []).append({"peer": peer, **event})
         if kind in _OUTPUT:
             service.output += (program_output(event) or "").splitlines()
@@ -173,12 +175,6 @@ class Orchestrator:
             self.engine.end_now()
         return RecordEvent(dict(event))
 
-    def _is_excused(self, signature: str, now_ns: int) -> bool:
-        """Tell whether a fault may have caused an error. Services answer 500 or crash while their database is down."""
-        error = _ERROR.fullmatch(signature)
-        is_after_fault = any(fault.at_ns <= now_ns for fault in self._all_faults())
-        return error is not None and error[1] not in _NEVER_EXCUSED and is_after_fault
-
     def _all_faults(self) -> list[Mutation]:
         return [*self._faults, *[mutation for _, mutation in self.engine.aimed_triggers()]]
 
@@ -186,7 +182,8 @@ class Orchestrator:
         service = self._services[peer]
         if service.restart == "always" or (has_failed and service.restart == "on-failure"):
             service.state = PeerState.DOWN
-            self.engine.inject_now(PeerResurrect(at_ns=now_ns + _RESTART_DELAY_NS, peer=peer))
+            self._faults.append(PeerResurrect(at_ns=now_ns + _RESTART_DELAY_NS, peer=peer))
+            self.engine.inject_now(self._faults[-1])
         else:
             service.state = PeerState.FAILED if has_failed else PeerState.EXITED
         if peer == TEST_PEER:

@@ -20,7 +20,7 @@ from typing import Any, Final, NoReturn
 
 import msgspec
 
-from simharness.model.program_events import PROGRAM_WAITING
+from simharness.model.program_events import PROGRAM_WAITING, Symptom
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
@@ -164,7 +164,10 @@ class Program:
         self.log.finish_lines()
         is_killed = by_signal in self._scenario_signals
         if number and not is_killed and not self._end_is_explained:
-            self._failures.add(f"exit {kind} {number}", f"the program ended itself with {kind} {number}")
+            symptom = Symptom.EXIT_STATUS if kind == "status" else None
+            self._failures.add(
+                f"exit {kind} {number}", f"the program ended itself with {kind} {number}", symptom=symptom
+            )
         self._inspect("kill" if is_killed else "exit")
         self.log.add("ProgramEnded", **{kind: number})
 

@@ -5,14 +5,17 @@ import traceback
 from collections.abc import Sequence
 from typing import Final
 
-from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
+from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse, Symptom, symptom_field
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import frames
 from simharness.processes.python.frames import CodeOrigin, SourceLine
+from simharness.processes.python.outage_errors import is_outage_error
 
 _UNREAD: Final = " (unread)"
 _RECORDED: Final = "_simharness_recorded"
 """Marks an error that has an event. A list of such errors would keep their frames, and the sockets in them, alive."""
+_LISTED: Final = "_simharness_listed"
+"""Marks an error that was caught and logged. It still fails the run if it is raised again and not handled."""
 _HELD: Final = "_simharness_held"
 
 
@@ -50,7 +53,8 @@ class Failures:
         vars(error)[_RECORDED] = True
         causes = _leaf_exceptions(error)
         fatal = [cause for cause in causes if not self._tolerates(cause, at)]
-        cause = (fatal or causes)[0]
+        bugs = [cause for cause in fatal if _symptom(cause) is None]
+        cause = (bugs or fatal or causes)[0]
         is_held = _comes_from_held(error, set())
         # After the end of the run, only the errors that the program held by then count.
         (self._log.add_even_if_closed if is_held else self._log.add)(
@@ -59,7 +63,19 @@ class Failures:
             signature=_signature(cause, at) + (_UNREAD if is_held else ""),
             traceback=(f"{context}\n" if context else "") + _traceback(error, at),
             tolerate=_signature(cause, at),  # the whole class could hide other errors
+            **symptom_field(_symptom(cause)),
         )
+
+    def add_logged_error(self, error: BaseException, at: Sequence[SourceLine] = ()) -> None:
+        """Record an error that is handled and whose traceback is written, once. It fails nothing, but a Pass lists it."""
+        if _RECORDED not in vars(error) and _LISTED not in vars(error):
+            vars(error)[_LISTED] = True
+            summary = "".join(traceback.format_exception_only(error)).strip()
+            signature = _signature(_leaf_exceptions(error)[0], at)
+            text = _traceback(error, at)
+            self._log.add(
+                PROGRAM_ERROR_TOLERATED, error=summary, signature=signature, traceback=text, excuse=Excuse.LOGGED
+            )
 
     def add_background_error(self, error: BaseException | None, context: str = "", **options: object) -> None:
         """Record an error outside the main thread's own stack. There, a cancellation or `sys.exit()` is a normal end."""
@@ -67,12 +83,20 @@ class Failures:
         if isinstance(error, BaseException) and not is_exit and not isinstance(error, asyncio.CancelledError):
             self.add_error(error, context, **options)  # type: ignore[arg-type]  # the options are those of `add_error`
 
-    def add(self, name: str, summary: str, *, at: SourceLine | None = None, details: str = "") -> None:
+    def add(
+        self,
+        name: str,
+        summary: str,
+        *,
+        at: SourceLine | None = None,
+        details: str = "",
+        symptom: Symptom | None = None,
+    ) -> None:
         """Record a failure that is not an exception. `name` is what the setting `tolerate` calls it."""
         signature = self._log.text(name if at is None else f"{name} at {at}")
         kind = PROGRAM_ERROR_TOLERATED if name in self.tolerate or signature in self.tolerate else PROGRAM_FAILED
         text = f"{summary}\n{details}" if details else ""
-        self._log.add(kind, error=summary, signature=signature, traceback=text, tolerate=name)
+        self._log.add(kind, error=summary, signature=signature, traceback=text, tolerate=name, **symptom_field(symptom))
 
     def _tolerates(self, error: BaseException, at: Sequence[SourceLine]) -> bool:
         names = [self._log.text(_signature(error, at))]
@@ -81,6 +105,12 @@ class Failures:
             package = kind.__module__.partition(".")[0]
             names += [kind.__name__, f"{package}.{kind.__name__}", f"{kind.__module__}.{kind.__qualname__}"]
         return any(name.removesuffix(_UNREAD) in names for name in self.tolerate)
+
+
+def _symptom(error: BaseException) -> Symptom | None:
+    if isinstance(error, SystemExit):
+        return Symptom.EXIT_STATUS
+    return Symptom.OUTAGE_ERROR if is_outage_error(error) else None
 
 
 def _comes_from_held(error: BaseException | None, visited: set[int]) -> bool:

@@ -3,7 +3,7 @@
 An error that leaves the program's code ends in one of four places:
 
 - a hook of last resort, which Python or an event loop calls;
-- a library that catches it and only writes its traceback, as servers do for their handlers;
+- a library that catches it and only writes its traceback, as servers do for their handlers (see `logged_errors`);
 - a library that takes it for an error of its own connection;
 - a task or a future whose result no code reads.
 """
@@ -14,21 +14,17 @@ import concurrent.futures
 import functools
 import gc
 import inspect
-import logging
 import sys
 import threading
-import traceback
 import warnings
 from collections.abc import Callable, Iterable
-from importlib.machinery import PathFinder
 from types import CoroutineType
 from typing import Any, Final
 
-from simharness.processes.python import frames, real
+from simharness.processes.python import frames, logged_errors, real
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import SourceLine
-from simharness.processes.python.output import running_log_call
-from simharness.processes.python.type_entries import replace_in_type
+from simharness.processes.python.hooks import after_import, before, replace
 from simharness.processes.python.waiters import name_of
 
 _FUTURES: Final = (asyncio.Future, concurrent.futures.Future)
@@ -46,55 +42,16 @@ _PROGRAMMING_ERRORS: Final = (AssertionError, AttributeError, NameError, TypeErr
 _CANCELLED: Final = "<cancelled>"
 """The `__name__` of a coroutine that a cancelled task was still to start."""
 _NETWORK_ERRORS: Final = (OSError, EOFError)
-_TRACEBACK_HEADER: Final = "Traceback (most recent call last)"
 
 
 def install(failures: Failures) -> None:
     """Record the unhandled errors of this process from now on."""
     _watch_last_resorts(failures)
     _watch_coroutines(failures)
-    _watch_tracebacks(failures)
+    logged_errors.install(failures)
     _watch_connections(failures)
     _watch_futures(failures)
     _watch_abandoned_work()
-    _watch_twisted(failures)
-
-
-def _before(owner: Any, name: str, observe: Callable[..., object]) -> None:
-    """Call `observe` before each call of a function or a method, with the same arguments."""
-    original = getattr(owner, name)
-
-    @functools.wraps(original)
-    def observed(*args: Any, **kwargs: Any) -> Any:
-        observe(*args, **kwargs)
-        return original(*args, **kwargs)
-
-    _replace(owner, name, observed)
-
-
-def _replace(owner: Any, name: str, function: Callable[..., Any]) -> None:
-    try:
-        setattr(owner, name, function)
-    except TypeError:  # a type from C code
-        replace_in_type(owner, {name: function})
-
-
-def _after_import(name: str, change: Callable[[Any], object]) -> None:
-    """Call `change` with a module, as soon as the program has imported it."""
-
-    class Finder:
-        @staticmethod
-        def find_spec(wanted: str, path: Any, _target: object = None) -> Any:
-            spec: Any = PathFinder.find_spec(name, path) if wanted == name else None
-            if spec is not None:
-                execute = spec.loader.exec_module
-                spec.loader.exec_module = lambda module: (execute(module), change(module))
-            return spec
-
-    if name in sys.modules:
-        change(sys.modules[name])
-    else:
-        sys.meta_path.insert(0, Finder)
 
 
 # --- hooks of last resort --------------------------------------------------------------------------------------------
@@ -119,8 +76,8 @@ def _watch_last_resorts(failures: Failures) -> None:
     # The defaults are replaced too, because a hook of the program may call them.
     threading.excepthook = threading.__excepthook__ = thread_failed
     sys.excepthook = sys.__excepthook__ = lambda _kind, error, _traceback: failures.add_background_error(error)
-    _before(sys, "unraisablehook", unraisable)
-    _before(asyncio.BaseEventLoop, "default_exception_handler", loop_failed)
+    before(sys, "unraisablehook", unraisable)
+    before(asyncio.BaseEventLoop, "default_exception_handler", loop_failed)
 
 
 def _watch_coroutines(failures: Failures) -> None:
@@ -132,7 +89,7 @@ def _watch_coroutines(failures: Failures) -> None:
             summary = f"the coroutine {coroutine.__qualname__} was never awaited"
             failures.add("never awaited", summary, at=own[0], details=f"  {own[-1].quoted()}")
 
-    _before(warnings, "_warn_unawaited_coroutine", dropped)
+    before(warnings, "_warn_unawaited_coroutine", dropped)
 
 
 def _excuse_coroutines(task: "asyncio.Task[Any]") -> None:
@@ -143,61 +100,6 @@ def _excuse_coroutines(task: "asyncio.Task[Any]") -> None:
             if isinstance(held, CoroutineType) and inspect.getcoroutinestate(held) == inspect.CORO_CREATED:
                 held.__name__ = _CANCELLED
         running = running.cr_await
-
-
-# --- libraries that only write the traceback -------------------------------------------------------------------------
-
-
-def _watch_tracebacks(failures: Failures) -> None:
-    def written(error: object) -> None:
-        """Record an error if the code that caught it and the code that writes it are both libraries to the code that it left."""
-        if isinstance(error, BaseException) and (stack := frames.lines_of(error)):
-            writer = frames.caller("logging", "traceback")
-            if frames.nearest(stack).origin < min(stack[0].origin, writer.origin):
-                failures.add_background_error(error, f"{writer.function} caught this error and only logged it:")
-
-    is_enabled_for = logging.Logger.isEnabledFor
-
-    def watched_is_enabled_for(logger: logging.Logger, level: int) -> bool:
-        # This is the only method that every call of a logger reaches, also if the program has switched the logger off.
-        if level >= logging.ERROR:
-            written(_logged_error())
-        return is_enabled_for(logger, level)
-
-    def printed(error: object = None, value: object = None, *_: object, **__: object) -> None:
-        written(value if isinstance(error, type) else error)
-
-    _replace(logging.Logger, "isEnabledFor", watched_is_enabled_for)
-    _before(traceback, "print_exception", printed)
-
-
-def _logged_error() -> object:
-    """Return the error whose traceback the running call of a logger has, or None."""
-    call = running_log_call()
-    info = call.get("kwargs", {}).get("exc_info")
-    if isinstance(info, tuple | BaseException):
-        return info[1] if isinstance(info, tuple) else info
-    texts = [text for text in (call.get("msg"), *call.get("args", ())) if isinstance(text, str)]
-    return sys.exception() if info or any(_TRACEBACK_HEADER in text for text in texts) else None
-
-
-def _watch_twisted(failures: Failures) -> None:
-    """Watch Twisted's own log, which gets the errors of protocols, of timers and of a `Deferred` without an errback."""
-
-    def observe(event: dict[str, Any]) -> None:
-        failure = event.get("log_failure")
-        if failure is not None and event["log_level"].name in {"error", "critical"}:
-            writer = frames.caller("twisted.python.log", "twisted.python.threadable", "twisted.logger")
-            if not writer.is_own:
-                context = "Twisted caught this error and only logged it:"
-                failures.add_background_error(failure.value, context, at=_stack_of(failure))
-
-    _after_import("twisted.logger", lambda module: module.globalLogPublisher.addObserver(observe))
-
-
-def _stack_of(failure: Any) -> list[SourceLine]:
-    """Return the traceback of a `Failure` of Twisted, which removes it from the error."""
-    return [SourceLine(file, number, function) for function, file, number, *_ in failure.frames]
 
 
 # --- libraries that take an error for one of their connection --------------------------------------------------------
@@ -218,9 +120,9 @@ def _watch_connections(failures: Failures) -> None:
             add_if_own(sys.exception(), "http.server caught this error and only closed the connection:")
 
     transport = asyncio.selector_events._SelectorTransport  # type: ignore[attr-defined]  # private, so it has no stub
-    _before(transport, "_fatal_error", transport_failed)
-    _before(asyncio.sslproto.SSLProtocol, "_fatal_error", transport_failed)
-    _after_import("http.server", lambda module: _before(module.BaseHTTPRequestHandler, "log_error", request_failed))
+    before(transport, "_fatal_error", transport_failed)
+    before(asyncio.sslproto.SSLProtocol, "_fatal_error", transport_failed)
+    after_import("http.server", lambda module: before(module.BaseHTTPRequestHandler, "log_error", request_failed))
 
 
 # --- tasks and futures -----------------------------------------------------------------------------------------------
@@ -243,10 +145,10 @@ def _watch_futures(failures: Failures) -> None:
         return cancel_task(task, msg)
 
     for kind in _FUTURES:
-        _before(kind, "set_exception", stored)
-    _replace(asyncio.Task, "cancel", cancel)
+        before(kind, "set_exception", stored)
+    replace(asyncio.Task, "cancel", cancel)
     _watch_pool_futures(failures, concurrent.futures.Future, "result", "exception")
-    _after_import("multiprocessing.pool", lambda module: _watch_pool_futures(failures, module.ApplyResult, "get"))
+    after_import("multiprocessing.pool", lambda module: _watch_pool_futures(failures, module.ApplyResult, "get"))
 
 
 def _watch_abandoned_work() -> None:
@@ -270,9 +172,9 @@ def _watch_abandoned_work() -> None:
 
         return exception
 
-    _before(concurrent.futures.Future, "cancel", cancelled)
+    before(concurrent.futures.Future, "cancel", cancelled)
     for kind in (asyncio.Task, asyncio.Future):
-        _replace(kind, "exception", keeping_programming_errors(kind.exception))
+        replace(kind, "exception", keeping_programming_errors(kind.exception))
 
 
 def _is_programming_error(error: BaseException | None) -> bool:
@@ -296,8 +198,8 @@ def _watch_pool_futures(failures: Failures, kind: type, *readers: str) -> None:
         return marked
 
     for name in readers:
-        _replace(kind, name, marking(getattr(kind, name)))
-    _replace(kind, "__del__", lambda future: _add_unread(failures, future, _unread_error(future)))
+        replace(kind, name, marking(getattr(kind, name)))
+    replace(kind, "__del__", lambda future: _add_unread(failures, future, _unread_error(future)))
 
 
 def _unread_error(future: Any) -> BaseException | None:
@@ -325,7 +227,7 @@ def _add_unread(failures: Failures, future: Any, error: BaseException | None, **
     if isinstance(future, asyncio.Task):
         holder = name_of("the task", future.get_name())
     elif hasattr(future, "failResult"):
-        holder, stack = "a Deferred", _stack_of(future.failResult)
+        holder, stack = "a Deferred", logged_errors.stack_of_failure(future.failResult)
     elif not isinstance(future, _FUTURES):
         holder = "a pool's job"
     else:

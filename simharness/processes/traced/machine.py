@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 
 from simharness.model.mutations import Stall
-from simharness.model.program_events import PROGRAM_STALLED, PROGRAM_WAITING
+from simharness.model.program_events import PROGRAM_STALLED, PROGRAM_WAITING, Symptom
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.host.stall_faults import StallFaults
 from simharness.processes.net.socket_faults import SocketFaults
@@ -180,7 +180,8 @@ class Machine:
             self.log.finish_lines()
             name = f"exit signal {number}" if number else f"exit status {os.WEXITSTATUS(status)}"
             cause = f"was ended by {signal.strsignal(number)} (signal {number})" if number else f"ended with {name}"
-            self.output.add_failure(name, f"{process.name} {cause}", shows_output=True)
+            symptom = None if number else Symptom.EXIT_STATUS
+            self.output.add_failure(name, f"{process.name} {cause}", shows_output=True, symptom=symptom)
 
     def _end(self) -> None:
         self.has_ended, status = True, self._main_status

@@ -4,7 +4,7 @@ import sys
 from contextlib import suppress
 from typing import Final
 
-from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
+from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Symptom, symptom_field
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.traced.abi.x86_64 import RESULT
 from simharness.processes.traced.threads import Thread
@@ -30,12 +30,20 @@ class Output:
         else:
             self._log.print(stream, data)
 
-    def add_failure(self, name: str, summary: str, *, shows_output: bool = False, tolerated: bool = False) -> None:
+    def add_failure(
+        self,
+        name: str,
+        summary: str,
+        *,
+        shows_output: bool = False,
+        tolerated: bool = False,
+        symptom: Symptom | None = None,
+    ) -> None:
         """Record a failure. `name` is what the setting `tolerate` calls it."""
         lines = [f"{summary}. Its last output:", *[f"  {line}" for line in self._log.last_lines]]
         details = self._log.text("\n".join(lines)) if shows_output and self._log.last_lines else ""
         kind = PROGRAM_ERROR_TOLERATED if tolerated or name in self._tolerate else PROGRAM_FAILED
-        self._log.add(kind, error=summary, signature=name, traceback=details, tolerate=name)
+        self._log.add(kind, error=summary, signature=name, traceback=details, tolerate=name, **symptom_field(symptom))
 
 
 def trace_call(thread: Thread) -> None:

@@ -86,14 +86,6 @@ def passes_with_long_events(world):
 
 
 @sim.test(ONE)
-def passes_with_errors_after_a_fault(world):
-    world.restart("api")
-    assert fails("offline") and fails("exit")
-    world.eventually(get)
-    assert len(world.events("ProgramErrorTolerated")) == 2
-
-
-@sim.test(ONE)
 async def passes_async(world):
     async def add(path):
         return await world.retry(asyncio.to_thread, get, path)
@@ -156,20 +148,9 @@ def fails_in_a_client(world):
     world.concurrently(lambda number: world.retry(check, number), [1, 2])
 
 
-@sim.test(ONE)
-def fails_by_an_error_before_faults(world):
-    fails("offline")
-
-
-@sim.test(ONE)
-def fails_by_a_mistake_after_faults(world):
-    world.restart("api")
-    fails("mistake")
-
-
 @sim.test(sim.system(api=counter(restart="no")))
 def fails_without_restart(world):
-    world.restart("api")
+    world.pause("api", seconds=0.1)
     with world.faults():
         fails("exit")
 

@@ -21,14 +21,10 @@ class Handler(BaseHTTPRequestHandler):
             logging.info({"kind": "Added", "share": 0.5, "padding": "x" * 20_000})
         elif self.path == "/exit":
             os._exit(3)
-        elif self.path == "/offline":
-            raise ConnectionError("the database is down")
         elif self.path == "/missing":
             return self.send_error(404)
         elif self.path == "/limited" and (status := next(LIMITS, None)):
             return self.send_error(status)
-        elif self.path == "/mistake":
-            {}["missing"]
         count = len(FILE.read_text()) if FILE.exists() else 0
         body = json.dumps(
             {"count": count, "peer": socket.gethostname(), "env": dict(os.environ), "began": BEGAN}

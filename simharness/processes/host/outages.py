@@ -1,0 +1,90 @@
+"""Decides which failures of a service an outage explains (ruling SV4).
+
+Services answer 500 or crash while their database is down. Such a failure is excused if three things hold:
+
+- what: it has a `Symptom`, so it is an error such as a lost connection, or an exit status;
+- where: a fault has hit this service, or one that it talks to, directly or through other services;
+- when: that fault is active, or has ended at most 30 seconds ago.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from simharness.model.fault_ends import LASTING, ends, is_end, over_ns
+from simharness.model.mutations import DiskCrash, Mutation, OneWayCut, Partition, PeerKill, ProcessExit, Restart
+from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, Excuse, Symptom
+from simharness.model.scenario import Scenario
+from simharness.model.service_test import TEST_PEER
+from simharness.model.units import NS_PER_S
+
+_RECOVERY_NS: Final = 30 * NS_PER_S
+"""The usual timeout of pools and clients. So long after an outage, a call that began in it may still fail."""
+_CRASHES: Final = (PeerKill, ProcessExit, Restart, DiskCrash)
+
+
+class Outages:
+    """Judges the failures of the services in one run."""
+
+    def __init__(self, scenario: Scenario) -> None:
+        self._scenario = scenario
+        self._contacts: dict[tuple[str, str], None] = {}
+
+    def add_contact(self, sender: str, receiver: str) -> None:
+        """Note a packet. Those of the test do not count: it talks to all services, but passes no outage on."""
+        if TEST_PEER not in (sender, receiver):
+            self._contacts[sender, receiver] = self._contacts[receiver, sender] = None
+
+    def judge(
+        self, peer: str, failure: Mapping[str, Any], mutations: Sequence[Mutation], now_ns: int
+    ) -> dict[str, Any]:
+        """Return a `ProgramFailed` event as a tolerated one if an outage explains it. Else it says why none does."""
+        faults = [fault for fault in mutations if fault.at_ns <= now_ns and not is_end(fault, self._scenario)]
+        if not faults or "tolerate" not in failure:
+            return dict(failure)
+        if objection := self._objection(peer, failure.get("symptom"), faults, mutations, now_ns):
+            return {**failure, "not_excused": objection}
+        return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.OUTAGE.value}
+
+    def _objection(
+        self, peer: str, symptom: str | None, faults: Sequence[Mutation], mutations: Sequence[Mutation], now_ns: int
+    ) -> str:
+        """Return why no fault explains a failure; an empty text if one does."""
+        if symptom is None:
+            return "it is no lost connection, timeout or other error of an outage"
+        contacts = self._contacts_of(peer)
+        near = [fault for fault in faults if any(target in contacts for target in _targets(fault))]
+        if not near:
+            return f"no fault has hit {peer} or a service that it talks to"
+        if symptom == Symptom.EXIT_STATUS:
+            # A status does not say what went wrong. After its own crash, the likely cause is the service's recovery code.
+            near = [fault for fault in near if not (isinstance(fault, _CRASHES) and _targets(fault) == (peer,))]
+            if not near:
+                return f"{peer} must recover from its own crash"
+        if any(self._is_recent(fault, mutations, now_ns) for fault in near):
+            return ""
+        return f"the faults ended more than {_RECOVERY_NS // NS_PER_S} s before it"
+
+    def _contacts_of(self, peer: str) -> list[str]:
+        """Return a peer and all that it talks to. A proxy gets timeouts while the database behind its server is down."""
+        found = [peer]
+        for known in found:  # the list grows during the loop
+            found += [other for one, other in self._contacts if one == known and other not in found]
+        return found
+
+    def _is_recent(self, fault: Mutation, mutations: Sequence[Mutation], now_ns: int) -> bool:
+        end_ns = over_ns(fault)
+        if isinstance(fault, LASTING):
+            later = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
+            end_ns = min([now_ns, *[other.at_ns for other in later]])
+        return now_ns <= end_ns + _RECOVERY_NS
+
+
+def _targets(fault: Mutation) -> tuple[str, ...]:
+    """Return the peers that a fault hits. That of a link hits both ends."""
+    if isinstance(fault, Partition | OneWayCut):
+        return (*fault.peers_a, *fault.peers_b)
+    if isinstance(fault, Restart):
+        return fault.peers
+    if hasattr(fault, "peer"):
+        return (fault.peer,)
+    return tuple(end for link in getattr(fault, "links", ()) for end in (link.source, link.target))

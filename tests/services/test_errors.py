@@ -1,0 +1,82 @@
+"""A Pass accounts for what it ignored: errors of services, and events that never occurred (rulings SV4, PG1)."""
+
+import re
+
+import pytest
+
+import simharness as sim
+from simharness.cli.main import main
+from simharness.model.program_events import ignored_errors, program_report
+from simharness.scenario.emit import emit
+from tests.documents import ROOT
+from tests.properties.running import run_pytest
+from tests.services.apps import error_cases
+from tests.services.test_runs import scenario_of
+
+RUNTIMES = ["program", pytest.param("executable", marks=pytest.mark.slow)]
+LOGGED = {f"{name} (caught and logged)": 1 for name in ("LookupError", "BrokenPipeError", "BufferError", "MemoryError")}
+
+
+def events_of(name: str, runtime: str):
+    run = sim.simulate(scenario_of(getattr(error_cases, f"{name}_{runtime}")))
+    return [(event.host, event.event) for event in run.trace.events]
+
+
+def without_lines(text: str) -> str:
+    return re.sub(r" at \S+:\d+", "", text)
+
+
+@pytest.mark.parametrize("runtime", RUNTIMES)
+def test_an_outage_excuses_its_errors_and_all_are_listed(runtime: str) -> None:
+    events = events_of("outage", runtime)
+    assert [event for _, event in events if event["kind"] == "ProgramFailed"] == []
+    assert {without_lines(name): count for name, count in ignored_errors(events).items()} == {
+        "URLError (explained by a fault)": 2,
+        "exit status 3 of api (explained by a fault)": 1,
+        "ConnectionError (explained by a fault)": 1,
+        **LOGGED,
+    }
+
+
+FAILURES = {
+    "before_faults": ("ConnectionError", "the database is down"),
+    "unrelated_fault": ("ConnectionError", "no fault has hit api or a service that it talks to"),
+    "long_after": ("ConnectionError", "the faults ended more than 30 s before it"),
+    "wrong_column": ("OperationalError", "it is no lost connection"),
+    "failed_import": ("ModuleNotFoundError", "it is no lost connection"),
+    "exit_after_restart": ("exit status 3", "api must recover from its own crash"),
+    "library_logs": ("RuntimeError", "guarded caught this error and only logged it"),
+    "library_prints": ("RuntimeError", "guarded caught this error and only logged it"),
+    "library_writes": ("RuntimeError", "guarded caught this error and only logged it"),
+    "forbidden_event": ("AssertionError", "Charged must never occur"),
+}
+
+
+@pytest.mark.parametrize("runtime", RUNTIMES)
+@pytest.mark.parametrize("name", FAILURES)
+def test_what_no_outage_explains_fails(name: str, runtime: str) -> None:
+    events = events_of(name, runtime)
+    first = next(event for _, event in events if event["kind"] == "ProgramFailed")
+    assert without_lines(first["signature"]) == FAILURES[name][0]
+    assert FAILURES[name][1] in "\n".join(program_report(events))
+
+
+def test_the_command_lists_ignored_errors(tmp_path, capsys) -> None:
+    tmp_path.joinpath("test.toml").write_text(emit(scenario_of(error_cases.outage_program)), "utf-8")
+    assert main(["run", str(tmp_path / "test.toml"), "--out", str(tmp_path / "bundle")]) == 0
+    assert "ignored      2 x URLError (explained by a fault)" in without_lines(capsys.readouterr().out)
+
+
+@pytest.mark.slow
+def test_pytest_refuses_a_misspelt_event_and_lists_ignored_errors(tmp_path) -> None:
+    """The arguments of one `@example` need not cause each event."""
+    names = ("reads_program", "reads_executable", "reads_in_an_example")
+    imports = [f"from tests.services.apps.error_cases import {name} as test_{name}\n" for name in names]
+    tmp_path.joinpath("test_reads.py").write_text("".join(imports), "utf-8")
+    out = run_pytest(tmp_path, "-q", "-rN", env={"PYTHONPATH": str(ROOT)}).stdout
+    assert "2 failed, 1 passed" in out
+    assert (
+        re.findall(r"reads the events (\w+), which occur in no example.*Did you mean (\w+)", out)
+        == [("charged", "Charged")] * 2
+    )
+    assert re.search(r"reads_in_an_example ignored \d+ x LookupError at troubled.py:\d+ \(caught and logged\)", out)
