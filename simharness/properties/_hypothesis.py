@@ -48,6 +48,8 @@ REPRODUCE_FAILURE: Final = "_hypothesis_internal_use_reproduce_failure"
 EXAMPLES: Final = "hypothesis_explicit_examples"
 SETTINGS: Final = "_hypothesis_internal_use_settings"
 """The attributes that `@seed`, `@reproduce_failure`, `@example` and `@settings` set on a function."""
+DATABASE_KEY: Final = "_hypothesis_internal_add_digest"
+"""The attribute that gives tests with the same source different keys in the database. Else one erases the failures of another."""
 
 _DECORATED: Final = "_hypothesis_internal_settings_applied"
 """The attribute that `@settings` sets on a machine, to refuse a second one."""

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.errors import StopTest, UnsatisfiedAssumption
 
 from simharness.model.execution import Limits
-from simharness.properties import session_options
+from simharness.properties import _hypothesis, session_options
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example
@@ -87,7 +87,8 @@ def run_examples(test: Searchable) -> None:
         if not has_failed and is_time_up():
             raise _TimeIsUp
 
-    example.__name__ = test.name  # part of the key in Hypothesis' database
+    example.__name__ = test.name
+    setattr(example, _hypothesis.DATABASE_KEY, test.name.encode())
     loop: Any = chosen.hypothesis(hypothesis.given(st.data())(example))
     if chosen.seed is not None:
         loop = hypothesis.seed(chosen.seed)(loop)

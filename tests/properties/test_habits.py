@@ -2,6 +2,7 @@
 
 import re
 from contextlib import contextmanager
+from dataclasses import replace
 
 import pytest
 from hypothesis import HealthCheck, Phase, Verbosity, example, note, reproduce_failure, seed, settings, target
@@ -13,10 +14,11 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_stat
 
 import simharness as sim
 from simharness.model.errors import InputError
-from simharness.properties import session_options
+from simharness.properties import search, session_options
 from simharness.properties._hypothesis import loaded_profile
 from simharness.properties.failures import PropertyFailedError
-from simharness.properties.session_options import CI, Options
+from simharness.properties.session_options import CI, Options, Profile
+from simharness.properties.settings import OwnSettings, choose_settings
 from tests.properties.running import explore, settings_of
 from tests.properties.test_rules import COUNTER, commands
 
@@ -149,6 +151,38 @@ def test_a_seed_fixes_the_examples():
 
     assert drawn(seed(5)(small()), seed=1) == drawn(small(), seed=5) != drawn(small(), seed=0)
     assert drawn(settings(derandomize=True)(small()), seed=None) == drawn(small(), seed=0)
+
+
+@pytest.mark.parametrize(
+    ("own", "options", "in_ci", "expected"),
+    [
+        ({}, {}, False, 99),
+        ({}, {}, True, 0),
+        ({}, {"has_profile": True}, True, 99),
+        ({}, {"profile": CI, "has_profile": True}, False, 0),
+        ({"values": {"derandomize": True}}, {"has_profile": True}, False, 0),
+        ({"values": {"derandomize": True}}, {"seed": 3}, True, 3),
+        ({"seed": 0}, {"seed": 3}, False, 0),
+    ],
+)
+def test_the_order_of_the_sources_of_a_seed(own, options, in_ci, expected):
+    """`@seed`, the option, `derandomize` of the test, of `--sim-profile` or of Hypothesis' profile, and last the random one."""
+    with profile(derandomize=in_ci):
+        assert choose_settings(OwnSettings(**own), Options(random_seed=99, **options)).seed == expected
+
+
+def test_without_pytest_the_database_keeps_the_failure_of_each_property(monkeypatch):
+    """All searches run in one function of ours, so its source cannot be the key."""
+    database, real = InMemoryExampleDatabase(), search.choose_settings
+
+    def in_memory(*arguments):
+        chosen = real(*arguments)
+        return replace(chosen, hypothesis=settings(chosen.hypothesis, database=database))
+
+    monkeypatch.setattr(search, "choose_settings", in_memory)
+    assert explore(machine(0, name="fails"), profile=Profile(name="quick", shrinks=False), seed=None)[1] is not None
+    assert explore(machine(name="passes", max_examples=1, max_steps=2), seed=None)[1] is None
+    assert any(database.data.values())
 
 
 @pytest.mark.slow
