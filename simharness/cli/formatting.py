@@ -20,7 +20,7 @@ from simharness.model.assertions import Verdict, worst_outcome
 from simharness.model.errors import EngineAbort, InputError
 from simharness.model.kind import Kind
 from simharness.model.program_events import (
-    PROGRAM_ERROR_TOLERATED,
+    IGNORED_KINDS,
     PROGRAM_FAILED,
     ignored_errors,
     ignored_lines,
@@ -44,7 +44,7 @@ _ABSENT: Final = "absent:"
 _PROGRAMS: Final = "programs"
 _INDENT: Final = " " * 13
 _REPORTED: Final = re.compile(rb'\{"kind":"(Program|%s)' % TEST_BEGAN.encode())
-_TOLERATED: Final = b'{"kind":"%s"' % PROGRAM_ERROR_TOLERATED.encode()
+_IGNORED: Final = re.compile(rb'\{"kind":"(%s)"' % "|".join(IGNORED_KINDS).encode())
 _EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
 
 
@@ -172,7 +172,7 @@ def quotes(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:
 
 def ignored(bundle: Bundle) -> list[str]:
     """Return a line for each signature of the errors that have failed nothing."""
-    records = [canonical_json.parse(line) for line in bundle.lines() if _TOLERATED in line]
+    records = [canonical_json.parse(line) for line in bundle.lines() if _IGNORED.search(line)]
     counts = ignored_errors((record["host_id"], record["event"]) for record in records)
     return [printable(line) for line in ignored_lines(counts)]
 

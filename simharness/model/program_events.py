@@ -95,12 +95,15 @@ PROGRAM_STALLED: Final = "ProgramStalled"
 """The event of one stall of a thread or of an event loop."""
 PROGRAM_DATA_LOST: Final = "ProgramDataLost"
 """The event at the boot after a power cut that has undone writes or names."""
+PROGRAM_WRITE_REFUSED: Final = "ProgramWriteRefused"
+"""The event of a change of a file that has failed as it does for an ordinary user of Linux. It has `path` and `error`."""
 FAULT_EFFECTS: Final = (PROGRAM_SOCKET_FAULT, PROGRAM_STALLED, PROGRAM_DATA_LOST)
 """The events that say what a fault has hit."""
 _OWN_FRAME: Final = re.compile(r'  File "(<frozen runpy>|.*simharness/services/\w+\.py)", line .*\n(    .*\n)*')
 _MAX_LOSSES: Final = 8
 _MAX_POWER_CUTS: Final = 3
 _MAX_STALLS: Final = 8
+_MAX_REFUSED_WRITES: Final = 5
 _MAX_FAILURES: Final = 3
 _MAX_TRACEBACK_LINES: Final = 30
 _MAX_WAITING_GROUPS: Final = 5
@@ -125,6 +128,11 @@ class Excuse(StrEnum):
     TOLERATED = "tolerated"
     OUTAGE = "explained by a fault"
     LOGGED = "caught and logged"
+    AS_ON_LINUX = "write refused as on Linux"
+
+
+IGNORED_KINDS: Final = (PROGRAM_ERROR_TOLERATED, PROGRAM_WRITE_REFUSED)
+"""The kinds of events that `ignored_errors` counts."""
 
 
 def ignored_errors(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> Counter[str]:
@@ -135,6 +143,8 @@ def ignored_errors(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> Co
             # An exit status has no line, so only its peer tells two of them apart.
             where = f" of {peer}" if event.get("symptom") == Symptom.EXIT_STATUS else ""
             counts[f"{event.get('signature')}{where} ({event.get('excuse', Excuse.TOLERATED)})"] += 1
+        elif event["kind"] == PROGRAM_WRITE_REFUSED:
+            counts[f"{event.get('error')} for {event.get('path')} ({Excuse.AS_ON_LINUX})"] += 1
     return counts
 
 
@@ -173,6 +183,8 @@ def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901  # one
             return f"({thread} stalls for {delay_ns / 1e6:.3f} ms {code})"
         case {"kind": "ProgramDataLost", "losses": list(losses), "more": more}:
             return f"(after the power cut, {'; '.join(map(str, losses))}{f'; and {more} more' if more else ''})"
+        case {"kind": "ProgramWriteRefused", "path": path, "error": error}:
+            return f"(cannot change {path}: {error})"
         case {"kind": "ProgramStarted", "program": program, "sha256": str(digest)}:
             return f"(started {program}, SHA-256 {digest[:12]})"
         case {"kind": "ProgramEnded", "status": status}:
@@ -217,6 +229,7 @@ def program_report(events: Iterable[tuple[str | None, Mapping[str, Any]]], *, is
     power_cuts: list[str] = []
     arguments: list[str] = []
     has_test_failed = False
+    events = list(events)
     for peer, event in events:
         match event:
             case {"kind": kind, "arguments": dict(values)} if kind == TEST_BEGAN and values:
@@ -232,7 +245,7 @@ def program_report(events: Iterable[tuple[str | None, Mapping[str, Any]]], *, is
     lines = [line for failure in [*failures.values()][:_MAX_FAILURES] for line in failure]
     if more := [*failures][_MAX_FAILURES:]:
         lines.append(f"other failures: {', '.join(more)}")
-    lines += arguments
+    lines += arguments + _refused_writes(events)
     if is_brief and has_test_failed:
         return lines
     lines += _last_lines("losses of unsynced data", power_cuts, _MAX_POWER_CUTS)
@@ -242,6 +255,16 @@ def program_report(events: Iterable[tuple[str | None, Mapping[str, Any]]], *, is
     if len(waiting) > _MAX_WAITING_GROUPS:
         lines.append(f"and others: the events {PROGRAM_WAITING} of the run have all")
     return lines
+
+
+def _refused_writes(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> list[str]:
+    """Return the lines about refused writes. A service may have hidden such an error, and failed much later because of it."""
+    refused = {
+        f"  {peer}: {event.get('error')} for {event.get('path')}": None
+        for peer, event in events
+        if event["kind"] == PROGRAM_WRITE_REFUSED
+    }
+    return _last_lines("writes refused as on Linux (see `files` and `writable`)", [*refused], _MAX_REFUSED_WRITES)
 
 
 def _error_lines(event: Mapping[str, Any]) -> list[str]:

@@ -19,7 +19,7 @@ from typing import Final
 from simharness.model.assertions import Verdict
 from simharness.model.errors import InputError
 from simharness.model.mutations import Restart, kind_of
-from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, ignored_errors
+from simharness.model.program_events import IGNORED_KINDS, ignored_errors
 from simharness.model.records import EventRecord, MutationRecord, Record
 from simharness.model.scenario import Scenario
 from simharness.properties.effects import Effects
@@ -79,7 +79,7 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
             counts[f"transition:{event['from']}->{event['to']}:{event['reason']}"] += 1
         elif "probe_kind" in event:
             counts[f"event:{kind}:{event['probe_kind']}"] += 1
-    if counts[f"event:{PROGRAM_ERROR_TOLERATED}"]:
+    if any(counts[f"event:{kind}"] for kind in IGNORED_KINDS):
         for name, seen in ignored_errors((record.host_id, record.event) for record in events).items():
             counts[f"{IGNORED}{name}"] = seen
     for verdict in verdicts:

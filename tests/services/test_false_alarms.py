@@ -9,7 +9,10 @@ import pytest
 
 import simharness as sim
 from simharness.extension import UnavailableError
+from simharness.model.program_events import program_report
 from simharness.properties import session_options
+from simharness.properties.coverage import count, ignored_counts
+from simharness.properties.effects import Effects
 from simharness.services.asserting import only_asserts
 from tests.processes.traced.support import what_is_missing
 from tests.services.apps import false_alarms
@@ -35,6 +38,16 @@ def errors_of(test) -> list[str]:
 
 def test_arguments_settings_retry_and_eventually(case) -> None:
     assert errors_of(case("passes")) == []
+
+
+def test_a_refused_write_is_no_failure_and_is_listed(case) -> None:
+    run = sim.simulate(scenario_of(case("writes_where_only_root_may")))
+    assert not run.trace.of_kind("ProgramFailed")
+    assert "EACCES for /var/log/test.log (write refused as on Linux)" in ignored_counts(
+        count(run.records, run.scenario, run.verdicts, Effects())
+    )
+    events = [(event.host, event.event) for event in run.trace.of_kind("ProgramWriteRefused")]
+    assert "  test: EACCES for /var/log/test.log" in program_report(events)
 
 
 def test_xfail_is_an_expected_failure(case) -> None:

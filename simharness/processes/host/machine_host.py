@@ -34,6 +34,7 @@ from simharness.model.program_events import (
     PROGRAM_PRINTED,
     PROGRAM_STALLED,
     PROGRAM_WAITING,
+    PROGRAM_WRITE_REFUSED,
 )
 from simharness.model.progress import announce
 from simharness.model.records import ENGINE_EVENTS
@@ -71,6 +72,7 @@ class MachineKind(Kind):
         PROGRAM_WAITING,
         PROGRAM_STALLED,
         PROGRAM_DATA_LOST,
+        PROGRAM_WRITE_REFUSED,
         "ProgramEnded",
         "ProgramSocketFault",
     )

@@ -5,8 +5,10 @@ The seccomp filter of `python/sandbox.py` passes these calls to `call_monitor.py
 
 import enum
 import os
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from simharness.processes.host.permissions import Need
 from simharness.processes.host.write_access import Change
 
 ARCHITECTURES: Final = ("x86_64", "aarch64")
@@ -40,6 +42,7 @@ class PathArgument(NamedTuple):
     change: Change
     flags: int | None = None
     """Flags that can have `AT_SYMLINK_NOFOLLOW`."""
+    need: Need = Need.WRITE
 
 
 class Condition(NamedTuple):
@@ -61,6 +64,15 @@ class SystemCall(NamedTuple):
     target: int | None = None
     """The index of the argument with the address or the process id."""
     condition: Condition | None = None
+
+    def need_of(self, path: PathArgument, arguments: Sequence[int]) -> Need:
+        """Return what a call needs of one of its paths. For `open` that depends on its flags, which its condition names."""
+        return path.need if self.condition is None else need_of_open(arguments[self.condition.argument])
+
+
+def need_of_open(flags: int) -> Need:
+    """Return what `open` with these flags needs of its path."""
+    return Need.CREATE if flags & os.O_CREAT else Need.WRITE
 
 
 class Caller(NamedTuple):
@@ -95,44 +107,44 @@ def _file(name: str, x86: int, arm: int | None, *paths: PathArgument, when: Cond
     return SystemCall(name, (x86, arm), Effect.FILE, paths, condition=when)
 
 
-def _path(index: int, change: Change = Change.CONTENT) -> PathArgument:
-    return PathArgument(None, index, change)
+def _path(index: int, change: Change = Change.CONTENT, need: Need = Need.WRITE) -> PathArgument:
+    return PathArgument(None, index, change, None, need)
 
 
-def _at(index: int, change: Change = Change.CONTENT, flags: int | None = None) -> PathArgument:
-    return PathArgument(index, index + 1, change, flags)
+def _at(index: int, change: Change = Change.CONTENT, flags: int | None = None, need: Need = Need.WRITE) -> PathArgument:
+    return PathArgument(index, index + 1, change, flags, need)
 
 
-_DESCRIPTOR: Final = PathArgument(0, None, Change.CONTENT)
+_DESCRIPTOR: Final = PathArgument(0, None, Change.CONTENT, need=Need.OWN)
 
 SYSTEM_CALLS: Final = (
     _file("openat", 257, 56, _at(0), when=Condition(2, WRITE_FLAGS)),
     _file("open", 2, None, _path(0), when=Condition(1, WRITE_FLAGS)),
-    _file("creat", 85, None, _path(0)),
+    _file("creat", 85, None, _path(0, need=Need.CREATE)),
     _file("truncate", 76, 45, _path(0)),
     _file("unlink", 87, None, _path(0, Change.ENTRY)),
     _file("unlinkat", 263, 35, _at(0, Change.ENTRY)),
     _file("rmdir", 84, None, _path(0, Change.ENTRY)),
-    _file("mkdir", 83, None, _path(0, Change.NEW_DIRECTORY)),
-    _file("mkdirat", 258, 34, _at(0, Change.NEW_DIRECTORY)),
-    _file("mknod", 133, None, _path(0, Change.ENTRY)),
-    _file("mknodat", 259, 33, _at(0, Change.ENTRY)),
-    _file("rename", 82, None, _path(0, Change.ENTRY), _path(1, Change.ENTRY)),
-    _file("renameat", 264, 38, _at(0, Change.ENTRY), _at(2, Change.ENTRY)),
-    _file("renameat2", 316, 276, _at(0, Change.ENTRY), _at(2, Change.ENTRY)),
+    _file("mkdir", 83, None, _path(0, Change.NEW_DIRECTORY, need=Need.CREATE)),
+    _file("mkdirat", 258, 34, _at(0, Change.NEW_DIRECTORY, need=Need.CREATE)),
+    _file("mknod", 133, None, _path(0, Change.ENTRY, need=Need.CREATE)),
+    _file("mknodat", 259, 33, _at(0, Change.ENTRY, need=Need.CREATE)),
+    _file("rename", 82, None, _path(0, Change.ENTRY), _path(1, Change.ENTRY, need=Need.CREATE)),
+    _file("renameat", 264, 38, _at(0, Change.ENTRY), _at(2, Change.ENTRY, need=Need.CREATE)),
+    _file("renameat2", 316, 276, _at(0, Change.ENTRY), _at(2, Change.ENTRY, need=Need.CREATE)),
     # The source of a hard link counts too, because the new name would make it writable.
-    _file("link", 86, None, _path(0), _path(1, Change.ENTRY)),
-    _file("linkat", 265, 37, _at(0), _at(2, Change.ENTRY)),
-    _file("symlink", 88, None, _path(1, Change.ENTRY)),
-    _file("symlinkat", 266, 36, _at(1, Change.ENTRY)),
-    _file("chmod", 90, None, _path(0)),
+    _file("link", 86, None, _path(0, need=Need.OWN), _path(1, Change.ENTRY, need=Need.CREATE)),
+    _file("linkat", 265, 37, _at(0, need=Need.OWN), _at(2, Change.ENTRY, need=Need.CREATE)),
+    _file("symlink", 88, None, _path(1, Change.ENTRY, need=Need.CREATE)),
+    _file("symlinkat", 266, 36, _at(1, Change.ENTRY, need=Need.CREATE)),
+    _file("chmod", 90, None, _path(0, need=Need.OWN)),
     _file("fchmod", 91, 52, _DESCRIPTOR),
-    _file("fchmodat", 268, 53, _at(0)),
-    _file("fchmodat2", 452, 452, _at(0, flags=3)),
-    _file("chown", 92, None, _path(0)),
-    _file("lchown", 94, None, _path(0, Change.LINK)),
+    _file("fchmodat", 268, 53, _at(0, need=Need.OWN)),
+    _file("fchmodat2", 452, 452, _at(0, flags=3, need=Need.OWN)),
+    _file("chown", 92, None, _path(0, need=Need.OWN)),
+    _file("lchown", 94, None, _path(0, Change.LINK, need=Need.OWN)),
     _file("fchown", 93, 55, _DESCRIPTOR),
-    _file("fchownat", 260, 54, _at(0, flags=4)),
+    _file("fchownat", 260, 54, _at(0, flags=4, need=Need.OWN)),
     _file("utime", 132, None, _path(0)),
     _file("utimes", 235, None, _path(0)),
     _file("futimesat", 261, None, _at(0)),

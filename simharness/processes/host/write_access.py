@@ -64,7 +64,7 @@ class WriteAccess:
     def objection_to_resolved(self, target: str, change: Change) -> str:
         """Like `objection`, for a result of `resolve`."""
         changed = target if change in {Change.CONTENT, Change.LINK} else target.rpartition("/")[0]
-        if f"{changed}/".startswith(self._prefixes) or (change is Change.NEW_DIRECTORY and _exists(target)):
+        if f"{changed}/".startswith(self._prefixes) or (change is Change.NEW_DIRECTORY and exists(target)):
             return ""
         return _FILE_REMEDY.format(path=target)
 
@@ -104,7 +104,8 @@ def _link_target(path: str) -> str:
         return ""
 
 
-def _exists(path: str) -> bool:
+def exists(path: str) -> bool:
+    """Tell whether the real machine has a path."""
     try:
         lstat(path)
     except (OSError, ValueError):
@@ -113,5 +114,10 @@ def _exists(path: str) -> bool:
 
 
 def describe_escape(call: str, where: str, objection: str) -> str:
-    """Return the report of a stopped call. The random names of the peers' directories are left out, so it is reproducible."""
-    return _PEER_DIRECTORY.sub("<directory of a peer>", f"{call} was stopped{where}: {objection}")
+    """Return the report of a stopped call."""
+    return without_peer_directories(f"{call} was stopped{where}: {objection}")
+
+
+def without_peer_directories(text: str) -> str:
+    """Return a text without the random names of the peers' directories, so that it is reproducible."""
+    return _PEER_DIRECTORY.sub("<directory of a peer>", text)

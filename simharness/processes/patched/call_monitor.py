@@ -18,6 +18,7 @@ from typing import Final
 
 from simharness.model.disk import DiskError, PowerLostError
 from simharness.processes.host.disk_calls import ProgramDisk
+from simharness.processes.host.permissions import Refusal, refusal_of
 from simharness.processes.host.system_calls import MAX_PATH, Caller, Effect, SystemCall, calls_by_number
 from simharness.processes.host.write_access import (
     DEVICES,
@@ -66,6 +67,9 @@ class CallMonitor:
         self.template_may_fork = False
         self._access: dict[int, WriteAccess] = {}
         self._disks: dict[int, ProgramDisk] = {}
+        self._projects: dict[int, tuple[str, ...]] = {}
+        self.refusals: dict[int, list[Refusal]] = {}
+        """The changes of files that have failed as on Linux, by process. Its host takes them after each turn."""
         self._escapes: dict[int, EscapeError] = {}
         self.power_losses: dict[int, PowerLostError] = {}
         """The processes that have lost their power in a call. They have been told to end their turn."""
@@ -73,15 +77,17 @@ class CallMonitor:
             self._calls = calls_by_number(os.uname().machine)
             weakref.finalize(self, os.close, listener).atexit = False
 
-    def allow(self, pid: int, paths: tuple[str, ...], disk: ProgramDisk) -> None:
-        """Let a process change these paths. `disk` learns of each change."""
-        self._disks[pid] = disk
+    def allow(self, pid: int, paths: tuple[str, ...], disk: ProgramDisk, project: tuple[str, ...]) -> None:
+        """Let a process change these paths. `disk` learns of each change. `project` is for `refusal_of`."""
+        self._disks[pid], self._projects[pid] = disk, project
         self._access[pid] = WriteAccess(pid, paths)
 
     def forget(self, pid: int) -> None:
         """Forget a process that has ended."""
         self._access.pop(pid, None)
         self._disks.pop(pid, None)
+        self._projects.pop(pid, None)
+        self.refusals.pop(pid, None)
         self.power_losses.pop(pid, None)
         self._escapes.pop(pid, None)
 
@@ -161,8 +167,7 @@ class CallMonitor:
             disk = self._disks.get(caller.pid)
             return _DONE if disk is not None and disk.before_descriptor_call(call, caller) else 0
         if call.effect is Effect.FILE:
-            self._check_files(call, caller)
-            return 0
+            return self._check_files(call, caller)
         if call.effect is Effect.NETWORK:
             return _check_network(call, caller)
         if caller.pid == self._template_pid and self.template_may_fork and call.name in {"clone", "fork", "kill"}:
@@ -172,19 +177,28 @@ class CallMonitor:
         remedy = PROCESS_REMEDY if call.effect is Effect.NEW_PROCESS else MACHINE_REMEDY
         raise EscapeError(f"the system call {call.name}", remedy)
 
-    def _check_files(self, call: SystemCall, caller: Caller) -> None:
+    def _check_files(self, call: SystemCall, caller: Caller) -> int:
+        """Decide about a change of files, as `_decide` does."""
         access = self._access.get(caller.pid) or WriteAccess(caller.pid, self._template_paths)
         targets = []
         for argument in call.paths:
             raw_path, path = caller.path(argument)
             is_link = argument.flags is not None and caller.arguments[argument.flags] & _AT_SYMLINK_NOFOLLOW
-            if objection := access.objection(path, Change.LINK if is_link and raw_path else argument.change):
+            change = Change.LINK if is_link and raw_path else argument.change
+            target = access.resolve(path, follow=change is Change.CONTENT)
+            if objection := access.objection_to_resolved(target, change):
+                # A template has no project. It gives up the module, so that each peer makes the call and records it.
+                project, need = self._projects.get(caller.pid), call.need_of(argument, caller.arguments)
+                if project is not None and (refusal := refusal_of(path, target, need, project)):
+                    self.refusals.setdefault(caller.pid, []).append(refusal)
+                    return refusal.code
                 raise EscapeError(f"the system call {call.name}" + (f"({raw_path!r})" if raw_path else ""), objection)
             targets.append(access.resolve(path, follow=argument.change is Change.CONTENT))
             if targets[-1] in DEVICES and any(word in call.name for word in ("chmod", "chown", "xattr", "link")):
                 raise EscapeError(f"the system call {call.name}({targets[-1]!r})", MACHINE_REMEDY)  # root could
         if (disk := self._disks.get(caller.pid)) is not None:
             disk.before_path_call(call, caller, targets)
+        return 0
 
 
 def _check_network(call: SystemCall, caller: Caller) -> int:

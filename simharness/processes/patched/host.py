@@ -23,6 +23,7 @@ from simharness.model.host import (
 from simharness.model.program_events import PROGRAM_KIND, data_lost_event
 from simharness.processes.host.disk_calls import ProgramDisk
 from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
+from simharness.processes.host.permissions import project_directories
 from simharness.processes.host.write_access import TERMINAL, describe_escape
 from simharness.processes.patched.call_monitor import EscapeError
 from simharness.processes.patched.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
@@ -89,7 +90,8 @@ class ProgramHost(MachineHost):
             log.restart()
         self._process, self._is_running = self._template.fork(config["turn_seconds"]), True
         writable = (*self._files.paths, *self._template.paths, *(() if self._breakpoint is None else (TERMINAL,)))
-        self._template.monitor.allow(self._process.pid, writable, self._files.disk)
+        project = project_directories(config)
+        self._template.monitor.allow(self._process.pid, writable, self._files.disk, project)
         start = ProgramStart(
             peer=self.id,
             peers=tuple(peer.id for peer in context.peers),
@@ -104,6 +106,7 @@ class ProgramHost(MachineHost):
             now_ns=now_ns,
             boot_ns=boot_ns,
             writable=writable,
+            project=project,
             python_path=tuple(map(os.path.abspath, config["python_path"])),
             debug_at_ns=None if self._breakpoint is None else self._breakpoint.at_ns,
             coverage=_coverage_settings(self._files.coverage, f"{self.id}.{self._process.pid}"),
@@ -146,6 +149,8 @@ class ProgramHost(MachineHost):
         finally:
             self._files.disk.before_change = allow_change  # threads of C libraries run between turns, in real time
         self._refuse_unseen_disk(has_faults=before_change is not allow_change)
+        # They come first: the error of such a call may have ended the program in this turn.
+        end.events[:0] = [refusal.event() for refusal in self._template.monitor.refusals.pop(self._process.pid, ())]
         if end.debugged and self._breakpoint is not None:
             self._breakpoint.reached = True
         self._power_loss = self._template.monitor.power_losses.get(self._process.pid)

@@ -101,6 +101,8 @@ class ProgramStart(msgspec.Struct, array_like=True, gc=False):
     tolerate: tuple[str, ...]
     writable: tuple[str, ...]
     """All files and directories that the process may change."""
+    project: tuple[str, ...] = ()
+    """The real directories that belong to the user."""
     python_path: tuple[str, ...] = ()
     debug_at_ns: int | None = None
     """The virtual time at which a debugger opens."""

@@ -95,7 +95,7 @@ class Program:
         self._turns.after_running_alone = lambda: unhandled.add_unread_errors(
             self._failures, unhandled.all_futures(), is_killed=False
         )
-        refusals.confine_peer(start.writable, channel, self.log.text, self._failures.add_error)
+        refusals.confine_peer(start, channel, self.log, self._failures.add_error)
         self._turns.begin_turn()
         if start.coverage is not None:
             self._turns.at_disconnect = _measure_coverage(start.coverage)

@@ -1,6 +1,7 @@
 """An audit hook (PEP 578) stops calls of Python code that would have an effect outside the simulation. It works on every system.
 
 A change of a real file, or the use of a real socket, ends the run, so the program cannot catch it. `sandbox.py` stops C code.
+A change that Linux would refuse anyway only fails (`host/permissions.py`).
 """
 
 import _posixshmem  # type: ignore[import-not-found]  # typeshed lacks it
@@ -15,7 +16,9 @@ from types import ModuleType
 from typing import Any, Final, NoReturn
 
 from simharness.processes.host import confinement
-from simharness.processes.host.system_calls import WRITE_FLAGS
+from simharness.processes.host.event_log import EventLog
+from simharness.processes.host.permissions import Need, refusal_of
+from simharness.processes.host.system_calls import WRITE_FLAGS, need_of_open
 from simharness.processes.host.write_access import (
     MACHINE_REMEDY,
     NETWORK_REMEDY,
@@ -23,30 +26,31 @@ from simharness.processes.host.write_access import (
     Change,
     WriteAccess,
     describe_escape,
+    exists,
     path_of,
 )
-from simharness.processes.patched.process_protocol import Channel, DisconnectedError, TurnEnd
+from simharness.processes.patched.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 from simharness.processes.python import frames, real
 
-_FILE_EVENTS: Final[dict[str, tuple[tuple[int, int | None, Change], ...]]] = {
-    "open": ((0, None, Change.CONTENT),),
-    "sqlite3.connect": ((0, None, Change.CONTENT),),
-    "os.truncate": ((0, None, Change.CONTENT),),
-    "os.remove": ((0, 1, Change.ENTRY),),
-    "os.rmdir": ((0, 1, Change.ENTRY),),
-    "os.mkdir": ((0, 2, Change.NEW_DIRECTORY),),
-    "os.mkfifo": ((0, 1, Change.ENTRY),),
-    "os.mknod": ((0, 1, Change.ENTRY),),
-    "os.rename": ((0, 2, Change.ENTRY), (1, 3, Change.ENTRY)),
-    "os.link": ((0, 2, Change.CONTENT), (1, 3, Change.ENTRY)),
-    "os.symlink": ((1, 2, Change.ENTRY),),
-    "os.chmod": ((0, 2, Change.CONTENT),),
-    "os.utime": ((0, 3, Change.CONTENT),),
-    "os.chflags": ((0, None, Change.CONTENT),),
-    "os.setxattr": ((0, None, Change.CONTENT),),
-    "os.removexattr": ((0, None, Change.CONTENT),),
+_FILE_EVENTS: Final[dict[str, tuple[tuple[int, int | None, Change, Need], ...]]] = {
+    "open": ((0, None, Change.CONTENT, Need.CREATE),),
+    "sqlite3.connect": ((0, None, Change.CONTENT, Need.CREATE),),
+    "os.truncate": ((0, None, Change.CONTENT, Need.WRITE),),
+    "os.remove": ((0, 1, Change.ENTRY, Need.WRITE),),
+    "os.rmdir": ((0, 1, Change.ENTRY, Need.WRITE),),
+    "os.mkdir": ((0, 2, Change.NEW_DIRECTORY, Need.CREATE),),
+    "os.mkfifo": ((0, 1, Change.ENTRY, Need.CREATE),),
+    "os.mknod": ((0, 1, Change.ENTRY, Need.CREATE),),
+    "os.rename": ((0, 2, Change.ENTRY, Need.WRITE), (1, 3, Change.ENTRY, Need.CREATE)),
+    "os.link": ((0, 2, Change.CONTENT, Need.OWN), (1, 3, Change.ENTRY, Need.CREATE)),
+    "os.symlink": ((1, 2, Change.ENTRY, Need.CREATE),),
+    "os.chmod": ((0, 2, Change.CONTENT, Need.OWN),),
+    "os.utime": ((0, 3, Change.CONTENT, Need.WRITE),),
+    "os.chflags": ((0, None, Change.CONTENT, Need.OWN),),
+    "os.setxattr": ((0, None, Change.CONTENT, Need.WRITE),),
+    "os.removexattr": ((0, None, Change.CONTENT, Need.WRITE),),
 }
-"""For each file that an audit event changes: the indices of its path and of its `dir_fd` among the arguments."""
+"""For each file that an audit event changes: the indices of its path and of its `dir_fd`, and what the call does and needs."""
 _ATTRIBUTE_FUNCTIONS: Final = ("chmod", "utime", "chflags", "setxattr", "removexattr")
 _STOPPED_EVENTS: Final = {
     # Simulated sockets raise no audit events.
@@ -83,6 +87,8 @@ class CallGuard:
     def __init__(self) -> None:
         self.access: WriteAccess | None = None
         """None while no code of a program runs. A template must then fork and kill."""
+        self.linux_error: Callable[[str, str, Need], int] = lambda *_: 0
+        """Records a change that Linux refuses, and returns the errno. A template records nothing, so it stops at each change."""
         self.follows_links = True
         """False during a call with `follow_symlinks=False`. Audit events lack this argument."""
         self.refused_packages: tuple[str, ...] = _BYPASSING_PACKAGES
@@ -98,6 +104,7 @@ class CallGuard:
 
         Raises:
             NotSimulatedError: If it would start a process.
+            OSError: If Linux would refuse its change of a file.
         """
         if self.access is None:
             return
@@ -116,13 +123,29 @@ class CallGuard:
             return
         if event == "sqlite3.connect":
             arguments = (_written_database(arguments[0]),)
-        for index, directory, change in _FILE_EVENTS[event]:
-            path = arguments[index]
-            absolute = _absolute(path, None if directory is None else arguments[directory])
-            if absolute and (
-                objection := self.access.objection(absolute, change if self.follows_links else Change.LINK)
-            ):
-                self.stop(f"{event}({'' if isinstance(path, int) else repr(os.fsdecode(path))})", objection)
+        for index, directory, change, need in _FILE_EVENTS[event]:
+            self._check_file(
+                event,
+                arguments[index],
+                None if directory is None else arguments[directory],
+                change if self.follows_links else Change.LINK,
+                need_of_open(arguments[2]) if event == "open" else need,
+            )
+
+    def _check_file(self, event: str, path: Any, dir_fd: int | None, change: Change, need: Need) -> None:
+        assert self.access is not None
+        if not (absolute := _absolute(path, dir_fd)):
+            return
+        target = self.access.resolve(absolute, follow=change is Change.CONTENT)
+        if not (objection := self.access.objection_to_resolved(target, change)):
+            return
+        if event == "sqlite3.connect":
+            # SQLite opens an existing file for reading if it may not write. That cannot be told to it from here.
+            if not exists(target) and self.linux_error(absolute, target, need):
+                raise sys.modules["_sqlite3"].OperationalError("unable to open database file")
+        elif code := self.linux_error(absolute, target, need):
+            raise OSError(code, os.strerror(code), None if isinstance(path, int) else os.fspath(path))
+        self.stop(f"{event}({'' if isinstance(path, int) else repr(os.fsdecode(path))})", objection)
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
         """Raise ImportError for a module that cannot work in a peer. Leave all others to the next finder."""
@@ -143,15 +166,13 @@ class CallGuard:
 GUARD: Final = CallGuard()
 
 
-def confine_peer(
-    paths: tuple[str, ...], channel: Channel, shorten: Callable[[str], str], add_error: Callable[..., None]
-) -> None:
-    """Let the program of this process change only these paths.
+def confine_peer(start: ProgramStart, channel: Channel, log: EventLog, add_error: Callable[..., None]) -> None:
+    """Let the program of this process change only its own paths.
 
     Args:
-        paths: The files and directories.
+        start: Names those paths.
         channel: Gets the report of a stopped call.
-        shorten: Removes the real location of modules from a text.
+        log: Gets the changes that fail as on Linux.
         add_error: Records an error as a failure of the program.
     """
 
@@ -159,13 +180,22 @@ def confine_peer(
         return [frames.SourceLine.of(frame) for frame in frames.frames_of(sys._getframe())]
 
     def stop(call: str, objection: str) -> NoReturn:
-        report = describe_escape(call, shorten(f" at {frames.nearest(stack())}"), objection)
+        report = describe_escape(call, log.text(f" at {frames.nearest(stack())}"), objection)
         with suppress(DisconnectedError):
             channel.send(TurnEnd([], [], None, escaped=report))
         real.exit_process(0)
 
-    confinement.restrict_writes(paths)
-    GUARD.start(paths, stop, lambda error: add_error(error, at=stack()))
+    def linux_error(path: str, target: str, need: Need) -> int:
+        refusal = refusal_of(path, target, need, start.project)
+        if refusal is None:
+            return 0
+        event = refusal.event()
+        log.add(event.pop("kind"), **event)
+        return refusal.code
+
+    confinement.restrict_writes(start.writable)
+    GUARD.linux_error = linux_error
+    GUARD.start(start.writable, stop, lambda error: add_error(error, at=stack()))
 
 
 def _absolute(path: Any, dir_fd: int | None) -> str:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from simharness.processes.host.module_search import search_path
+from simharness.processes.host.permissions import project_directories
 from simharness.processes.patched.process_protocol import BASE_ENVIRONMENT, installation_variables
 from simharness.processes.traced import python_command
 from simharness.processes.traced.peer_disk import VOLATILE, walk
@@ -94,6 +95,7 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
     return Template(
         visible=_visible(installed),
         writable=tuple([os.path.realpath(path) for path in config["writable"]]),
+        project=project_directories(config),
         # A copy of a process with rseq would have threads without it, which the C library does not allow.
         env=tuple({**variables, "GLIBC_TUNABLES": "glibc.pthread.rseq=0"}.items()),
         imports=(*python_command.imports_for(python, tuple(search_path())), *config["preload"]) if python else None,

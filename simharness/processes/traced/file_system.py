@@ -5,8 +5,9 @@ import os
 import posixpath
 import re
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
+from simharness.processes.host.permissions import Need, Refusal, refusal_of
 from simharness.processes.host.system_calls import Caller, calls_by_number
 from simharness.processes.host.write_access import DEVICES, Change, WriteAccess
 from simharness.processes.net.errors import failure
@@ -195,17 +196,22 @@ class FileSystem:
             absolute = f"{self.guest_path(os.path.realpath(before.real))}/../{rest}"
         return "/" + posixpath.normpath(absolute).lstrip("/"), bool(before and before.is_rewritten)
 
-    def check_change(self, thread: Thread, path: str, real: str, change: Change) -> str:
+    def check_change(self, thread: Thread, path: str, real: str, change: Change, need: Need | None = None) -> str:
         """Return a real path without symbolic links, if a guest may change it.
 
+        `need` is None for a call that Linux allows on any file, such as a lock.
+
         Raises:
-            EscapeError: If it may not.
+            OSError: If Linux would refuse the change.
+            EscapeError: If the change would reach the real machine.
         """
         # The C library names another thread by writing to its `comm`.
         names = [f"/proc/{other.tid}/comm" for other in thread.process.threads] if real.endswith("/comm") else []
         access = WriteAccess(thread.tid, (*self._writable, *names))
         target = access.resolve(real, follow=change is Change.CONTENT)
         if objection := access.objection_to_resolved(target, change):
+            if need and (refusal := refusal_of(real, target, need, self._machine.start.template.project)):
+                self._refuse(refusal)
             call = f"the system call {thread.call_name}" + (f"({path!r})" if path else "")
             raise EscapeError(f"{call} of {thread.process.name}", objection + _FILES_REMEDY)
         if target.startswith(self._volatile) and not target.startswith(self._temporary):
@@ -214,8 +220,13 @@ class FileSystem:
             if not (
                 os.path.lexists(target) and change is not Change.ENTRY and (is_open or change is Change.NEW_DIRECTORY)
             ):
-                raise failure(errno.EACCES)
+                self._refuse(Refusal(self.guest_path(target), errno.EACCES))
         return target
+
+    def _refuse(self, refusal: Refusal) -> NoReturn:
+        event = refusal.event()
+        self._machine.log.add(event.pop("kind"), **event)
+        raise failure(refusal.code)
 
     def check_one_file_system(self, targets: list[str]) -> None:
         """Raise EXDEV if a file would enter or leave the disk or the volatile directories. The disk has not seen its writes."""
@@ -249,7 +260,7 @@ class FileSystem:
         location = self.locate(thread, path, last=Change.ENTRY if creates else Change.CONTENT)
         self._new_socket = ""
         if creates:
-            self._new_socket = self.check_change(thread, path, location.real, Change.ENTRY)
+            self._new_socket = self.check_change(thread, path, location.real, Change.ENTRY, Need.CREATE)
             if self._new_socket.startswith(self._files):
                 self._disk.calls.log.before_naming(self._disk.files / self._new_socket)
         elif not self.is_private(os.path.realpath(location.real)):

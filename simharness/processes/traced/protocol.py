@@ -20,6 +20,8 @@ class Template(_Message, frozen=True):
     visible: tuple[str, ...]
     """Real directories that stay visible although they are below a private one, such as a virtual environment in /tmp."""
     writable: tuple[str, ...]
+    project: tuple[str, ...] = ()
+    """The real directories that belong to the user."""
     env: tuple[tuple[str, str], ...] = ()
     imports: tuple[str, ...] | None = None
     """The modules to import, as far as peers can share them. None if the copies run no Python code."""

@@ -5,6 +5,7 @@ import enum
 import ipaddress
 import os
 import reprlib
+import uuid
 from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
@@ -67,6 +68,13 @@ def passes(world, order):
         world.eventually(has_three, seconds=0.1)
     with pytest.raises(AssertionError, match="the last call returned None"):
         world.eventually(lambda: get().get("missing"), seconds=0.1)
+
+
+@in_both_runtimes()
+def writes_where_only_root_may(world):
+    assert uuid.uuid1() != uuid.uuid1()
+    with pytest.raises(PermissionError):
+        Path("/var/log/test.log").write_text("")
 
 
 @in_both_runtimes()

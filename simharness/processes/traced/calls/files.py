@@ -10,7 +10,7 @@ import struct
 from pathlib import Path
 from typing import Final
 
-from simharness.processes.host.system_calls import WRITE_FLAGS, PathArgument
+from simharness.processes.host.system_calls import WRITE_FLAGS, PathArgument, need_of_open
 from simharness.processes.host.write_access import DEVICES, Change
 from simharness.processes.net.errors import failure
 from simharness.processes.traced import bytecode, site_hook
@@ -86,7 +86,7 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome
         return None if location.is_private else FREE
     is_new = False
     if flags & WRITE_FLAGS:
-        target = files.check_change(thread, path, location.real, last)
+        target = files.check_change(thread, path, location.real, last, need_of_open(flags))
         is_new = (
             not os.path.lexists(target) and not target.startswith("/proc/")
         ) or flags & os.O_TMPFILE == os.O_TMPFILE
@@ -146,7 +146,7 @@ def _changed_file(thread: Thread, argument: PathArgument, arguments: list[int], 
     directory = WORKING_DIRECTORY if argument.directory is None else _int(arguments[argument.directory])
     path = thread.read_text(arguments[argument.path]) if argument.path is not None and arguments[argument.path] else ""
     if not path and directory != WORKING_DIRECTORY:
-        return files.check_change(thread, "", f"/proc/{thread.tid}/fd/{directory}", Change.CONTENT)
+        return files.check_change(thread, "", f"/proc/{thread.tid}/fd/{directory}", Change.CONTENT, argument.need)
     is_link = argument.flags is not None and arguments[argument.flags] & _NO_FOLLOW
     if thread.call_name.startswith("link") and not slot:
         is_link = thread.call_name == "link" or not arguments[4] & _FOLLOW
@@ -154,7 +154,7 @@ def _changed_file(thread: Thread, argument: PathArgument, arguments: list[int], 
     location = files.locate(thread, path, directory, change)
     if location.is_rewritten and argument.path is not None:
         arguments[argument.path] = _stored(thread, location.real, slot)
-    return files.check_change(thread, path, location.real, change)
+    return files.check_change(thread, path, location.real, change, argument.need)
 
 
 def _changed_files(thread: Thread, arguments: list[int]) -> list[str]:
