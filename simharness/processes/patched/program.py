@@ -26,6 +26,7 @@ from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
 from simharness.processes.patched import file_locks, file_times, machine, networking, refusals, sandbox, signals
 from simharness.processes.patched.kernel import KERNEL
+from simharness.processes.patched.measured_coverage import start_measuring
 from simharness.processes.patched.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 from simharness.processes.patched.program_stalls import ProgramStalls
 from simharness.processes.patched.scheduler import ThreadScheduler
@@ -98,7 +99,7 @@ class Program:
         refusals.confine_peer(start, channel, self.log, self._failures.add_error)
         self._turns.begin_turn()
         if start.coverage is not None:
-            self._turns.at_disconnect = _measure_coverage(start.coverage)
+            self._turns.at_disconnect = start_measuring(start.coverage, self._scheduler, self.randomness, self.log)
         try:
             main = _load(start.entry)
         except BaseException as error:  # the module can raise any exception, also `SystemExit`
@@ -208,20 +209,6 @@ def _why_not_loaded(error: BaseException) -> str:
     stack = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith("<frozen")]
     where = f" ({stack[-1].filename}, line {stack[-1].lineno})" if stack[-1].filename != __file__ else ""
     return f"cannot be loaded: {type(error).__name__}: {error}{where}"
-
-
-def _measure_coverage(settings: dict[str, Any]) -> Callable[[], None]:
-    """Start to measure coverage. Return a function that stores the data."""
-    import coverage  # noqa: PLC0415  # optional, and slow to import
-
-    measured = coverage.Coverage(**settings)
-    measured.start()
-
-    def store() -> None:
-        measured.stop()
-        measured.save()
-
-    return store
 
 
 class _LineDebugger(pdb.Pdb):

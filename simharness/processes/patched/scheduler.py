@@ -5,7 +5,7 @@ import gc
 import sys
 from collections import deque
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from simharness.processes.patched.process_protocol import WALL_START_NS
 
@@ -123,6 +123,8 @@ class ThreadScheduler:
         """Signal handlers that the main thread must run before it continues."""
         self.on_resume: Callable[[], None] | None = None
         """Called in a thread when it starts, when it has started another, and when time may have passed."""
+        self.thread_tracer: Any = None
+        """The trace function of each new thread. `threading` would set it later, in place of the one that finds stalls."""
         self.main = self.current = SimThread(1, None)
         self._last_ident = 1
         self._waiting: list[SimThread] = []
@@ -270,6 +272,7 @@ class ThreadScheduler:
         """
 
         def start() -> None:
+            sys.settrace(self.thread_tracer)
             self.resumed()
             thread.start()
 
