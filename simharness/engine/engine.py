@@ -223,6 +223,10 @@ class Engine(HostRuntime):
         """Enqueue a mutation that the scenario does not declare, during the call of a host. It is dated now or later."""
         self._mutate_later(mutation)
 
+    def keep_off(self, peer_id: str, *, is_off: bool) -> None:
+        """Drop every resurrect of a peer from now on, or stop doing so."""
+        self._peers[peer_id].is_kept_off = is_off
+
     def end_now(self) -> None:
         """End the run after the current instant, as if that were its duration."""
         heappush(self._heap, (self._now_ns, next(self._end_seq), END))
@@ -471,11 +475,13 @@ class Engine(HostRuntime):
 
     # --- mutations and snapshots (§4.5) ----------------------------------------------------------------------------
 
-    def _mutate(self, mutation: Mutation, index: int) -> None:
+    def _mutate(self, mutation: Mutation, index: int) -> None:  # noqa: C901  # the order of its steps is the point
         """Record a mutation, then apply it: first dropped messages, then link notices, then the effect on the host."""
         peer = self._peers[mutation.peer] if isinstance(mutation, AimedMutation) else None
         if peer is not None:
             self._check_aim(mutation, index, peer)
+            if peer.is_kept_off and isinstance(mutation, PeerResurrect):
+                return  # without a record, because reports take one as a start
         self._write(MutationRecord(self._now_ns, self._records, index, mutation))
         if isinstance(mutation, PeerKill) and peer is not None:
             if peer.dead:

@@ -119,6 +119,7 @@ class PeerState:
         self.halted = False  # no ticks: `Halt` came from `tick` or from `recv`
         self.recv_halted = False  # no `recv` either: `Halt` came from `recv` (ruling E5)
         self.ended = False  # a fault has ended the process, or told it to end
+        self.is_kept_off = False  # whether every resurrect is dropped
         self.restarts_at_halt = False  # a resurrect came while the process was still ending
         self.no_ticks_before_ns = self.no_calls_before_ns = self.paused_until_ns = 0
         self.held: list[tuple[Any, ...]] = []  # entries that a pause has delayed, in queue order

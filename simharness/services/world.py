@@ -241,7 +241,9 @@ class World:
         return self._blocks[-1]
 
     def kill(self, name: str) -> None:
-        """Switch the machines of a service off, until `start`. Their files stay.
+        """Switch the machines of a service off. Their files stay.
+
+        Only `start` switches them on again. Neither the restart policy nor the end of a random fault does.
 
         Example:
             >>> world.kill("api-2")
@@ -377,7 +379,7 @@ class World:
     def _open_block(self, kinds: Sequence[str], peers: Sequence[str]) -> None:
         if self._has_open_block or self._is_cut:
             raise ArgumentError("world.faults", _OVERLAP)
-        # A restart would start a service that the test has killed.
+        # A fault would have no effect on a service that the test has killed.
         record(FAULTS_BEGAN, faults=kinds, peers=[peer for peer in peers if peer not in self._killed])
 
     def _peers(self, names: str | Sequence[str]) -> list[str]:

@@ -6,9 +6,11 @@ from functools import partial
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 import simharness as sim
 from simharness.extension import UnavailableError
+from simharness.model.mutations import After, PeerKill, PeerResurrect, ProcessExit, Restart, Triggered
 from simharness.model.program_events import program_report
 from simharness.properties import session_options
 from simharness.properties.coverage import count, ignored_counts
@@ -48,6 +50,27 @@ def test_a_refused_write_is_no_failure_and_is_listed(case) -> None:
     )
     events = [(event.host, event.event) for event in run.trace.of_kind("ProgramWriteRefused")]
     assert "  test: EACCES for /var/log/test.log" in program_report(events)
+
+
+@pytest.mark.parametrize(
+    "faults",
+    [
+        {0: ProcessExit(at_ns=0, peer="api")},  # the restart policy would start it
+        {0: PeerKill(at_ns=0, peer="api"), 2: PeerResurrect(at_ns=0, peer="api")},
+        {2: Restart(at_ns=0, peers=("api",), down_ns=sim.NS_PER_S, gap_ns=0)},
+    ],
+    ids=["exit", "kill", "restart"],
+)
+def test_a_killed_service_stays_off(case, faults) -> None:
+    """SV2. Each fault comes half a second after the second of the block that its key names. The test kills after one second."""
+    triggered = tuple(
+        Triggered(
+            after=After(event="FaultsBegan", nth=1, delay_ns=(2 * second + 1) * sim.NS_PER_S // 2), mutation=fault
+        )
+        for second, fault in faults.items()
+    )
+    run = sim.simulate(replace(scenario_of(case("stays_off_after_a_kill")), triggered=triggered))
+    assert [verdict.outcome for verdict in run.verdicts] == ["Pass", "Pass"]
 
 
 def test_xfail_is_an_expected_failure(case) -> None:

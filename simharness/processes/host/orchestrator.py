@@ -24,7 +24,7 @@ from simharness.model.host import (
     TimerFired,
 )
 from simharness.model.kind import Kind
-from simharness.model.mutations import Mutation, PeerResurrect, Triggered
+from simharness.model.mutations import Mutation, PeerKill, PeerResurrect, Triggered
 from simharness.model.program_events import (
     PROCESS_KINDS,
     PROGRAM_ERROR_TOLERATED,
@@ -44,7 +44,7 @@ from simharness.model.service_test import (
     TEST_RETURNED,
     RestartPolicy,
 )
-from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.model.units import NS_PER_MS, NS_PER_S, U63_MAX
 from simharness.model.world_requests import (
     REQUEST,
     Envelope,
@@ -84,6 +84,9 @@ class Control(Protocol):
     def inject_now(self, mutation: Mutation) -> None:
         """Add a mutation during the call of a host."""
 
+    def keep_off(self, peer_id: str, *, is_off: bool) -> None:
+        """Drop every resurrect of a peer from now on, or stop doing so."""
+
     def end_now(self) -> None:
         """End the run after the current instant."""
 
@@ -98,6 +101,8 @@ class _Service:
         self.restart, self.state = restart, state
         self.output: list[str] = []
         self.started_at_line = 0
+        self.kept_off: list[range] = []
+        """The times from each `world.kill` to the next `world.start`, in nanoseconds."""
 
 
 class Orchestrator:
@@ -176,7 +181,25 @@ class Orchestrator:
         return RecordEvent(dict(event))
 
     def _all_faults(self) -> list[Mutation]:
-        return [*self._faults, *[mutation for _, mutation in self.engine.aimed_triggers()]]
+        faults = [*self._faults, *[mutation for _, mutation in self.engine.aimed_triggers()]]
+        return [fault for fault in faults if not self._is_dropped(fault)]
+
+    def _is_dropped(self, fault: Mutation) -> bool:
+        """Tell whether a mutation would have started a peer that the test has killed. Then it has ended no outage."""
+        return isinstance(fault, PeerResurrect) and any(
+            fault.at_ns in times for times in self._services[fault.peer].kept_off
+        )
+
+    def _inject(self, fault: Mutation) -> None:
+        """Apply a fault of the test. Only the test starts a peer that it has killed: no restart policy, and no end of a fault."""
+        if isinstance(fault, PeerKill | PeerResurrect):
+            periods = self._services[fault.peer].kept_off
+            periods[:] = [range(times.start, min(times.stop, fault.at_ns)) for times in periods]
+            if isinstance(fault, PeerKill):
+                periods.append(range(fault.at_ns, U63_MAX))
+            self.engine.keep_off(fault.peer, is_off=isinstance(fault, PeerKill))
+        self._faults.append(fault)
+        self.engine.inject_now(fault)
 
     def _on_exit(self, peer: str, *, has_failed: bool, now_ns: int) -> None:
         service = self._services[peer]
@@ -211,8 +234,7 @@ class Orchestrator:
             case GetEvents(kind):
                 return self._events.get(kind, [])
             case Inject(fault):
-                self._faults.append(msgspec.structs.replace(fault, at_ns=now_ns))
-                self.engine.inject_now(self._faults[-1])
+                self._inject(msgspec.structs.replace(fault, at_ns=now_ns))
             case GetFaultTimeLeft():
                 return max([0, *[over_ns(mutation) - now_ns for _, mutation in self.engine.aimed_triggers()]])
         return None

@@ -5,6 +5,7 @@ import enum
 import ipaddress
 import os
 import reprlib
+import time
 import uuid
 from dataclasses import dataclass
 from decimal import Decimal
@@ -16,7 +17,7 @@ import pytest
 from hypothesis import strategies as st
 
 import simharness as sim
-from tests.services.apps.cases import counter, get
+from tests.services.apps.cases import counter, fails, get
 
 
 def in_both_runtimes(test=None, **strategies):
@@ -75,6 +76,17 @@ def writes_where_only_root_may(world):
     assert uuid.uuid1() != uuid.uuid1()
     with pytest.raises(PermissionError):
         Path("/var/log/test.log").write_text("")
+
+
+@in_both_runtimes()
+def stays_off_after_a_kill(world):
+    with world.faults(linger_seconds=0):
+        time.sleep(1)
+        world.kill("api")
+        time.sleep(5)
+        assert fails()
+        world.start("api")
+    assert world.logs("api").count("booting") == 2
 
 
 @in_both_runtimes()
