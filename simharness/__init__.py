@@ -141,5 +141,8 @@ else:  # hidden from type checkers, which accept every name of a module that has
         return import_name(__name__, name)
 
     def __dir__() -> list[str]:
-        """Return the public names."""
-        return __getattr__("__all__")
+        """Return the public names; under pytest only those that are in use."""
+        import sys  # noqa: PLC0415  # it is not a public name
+
+        # pytest imports this package in every project. freezegun reads each name of each module, which would import them all.
+        return [*globals()] if "simharness.pytest_plugin.plugin" in sys.modules else __getattr__("__all__")

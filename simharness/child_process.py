@@ -1,9 +1,12 @@
 """Child processes that never outlive this process, even if it ends by SIGKILL."""
 
+import _socket
 import os
 import signal
+import socket
 import subprocess
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -24,6 +27,19 @@ A thread of the child could not do this: the child may hold the GIL, be stopped,
 only on Linux, and does not reach grandchildren. SIGHUP is ignored, because the kernel sends it to an orphaned group that has a
 stopped member.
 """
+
+
+def socket_pair() -> tuple[socket.SocketType, socket.SocketType]:
+    """Return the two ends of a connection to a child process.
+
+    They have the C type of sockets. pytest-socket and libraries that mock the network replace the Python class during a test.
+    """
+    return _socket.socketpair()
+
+
+def real_seconds() -> float:
+    """Return the machine's monotonic clock, for time limits. Unlike `time.monotonic`, freezegun cannot stop it."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC)
 
 
 class ChildProcess(subprocess.Popen[bytes]):

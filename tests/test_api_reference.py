@@ -55,7 +55,7 @@ def test_the_page_lists_each_public_name_once() -> None:
     ]
     in_submodules = [f"mutations.{name}" for name in classes] + [f"extension.{name}" for name in dir(sim.extension)]
     not_exported = ["model.disk.Disk", "model.host.Clock"]
-    assert sorted(LISTED) == sorted([*dir(sim), *in_submodules, *not_exported])
+    assert sorted(LISTED) == sorted([*sim.__all__, *in_submodules, *not_exported])
 
 
 def test_each_public_name_has_a_description_and_an_example() -> None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TextIO
 import pytest
 from rich.progress import Progress
 
+from simharness.child_process import real_seconds
 from simharness.model.safe_repr import without_controls
 from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.service_test import is_test_event
@@ -48,7 +49,7 @@ class TerminalObserver(Observer):
         self._searched: tuple[PropertyStats | None, int] = None, 0
         """The running property, and the number of its lines in a log."""
         self._shrink_lines = 0
-        self._clock = Progress(auto_refresh=False)
+        self._clock = Progress(auto_refresh=False, get_time=real_seconds)
         self._shrink = self._clock.add_task("", total=100)
         self._name = ""
         """The running property."""

@@ -47,6 +47,8 @@ from simharness.sweep.process_comparison import Comparison, compare_processes
 _APPLIED: Final = "_simharness_applied"
 """The attribute of a test report that lists the bugs and options that the test has applied."""
 _REFUSALS: Final = (RefusedError, InvalidArgument, FailedHealthCheck)
+_NOT_ASYNC: Final = "ignore:The test .* is marked with '@pytest.mark.asyncio' but:pytest.PytestWarning"
+"""pytest-asyncio sees only the plain wrapper of an async service test. Its peer has the event loop, so the marker does no harm."""
 _KEPT: Final = "kept: {0}/. Its page shows the earlier run; `simharness view {0}/scenario.toml` shows this one"
 _NO_EXAMPLE: Final = "no example was judged. `phases` of Hypothesis' loaded profile must have `Phase.generate`"
 
@@ -149,6 +151,8 @@ class Recorder:
             machine = _machine_of(getattr(item, "cls", None))
             if machine is not None:
                 names.append(machine.name)
+            if session_state.service_test_of(getattr(item, "function", None)):
+                item.add_marker(pytest.mark.filterwarnings(_NOT_ASYNC))
         self._shared_names = frozenset(name for name in names if names.count(name) > 1)
 
     @pytest.hookimpl(tryfirst=True)

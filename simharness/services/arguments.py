@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
+from random import Random
 from typing import Any, Final
 
 from hypothesis import Phase, Verbosity, find, settings
@@ -12,9 +13,7 @@ from simharness.model.errors import ArgumentError, InputError
 from simharness.model.plain_values import NotPlainError, encode
 from simharness.services.definitions import ServiceTest
 
-_SAMPLE: Final = settings(
-    max_examples=50, derandomize=True, database=None, phases=[Phase.generate], verbosity=Verbosity.quiet
-)
+_SAMPLE: Final = settings(max_examples=50, database=None, phases=[Phase.generate], verbosity=Verbosity.quiet)
 """A strategy does not tell what it can draw, so a sample stands for it. 50 values cost less than one run of a system."""
 
 
@@ -59,6 +58,6 @@ def require_plain_arguments(test: ServiceTest, strategies: Mapping[str, st.Searc
 
     if strategies:
         with suppress(NoSuchExample, Unsatisfiable):  # the search reports a strategy that has no values
-            find(st.fixed_dictionaries(dict(strategies)), is_refused, settings=_SAMPLE)
+            find(st.fixed_dictionaries(dict(strategies)), is_refused, settings=_SAMPLE, random=Random(0))  # noqa: S311  # a fixed sample
     if refusals:
         raise refusals[0]

@@ -9,11 +9,11 @@ import weakref
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
-from multiprocessing.connection import Connection, Pipe
+from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
-from simharness.child_process import ChildProcess
+from simharness.child_process import ChildProcess, socket_pair
 from simharness.model.errors import OperationalError
 from simharness.model.process import collect_rarely
 
@@ -55,7 +55,7 @@ class WorkerProcess:
 
     def __init__(self, setup: WorkerSetup) -> None:
         output = subprocess.DEVNULL if sys.__stderr__ is None else 2  # standard output is the command's (ruling C9)
-        self.pipe, theirs = Pipe()
+        self.pipe, theirs = (Connection(end.detach()) for end in socket_pair())
         with theirs:
             self._process = ChildProcess(
                 [sys.executable, *setup.arguments],

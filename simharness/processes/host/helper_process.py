@@ -8,10 +8,11 @@ import sys
 import tempfile
 import weakref
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from simharness.child_process import ChildProcess
+from simharness.child_process import ChildProcess, socket_pair
 from simharness.model.process import signals_blocked
 from simharness.processes.patched.process_protocol import BASE_ENVIRONMENT, installation_variables
 
@@ -32,9 +33,9 @@ class HelperProcess:
         self.owner = os.getpid()
         self.directory = Path(tempfile.mkdtemp(prefix="simharness-")).resolve()
         (empty := self.directory / "empty").mkdir()
-        self.connection, theirs = socket.socketpair()
+        self.connection, theirs = socket_pair()
         arguments = ("-c", f"import sys; sys.path[:] = sys.argv[3:]; {code}", str(theirs.fileno()), self.directory)
-        with signals_blocked(), theirs:
+        with signals_blocked(), closing(theirs):
             self.process = ChildProcess(
                 [sys.executable, "-S", "-P", "-X", "utf8", *arguments, *search_path],
                 grace_s=_CLEANUP_S,
@@ -47,7 +48,7 @@ class HelperProcess:
             self.stop = weakref.finalize(self, _end, self.process, self.connection, self.directory, self.owner)
 
 
-def _end(process: ChildProcess, connection: socket.socket, directory: Path, owner: int) -> None:
+def _end(process: ChildProcess, connection: socket.SocketType, directory: Path, owner: int) -> None:
     connection.close()
     if os.getpid() == owner:  # a forked copy of the engine runs the same finalizers
         process.stop()

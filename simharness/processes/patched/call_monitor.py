@@ -10,12 +10,12 @@ import os
 import select
 import socket
 import struct
-import time
 import weakref
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from simharness.child_process import real_seconds
 from simharness.model.disk import DiskError, PowerLostError
 from simharness.processes.host.disk_calls import ProgramDisk
 from simharness.processes.host.permissions import Refusal, refusal_of
@@ -103,9 +103,9 @@ class CallMonitor:
         poll = select.poll()
         poll.register(descriptor, select.POLLIN)
         poll.register(self._listener, select.POLLIN)
-        deadline = None if seconds is None else time.monotonic() + seconds
+        deadline = None if seconds is None else real_seconds() + seconds
         while pid not in self._escapes:
-            left_ms = None if deadline is None else (deadline - time.monotonic()) * 1000
+            left_ms = None if deadline is None else (deadline - real_seconds()) * 1000
             if (left_ms is not None and left_ms <= 0) or not (ready := poll.poll(left_ms)):
                 raise BlockingIOError
             if (self._listener, select.POLLIN) not in ready:
@@ -123,10 +123,10 @@ class CallMonitor:
             return
         poll = select.poll()
         poll.register(self._listener, select.POLLIN)
-        deadline = time.monotonic() + _MAX_SETTLE_SECONDS
+        deadline = real_seconds() + _MAX_SETTLE_SECONDS
         while pid not in self._escapes:
             is_busy = _has_running_threads(pid)
-            if time.monotonic() > deadline:
+            if real_seconds() > deadline:
                 return
             if (self._listener, select.POLLIN) in poll.poll(1 if is_busy else 0):
                 self._answer(self._listener)

@@ -9,12 +9,13 @@ import signal
 import socket
 import struct
 import weakref
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 import msgspec
 
+from simharness.child_process import socket_pair
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.host.module_search import search_path
 from simharness.processes.host.write_access import TERMINAL
@@ -61,7 +62,7 @@ class ForkServer(HelperProcess):
         self.bytecode = self.directory / "bytecode"
         self.bytecode.mkdir()
 
-    def fork(self) -> tuple[int, socket.socket]:
+    def fork(self) -> tuple[int, socket.SocketType]:
         """Start the process of a template, and return its id and the connection to it."""
         connection = _request_fork(self.connection)
         return _read_answer(self.connection), connection
@@ -95,7 +96,7 @@ class TemplateProcess:
         channel, own_paths = Channel(self._control.fileno()), (str(self._server.bytecode),)
         all_paths = (str(self.directory), TERMINAL, "/proc", *key.writable)
         channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths, os.getpgrp()))
-        _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)
+        _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)  # type: ignore[arg-type]  # the C type has `recvmsg`
         self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, own_paths)
         for index, request in enumerate([*imports, ImportRequest("")]):
             answer = self._import(channel, request)
@@ -138,7 +139,8 @@ class TemplateProcess:
 
     def let_finish(self, process: ProgramProcess) -> None:
         """End the connection, and wait until the process has stored its coverage data and ended."""
-        with suppress(OSError, EscapeError), socket.socket(fileno=os.dup(process.channel.descriptor)) as connection:
+        connection = socket.SocketType(fileno=os.dup(process.channel.descriptor))
+        with suppress(OSError, EscapeError), closing(connection):
             connection.shutdown(socket.SHUT_WR)
             while True:
                 self.monitor.wait(process.pid, connection.fileno())
@@ -162,15 +164,15 @@ class TemplateProcess:
         return _read_answer(self._control)
 
 
-def _request_fork(control: socket.socket) -> socket.socket:
+def _request_fork(control: socket.SocketType) -> socket.SocketType:
     """Ask a process to fork, and return the connection to its child."""
-    ours, theirs = socket.socketpair()
-    with theirs:
-        socket.send_fds(control, [COMMAND.pack(b"fork", 0)], [theirs.fileno()])
+    ours, theirs = socket_pair()
+    with closing(theirs):
+        socket.send_fds(control, [COMMAND.pack(b"fork", 0)], [theirs.fileno()])  # type: ignore[arg-type]  # the C type has `sendmsg`
     return ours
 
 
-def _read_answer(control: socket.socket) -> int:
+def _read_answer(control: socket.SocketType) -> int:
     data = control.recv(COMMAND.size, socket.MSG_WAITALL)
     if len(data) < COMMAND.size:
         raise RuntimeError("the template process of the programs has ended")
