@@ -17,11 +17,12 @@ import keyword
 import math
 import pathlib
 import pkgutil
+import sys
 import uuid
 import zoneinfo
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from functools import reduce
+from functools import partial, reduce
 from typing import Any, Final
 
 Namespace = Mapping[str, Any]
@@ -39,6 +40,14 @@ _STANDARD: Final = (
     *(collections.OrderedDict, collections.Counter, collections.deque),
 )
 """Classes that have short names in every namespace."""
+_MARKS_OF_RECORDS: Final = (
+    "__dataclass_fields__",
+    "__attrs_attrs__",
+    "model_fields",
+    "__struct_fields__",
+    "_field_defaults",
+)
+"""The attributes of a dataclass, a model of attrs, pydantic or msgspec, and a named tuple."""
 _MAX_DECIMAL_BITS: Final = 2_000
 """Python limits the digits of a decimal integer, to 640 at the least. Hexadecimal ones have no limit."""
 
@@ -73,8 +82,10 @@ def encode(value: object, namespace: Namespace | None = None) -> str:
     raise NotPlainError(f"{text:.80} builds another value")
 
 
-def decode(text: str, namespace: Namespace | None = None) -> Any:
+def decode(text: str, namespace: Namespace | None = None, *, only_data: bool = False) -> Any:
     """Return the value of a text from `encode`. This imports modules and calls classes, so trust the text as you trust code.
+
+    `only_data` is for a text from an unknown source. It imports nothing, and calls only enums, records and standard values.
 
     Raises:
         NotPlainError: If the text is malformed, or if a class is missing or refuses its arguments.
@@ -83,15 +94,16 @@ def decode(text: str, namespace: Namespace | None = None) -> Any:
         >>> decode("[date(2020, 1, 2), -inf]")
         [datetime.date(2020, 1, 2), -inf]
     """
+    find_class = partial(_find_data_class if only_data else _find_class, namespace=namespace or {})
     try:
-        return _read(ast.parse(text.strip(), mode="eval").body, namespace or {})
+        return _read(ast.parse(text.strip(), mode="eval").body, find_class)
     except Exception as error:  # the class of a user may raise anything
         raise NotPlainError(f"{text:.80} is not a plain value: {error}") from error
 
 
-def _read(node: ast.expr, namespace: Namespace) -> Any:
+def _read(node: ast.expr, find_class: Callable[[str], Any]) -> Any:
     def read(nodes: Iterable[Any]) -> list[Any]:
-        return [_read(item, namespace) for item in nodes]
+        return [_read(item, find_class) for item in nodes]
 
     match node:
         case ast.Constant(constant):
@@ -99,30 +111,39 @@ def _read(node: ast.expr, namespace: Namespace) -> Any:
         case ast.Name("inf" | "nan" as name):
             return float(name)
         case ast.UnaryOp(ast.USub(), operand):
-            return -_read(operand, namespace)
+            return -_read(operand, find_class)
         case ast.List(items) | ast.Tuple(items) | ast.Set(items):
             return {ast.List: list, ast.Tuple: tuple, ast.Set: set}[type(node)](read(items))
         case ast.Dict(keys, values):
             return dict(zip(read(keys), read(values), strict=True))
         case ast.Call(function, args, keywords):
-            named = {str(argument.arg): _read(argument.value, namespace) for argument in keywords}
-            return _find_class(ast.unparse(function), namespace)(*read(args), **named)
+            named = {str(argument.arg): _read(argument.value, find_class) for argument in keywords}
+            return find_class(ast.unparse(function))(*read(args), **named)
         case ast.Attribute(owner, name):
-            return getattr(_find_class(ast.unparse(owner), namespace), name)
+            return getattr(find_class(ast.unparse(owner)), name)
     raise NotPlainError(f"`{ast.unparse(node)}` is no literal, member of an enum or call of a class")
 
 
-def _find_class(name: str, namespace: Namespace) -> Any:
+def _find_class(name: str, namespace: Namespace, *, imports: bool = True) -> Any:
     """Return the class of a dotted name. Other objects hide no class: a module may have `import time` or `date = 3`."""
     first, *rest = name.split(".")
-    for scope in (namespace, {cls.__name__: cls for cls in _STANDARD}, vars(builtins)):
+    for scope in (namespace, {cls.__name__: cls for cls in _STANDARD}, vars(builtins), sys.modules):
         with suppress(KeyError, AttributeError):
             if isinstance(found := reduce(getattr, rest, scope[first]), type):
                 return found
     with suppress(ImportError, AttributeError, ValueError):
-        if rest and isinstance(found := pkgutil.resolve_name(name), type):
+        if imports and rest and isinstance(found := pkgutil.resolve_name(name), type):
             return found
     raise NotPlainError(f"there is no class {name}")
+
+
+def _find_data_class(name: str, namespace: Namespace) -> Any:
+    """Return a class whose call only builds a value. Others, such as `subprocess.Popen`, can do anything."""
+    cls = _find_class(name, namespace, imports=False)
+    is_record = any(hasattr(cls, attribute) for attribute in _MARKS_OF_RECORDS)
+    if is_record or cls in (*_STANDARD, set, frozenset, complex, bytearray, range) or issubclass(cls, enum.Enum):
+        return cls
+    raise NotPlainError(f"the class {name} is not plain data")
 
 
 class _Writer:

@@ -1,7 +1,24 @@
-"""Every use of Hypothesis' private API. A new version of Hypothesis can break this module and no other."""
+"""Every use of Hypothesis' private API. A new version of Hypothesis can break this module and no other.
+
+| private names | why no public one serves |
+|---|---|
+| `ConjectureData`, `BuildContext`, `local_settings`, `with_reporter` | to run a strategy or a rule with given choices |
+| `StopTest` | to tell a rejected example from a failing one |
+| `current_build_context` | to read the choices of the running example, and its `target` |
+| `ConjectureRunner`, `sort_key` | to shrink a given example; `find` and `@given` shrink only what they have found |
+| `choices_to_bytes`, `choices_from_bytes` | to save a drawn value that is not plain data |
+| `encode_failure` | to print `@reproduce_failure` in our own report |
+| `HypothesisProvider`, `AVAILABLE_PROVIDERS` | to draw examples that are independent of each other |
+| `get_state_machine_test`, `inner_test`, `_to_test_case` | to run the loop of rules under our settings, one example at a time |
+| the markers of rules, `_rules_strategy`, `_initialize_rules_to_run` | to choose rules, and learn the choices of each step |
+| `VarReference`, `MultipleResults`, `bundle`, `names_to_values` | to fill and read bundles in a replay |
+| `SearchStrategy.do_draw` | to draw without validating a new strategy at each step |
+| `RepresentationPrinter`, `verbose_report` | to print values and progress as Hypothesis does |
+| the attributes that decorators set, `_current_profile` | to read `@seed`, `@example`, `@settings` and the loaded profile |
+"""
 
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from hashlib import shake_256
@@ -21,7 +38,7 @@ from hypothesis.internal.conjecture.data import ConjectureData
 from hypothesis.internal.conjecture.engine import ConjectureRunner
 from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS, HypothesisProvider
 from hypothesis.internal.conjecture.shrinker import sort_key
-from hypothesis.reporting import with_reporter
+from hypothesis.reporting import verbose_report, with_reporter
 from hypothesis.stateful import (
     INITIALIZE_RULE_MARKER,
     INVARIANT_MARKER,
@@ -30,7 +47,6 @@ from hypothesis.stateful import (
     RuleBasedStateMachine,
     VarReference,
     get_state_machine_test,
-    multiple,
 )
 from hypothesis.vendor.pretty import RepresentationPrinter
 
@@ -50,6 +66,9 @@ SETTINGS: Final = "_hypothesis_internal_use_settings"
 """The attributes that `@seed`, `@reproduce_failure`, `@example` and `@settings` set on a function."""
 DATABASE_KEY: Final = "_hypothesis_internal_add_digest"
 """The attribute that gives tests with the same source different keys in the database. Else one erases the failures of another."""
+
+REJECTED: Final = (StopTest, UnsatisfiedAssumption)
+"""The exceptions with which a strategy or `assume` abandons an example."""
 
 _DECORATED: Final = "_hypothesis_internal_settings_applied"
 """The attribute that `@settings` sets on a machine, to refuse a second one."""
@@ -227,46 +246,63 @@ def is_possible(machine: RuleBasedStateMachine, rule: Any) -> bool:
     return has_values and all(condition(machine) for condition in rule.preconditions)
 
 
-def draw_arguments(draws: Draws, rule: Any, used: list[tuple[int, str]] | None = None) -> dict[str, Any]:
-    """Draw the arguments of a rule. A value of a bundle is a reference; `used` gets the index of its choice, and its name."""
-    arguments = {}
-    for name, strategy in rule.arguments_strategies.items():
-        arguments[name] = value = draws(strategy)
-        if used is not None and isinstance(value, VarReference):
-            used.append((len(draws.choices) - 1, value.name))
-    return arguments
+def strategies_of(rule: Any) -> Mapping[str, st.SearchStrategy[Any]]:
+    """Return the strategy of each argument of a rule. That of a bundle draws a reference; see `resolve_reference`."""
+    return rule.arguments_strategies  # type: ignore[no-any-return]  # a `Rule`
 
 
-def run_rule(machine: Any, rule: Any, arguments: dict[str, Any], code: list[str]) -> None:
-    """Run a rule as Hypothesis' loop does. Append the step as Python to `code`, also if the rule raises an exception."""
+def resolve_reference(machine: RuleBasedStateMachine, drawn: object) -> tuple[str, Any]:
+    """Return the name and the value of a reference into a bundle. Anything else has the name ""."""
+    return (drawn.name, machine.names_to_values[drawn.name]) if isinstance(drawn, VarReference) else ("", drawn)
 
-    def resolved(value: Any) -> Any:
-        if isinstance(value, list) and all(isinstance(item, VarReference) for item in value):
-            return list(map(resolved, value))
-        return machine.names_to_values[value.name] if isinstance(value, VarReference) else value
 
-    def source(value: Any) -> str:
-        # The machine's own printer names each object that is also in a bundle. Which equal values are one object is chance.
-        if isinstance(value, list) and all(isinstance(item, VarReference) for item in value):
-            return f"[{', '.join(map(source, value))}]"
-        if isinstance(value, VarReference):
-            return value.name
-        printer = RepresentationPrinter(context=current_build_context())
-        printer.pretty(value)
-        return printer.getvalue()
+def multiple_values(result: object) -> Sequence[Any] | None:
+    """Return the values of `multiple(...)`; None for any other result of a rule."""
+    return list(result) if isinstance(result, MultipleResults) else None
 
-    printed = {name: source(value) for name, value in arguments.items()}
-    result: Any = multiple()
+
+def add_to_bundle(machine: RuleBasedStateMachine, bundle: str, name: str, value: object) -> None:
+    """Add a value to a bundle, as Hypothesis' loop does with the result of a rule."""
+    machine.names_to_values[name] = value
+    machine.bundle(bundle).append(VarReference(name))
+
+
+@contextmanager
+def bundle_narrowed(machine: RuleBasedStateMachine, bundle: str, name: str) -> Iterator[bool]:
+    """Let a bundle have only the value of this name in a block, and tell whether it has it. A consumed value stays away."""
+    references = machine.bundle(bundle)
+    before = references.copy()
+    references[:] = [item for item in before if item.name == name]
     try:
-        result = rule.function(machine, **{name: resolved(value) for name, value in arguments.items()})
-        values = result.values if isinstance(result, MultipleResults) else [result]
-        if hasattr(machine, "_add_results_to_targets"):
-            machine._add_results_to_targets(rule.targets, values)  # noqa: SLF001  # private API
-        else:  # older versions of Hypothesis
-            for value in values if rule.targets else ():
-                machine._add_result_to_targets(rule.targets, value)  # noqa: SLF001  # private API
+        yield bool(references)
     finally:
-        code.append(machine._repr_step(rule, printed, result))  # noqa: SLF001  # private API
+        references[:] = [item for item in before if item.name != name or item in references]
+
+
+@contextmanager
+def bundles_read(machine: Any) -> Iterator[dict[str, list[Any]]]:
+    """Collect the values of each bundle that the strategies in a block read, however deeply they are nested."""
+    read: dict[str, list[Any]] = {}
+    get = machine.bundle
+
+    def bundle(name: str) -> Any:
+        if name not in read:
+            read[name] = [machine.names_to_values[item.name] for item in get(name)]
+        return get(name)
+
+    machine.bundle = bundle
+    try:
+        yield read
+    finally:
+        del machine.bundle
+
+
+def drawn_source(value: object) -> str:
+    """Return a drawn value as Hypothesis prints it. An object without a `repr` appears as the call that has built it."""
+    printer = RepresentationPrinter(context=current_build_context())
+    printer.max_width = 1 << 30
+    printer.pretty(value)
+    return printer.getvalue()
 
 
 def plain_test_case(machine: type[RuleBasedStateMachine]) -> Any:
@@ -282,6 +318,11 @@ def loaded_profile() -> tuple[str, settings]:
     """Return the name and the settings of the loaded profile. Inside a test, `settings()` has those of the test."""
     name = str(settings._current_profile)  # noqa: SLF001  # private API
     return name, settings.get_profile(name)
+
+
+def report_if_verbose(line: str) -> None:
+    """Print a line if the verbosity of the running test is `verbose` or higher."""
+    verbose_report(line)
 
 
 def has_target() -> bool:

@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from operator import itemgetter
 
 from hypothesis import event
-from hypothesis.reporting import verbose_report
 from msgspec.structs import replace
 
 from simharness.checks.typo_hint import bounded_kind, recordable
@@ -82,7 +81,7 @@ class Judge:
         stats, scenario, failure = self._stats, example.run.scenario, result.failure
         stats.examples += 1
         stats.virtual_ns += example.run.termination.at_ns
-        verbose_report(
+        _hypothesis.report_if_verbose(
             f"example {stats.examples}: {len(scenario.peers)} peers, {len(scenario.mutations)} mutations, "
             f"{scenario.duration_ns // NS_PER_MS} ms: {'no failure' if failure is None else failure.headline}"
         )

@@ -30,7 +30,7 @@ from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example, run_example
 from simharness.properties.search import Keep
 from simharness.properties.shrinking import MachineOrigin
-from simharness.properties.steps.rules_hold import RulesHold, reference_to
+from simharness.properties.steps.rules_hold import with_rules_hold
 from simharness.properties.steps.runner import StepRunner
 from simharness.properties.steps.step import StepError, is_step_error
 from simharness.properties.timeline import Timeline
@@ -157,8 +157,8 @@ class MachineExample:
 
     def _example_of(self, timeline: Timeline, error: StepError) -> Example:
         """Return the example of a step that has failed. Its run is cut short, so its other assertions say nothing."""
-        claim = RulesHold.of(reference_to(self._setup.factory), self._steps.taken, timeline.of_steps, error)
-        example = self._run(replace(timeline.run.scenario(self._machine.name), assertions=(claim,)))
+        scenario = timeline.run.scenario(self._machine.name)
+        example = self._run(with_rules_hold(scenario, self._setup.factory, self._steps.taken, timeline.of_steps, error))
         return example._replace(step_error=f"{error.function} raised {describe_exception(error.error)}")
 
     def _run(self, scenario: Scenario) -> Example:

@@ -7,7 +7,6 @@ from typing import Any
 
 import hypothesis
 from hypothesis import strategies as st
-from hypothesis.errors import StopTest, UnsatisfiedAssumption
 
 from simharness.model.execution import Limits
 from simharness.properties import _hypothesis, session_options
@@ -81,7 +80,7 @@ def run_examples(test: Searchable) -> None:
         try:
             run_example(data)
         except BaseException as error:
-            has_failed |= not isinstance(error, StopTest | UnsatisfiedAssumption)
+            has_failed |= not isinstance(error, _hypothesis.REJECTED)
             raise
         # Hypothesis repeats a failing example before it reports it. If that passes, it must still report the first run.
         if not has_failed and is_time_up():

@@ -231,7 +231,7 @@ def test_a_file_whose_steps_no_longer_fit_is_inconclusive(monkeypatch):
     text = error.failure.toml()
     for old, new, reason in (
         ("state.push(", "state.pull(", "no such rule"),
-        ("value=90", "value=91", "is now"),
+        ("value=90", "number=90", "its arguments are now (peer, value)"),
         ('error = "', 'error = "former_', "is no rule or invariant now"),
     ):
         monkeypatch.setattr(Counter, "recv", lambda *_: ())

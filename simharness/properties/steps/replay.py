@@ -4,22 +4,22 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from typing import Any, Final
 
-from hypothesis.errors import StopTest, UnsatisfiedAssumption
 from msgspec.structs import replace
 
 from simharness.model.errors import EngineAbort
 from simharness.model.scenario import Scenario
-from simharness.properties import _hypothesis
-from simharness.properties._hypothesis import Draws, aimed_draws, is_possible
+from simharness.properties._hypothesis import REJECTED, Draws, aimed_draws, is_possible
 from simharness.properties.steps.runner import StepRunner
-from simharness.properties.steps.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_step_error, one_line
+from simharness.properties.steps.saved import SavedStep
+from simharness.properties.steps.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_step_error
+from simharness.properties.steps.values import MissingValueError, StepValues
 from simharness.properties.timeline import Timeline
 
 _ABORTED: Final = "the run of the steps is aborted: {}"
 
 
 def replay(
-    factory: Callable[[], Any], scenario: Scenario, steps: Sequence[Step], draws: Draws | None = None
+    factory: Callable[[], Any], scenario: Scenario, steps: Sequence[Step | SavedStep], draws: Draws | None = None
 ) -> Replayed:
     """Run steps on a new machine.
 
@@ -27,7 +27,7 @@ def replay(
         factory: Builds the machine.
         scenario: The peers and faults, without the mutations that the steps inject.
         steps: Each one runs at its time, or when the one before it ends.
-        draws: The source of their arguments. None takes the choices of each step, and collects notes.
+        draws: The source of their arguments. None takes the choices or the saved values of each step, and collects notes.
     """
     notes: list[str] = []
     with aimed_draws(notes) if draws is None else nullcontext(draws) as source:
@@ -45,30 +45,33 @@ class _Replay:
 
     def __init__(self, steps: StepRunner, timeline: Timeline, draws: Draws, notes: list[str]) -> None:
         self._steps, self._machine, self._timeline = steps, steps.machine, timeline
-        self._draws, self._notes = draws, notes
+        self._values, self._notes = StepValues(steps.machine, draws), notes
 
-    def run(self, scenario: Scenario, steps: Sequence[Step]) -> Replayed:
+    def run(self, scenario: Scenario, steps: Sequence[Step | SavedStep]) -> Replayed:
         """Take the steps, until one fails."""
         runner, timeline, run = self._steps, self._timeline, self._timeline.run
         left_out, error, is_valid = [], None, True
         try:
             self._check_between_steps()
-            for step in steps:
+            for number, step in enumerate(steps, 1):
                 timeline.advance(step.at_ns)
                 if step.rule != CHECK:
                     self._check_between_steps()
                 if step.rule != CHECK or runner.checked_at_ns < run.now_ns:
-                    left_out += self._repeat(step)
+                    left_out += self._repeat(step, is_last=number == len(steps))
             timeline.advance(scenario.duration_ns)
         except EngineAbort as abort:
             left_out.append(_ABORTED.format(abort))
-        except (StopTest, UnsatisfiedAssumption):
+        except MissingValueError as missing:
+            left_out.append(f"the steps end early: {missing}")
+        except REJECTED:
             left_out, is_valid = ["`assume` or a strategy rejects the steps"], False
         except BaseException as raised_error:
             if not (runner.running and is_step_error(raised_error)):
                 raise
             error = StepError(runner.running, raised_error)
         finally:
+            self._values.begin(Step(run.now_ns, TEARDOWN))  # it must not get what the failed step has left
             runner.clean_up(run)
         return Replayed(
             scenario=replace(run.scenario(scenario.name), assertions=()),
@@ -87,39 +90,35 @@ class _Replay:
             self._repeat(Step(self._machine.now_ns, CHECK))
             self._steps.taken.pop()  # it has passed, and needs no line of its own
 
-    def _repeat(self, step: Step) -> list[str]:
+    def _repeat(self, step: Step | SavedStep, *, is_last: bool = False) -> list[str]:
         """Take one given step; return how it differs from what was given."""
-        draws, notes = self._draws, self._notes
-        candidates = self._steps.initializers or self._steps.parts.rules
+        runner, machine, values = self._steps, self._machine, self._values
+        candidates = runner.initializers or runner.parts.rules
         chosen = next((item for item in candidates if item.function.__name__ == step.rule), None)
-        if step.rule not in (CHECK, TEARDOWN) and (chosen is None or not is_possible(self._machine, chosen)):
+        if step.rule not in (CHECK, TEARDOWN) and (chosen is None or not is_possible(machine, chosen)):
             return [
                 f"the step {step.rule} is left out: the property has no such rule now, or its precondition is false"
             ]
-        draws.aim(step.choices)
-        at_ns, first, code = self._machine.now_ns, len(draws.choices), list[str]()
-        drawn, known = list[tuple[int, str]](), len(self._machine.names_list)
-        arguments = {} if chosen is None else _hypothesis.draw_arguments(draws, chosen, drawn)
+        at_ns = machine.now_ns
+        values.begin(step)
+        arguments = {} if chosen is None else values.draw_arguments(chosen)
         try:
-            self._steps.running = step.rule
+            runner.running = step.rule
             if chosen is not None:
-                self._steps.initializers = [item for item in self._steps.initializers if item is not chosen]
-                _hypothesis.run_rule(self._machine, chosen, arguments, code)
+                runner.initializers = [item for item in runner.initializers if item is not chosen]
+                values.add_result(chosen, chosen.function(machine, **arguments))
             if step.rule == TEARDOWN:
-                self._steps.tear_down()
+                runner.tear_down()
             else:
-                self._machine.check_invariants()
+                machine.check_invariants()
         finally:
-            text = one_line(code[0]) if code else f"state.{step.rule}()"
-            choices, made = draws.choices[first:], tuple(self._machine.names_list[known:])
-            used = tuple([(index - first, name) for index, name in drawn if index >= first])
-            self._steps.taken.append(
-                Step(at_ns, step.rule, choices, text, self._machine.now_ns, tuple(notes), made, used)
-            )
-            notes.clear()
-        self._steps.running = ""
-        # Arguments that are built from the values of bundles change with the answers of the system.
-        is_same = not step.code or (
-            choices == step.choices if known else step.code.partition("state.")[2] == text.partition("state.")[2]
-        )
-        return [] if is_same else [f"the step {step.code} is now {text}; let the property write the file again"]
+            taken = values.end(Step(at_ns, step.rule, end_ns=machine.now_ns, notes=tuple(self._notes)))
+            runner.taken.append(taken)
+            self._notes.clear()
+        runner.running = ""
+        differences = values.differences
+        if isinstance(step, SavedStep) and taken.saved is not None:
+            more = len(taken.saved.draws) - len(step.draws)
+            if more < 0 or (more and not is_last):  # after a fix, the last step goes on past its former failure
+                differences.append(f"it now draws {len(taken.saved.draws)} values, not {len(step.draws)}")
+        return [f"in the step {step.rule}, {item}; let the property write the file again" for item in differences]

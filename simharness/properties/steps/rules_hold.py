@@ -2,7 +2,7 @@
 
 import re
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -17,12 +17,12 @@ from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception, responsible_frame, shown
 from simharness.model.scenario import Scenario
 from simharness.properties.steps.replay import replay
+from simharness.properties.steps.saved import SavedStep, parse_step
 from simharness.properties.steps.step import (
     TEARDOWN,
     Replayed,
     Step,
     StepError,
-    step_of,
 )
 
 _MUTATION: Final = re.compile(r"(\d{1,20}): (\w+)")
@@ -46,6 +46,27 @@ def _line_of(mutation: Mutation) -> str:
     return f"{mutation.at_ns}: {kind_of(mutation)}"
 
 
+def _replay_in(
+    scenario: Scenario, factory: Callable[[], Any], steps: Sequence[Step | SavedStep], injected: Iterable[str]
+) -> Replayed:
+    """Run steps in a scenario that has the mutations which they once injected. They inject those again."""
+    mutations = list(scenario.mutations)
+    for line in injected:
+        alike = [index for index, item in enumerate(mutations) if _line_of(item) == line]
+        if alike:
+            del mutations[alike[-1]]  # a step comes after the faults of its instant
+    with side_effects_limited():
+        return replay(factory, replace(scenario, mutations=tuple(mutations)), steps)
+
+
+def with_rules_hold(
+    scenario: Scenario, factory: partial[Any], steps: Sequence[Step], injected: Sequence[Mutation], error: StepError
+) -> Scenario:
+    """Return the scenario of an example whose step has failed in a search, with `RulesHold` as its only assertion."""
+    with_values = _replay_in(scenario, factory, steps, map(_line_of, injected)).steps
+    return replace(scenario, assertions=(RulesHold.of(reference_to(factory), with_values, injected, error),))
+
+
 class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold"):
     """The rules and invariants of `machine` raise no exception in these steps.
 
@@ -55,7 +76,7 @@ class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold")
     machine: str
     """The subclass of `SimulationMachine`, as `module:Class`."""
     steps: tuple[str, ...]
-    """For each step its time in ns, its code, and the choices that give its arguments."""
+    """For each step its time in ns, and its code with the values that it has drawn."""
     injected: tuple[str, ...] | None = None
     """The time and the kind of each mutation of the scenario that the steps have injected. They inject it again."""
     error: str | None = None
@@ -63,15 +84,16 @@ class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold")
 
     @classmethod
     def of(cls, machine: str, steps: Sequence[Step], injected: Sequence[Mutation], error: StepError) -> "RulesHold":
-        """Return the assertion of steps that have failed."""
+        """Return the assertion of steps that have failed. They come from a replay, which has found their values."""
         mutations = tuple(map(_line_of, injected))
-        return cls(machine=machine, steps=tuple(map(str, steps)), injected=mutations or None, error=error.signature)
+        lines = tuple([str(step.saved) for step in steps])
+        return cls(machine=machine, steps=lines, injected=mutations or None, error=error.signature)
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
         """Yield the lines that have another form than a property writes."""
         del complete
-        for field, read in (("steps", step_of), ("injected", _MUTATION.fullmatch)):
+        for field, read in (("steps", parse_step), ("injected", _MUTATION.fullmatch)):
             for index, line in enumerate(values.get(field, ())):
                 if read(line) is None:
                     yield f"{field}[{index}]", f"{shown(line)} is damaged; let the property write the file again"
@@ -103,14 +125,8 @@ class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold")
         Raises:
             InputError: If the machine cannot be loaded.
         """
-        mutations = list(scenario.mutations)
-        for line in self.injected or ():
-            alike = [index for index, item in enumerate(mutations) if _line_of(item) == line]
-            if alike:
-                del mutations[alike[-1]]  # a step comes after the faults of its instant
-        steps = [step for line in self.steps if (step := step_of(line)) is not None]
-        with side_effects_limited():
-            return replay(self._factory(), replace(scenario, mutations=tuple(mutations)), steps)
+        steps = [step for line in self.steps if (step := parse_step(line)) is not None]
+        return _replay_in(scenario, self._factory(), steps, self.injected or ())
 
     def _factory(self) -> Callable[[], Any]:
         reference = self.machine
@@ -142,7 +158,13 @@ class _StepsChecker(Checker):
             function, error = result.error
             code = f": {frame.line}" if (frame := responsible_frame(error)) and frame.line else ""
             self.note = f"{function} raised {describe_exception(error)}{code}"
-            self.conclude("Fail", whole_stream(min(end_ns, result.steps[-1].end_ns)))
+            last, once = result.steps[-1], self._assertion.error
+            # `data.draw` often picks from the model, which a fix may change. A saved key then raises a `KeyError` in correct code.
+            if once and f": {type(error).__name__} (" not in once and last.saved and last.saved.draws:
+                self.note += "; it once failed in another way, and the values that it drew then may no longer fit"
+                self.conclude("Inconclusive")
+            else:
+                self.conclude("Fail", whole_stream(min(end_ns, last.end_ns)))
             return
         function = (self._assertion.error or TEARDOWN).partition(":")[0]
         if not result.left_out and function not in (TEARDOWN, *result.functions):

@@ -67,7 +67,7 @@ class StepRunner:
             possible = [item for item in self._rules if is_possible(self.machine, item)]
             chosen = draws.pick([item for item in possible if item.function.__name__ != "idle"] or possible)
         first_choice = len(draws.choices) if chosen.function in self.own_code else None
-        arguments = _hypothesis.draw_arguments(draws, chosen)
+        arguments = {name: draws(strategy) for name, strategy in _hypothesis.strategies_of(chosen).items()}
         if first_choice is not None:
             self._open(chosen.function.__name__, first_choice)
         return chosen, arguments

@@ -1,6 +1,5 @@
 """A step of a user's code, and the result of steps that ran again."""
 
-import re
 import sys
 from collections.abc import Container, Sequence
 from typing import Final, NamedTuple
@@ -12,38 +11,39 @@ from simharness.model.errors import SimharnessError
 from simharness.model.mutations import Mutation
 from simharness.model.safe_repr import file_and_line
 from simharness.model.scenario import Scenario
-from simharness.properties._hypothesis import decode_choices, encode_choices
+from simharness.properties.steps.saved import SavedStep
 from simharness.shrink.origin import Choices
 
 CHECK: Final = "check_invariants"
 """The step that only checks the invariants, after time has passed. Each other step checks them too."""
 TEARDOWN: Final = "teardown"
 """The last step, after the quiet phase."""
-_LINE: Final = re.compile(r"(?P<at_ns>\d{1,20}): (?P<code>.*?state\.(?P<rule>\w+)\(.*?)(?:  # (?P<choices>[\w+/=]+))?")
-_ADDRESS: Final = re.compile(r" at 0x[0-9a-f]+")
 
 
 class Step(NamedTuple):
-    """One call of a rule."""
+    """One call of a rule, as a search records it. It has choices and no values, because Hypothesis shrinks choices."""
 
     at_ns: int
     rule: str
     choices: Choices = ()
-    """The choices from which its arguments were drawn."""
-    code: str = ""
-    """The call as Python. Only a step that was repeated has it."""
+    """The choices that it has drawn."""
     end_ns: int = 0
     notes: tuple[str, ...] = ()
     """What it has passed to `hypothesis.note`."""
-    made: tuple[str, ...] = ()
-    """The names of the values that it has added to bundles, such as `keys_0`."""
     used: tuple[tuple[int, str], ...] = ()
     """For each argument from a bundle: the index of its choice, and the name of the value."""
+    saved: SavedStep | None = None
+    """The step with its values. Only a replay finds them: that would slow down a search."""
 
-    def __str__(self) -> str:
-        """Return its line in a scenario file."""
-        choices = f"  # {encode_choices(self.choices)}" if self.choices else ""
-        return f"{self.at_ns}: {self.code or f'state.{self.rule}()'}{choices}"
+    @property
+    def code(self) -> str:
+        """The call as Python; empty before a replay."""
+        return self.saved.code if self.saved else ""
+
+    @property
+    def made(self) -> tuple[str, ...]:
+        """The names of the values that it has added to bundles, such as `keys_0`."""
+        return self.saved.made if self.saved else ()
 
 
 def without_steps(steps: Sequence[Step], gone: Container[int]) -> list[tuple[Step, ...]]:
@@ -67,20 +67,6 @@ def without_steps(steps: Sequence[Step], gone: Container[int]) -> list[tuple[Ste
                 kept.append(step._replace(choices=tuple(choices)))
         ways.append(tuple(kept))
     return list(dict.fromkeys(ways))
-
-
-def one_line(code: str) -> str:
-    """Return the code of a step in one line that is the same in every process."""
-    return _ADDRESS.sub("", re.sub(r"\n +", " ", code).replace("\n)", ")").replace("\n", "; "))
-
-
-def step_of(line: str) -> Step | None:
-    """Return the step of a line of a scenario file; None if the line is damaged."""
-    match = _LINE.fullmatch(line)
-    choices = None if match is None else decode_choices(match["choices"] or "")
-    return (
-        None if match is None or choices is None else Step(int(match["at_ns"]), match["rule"], choices, match["code"])
-    )
 
 
 class StepError(NamedTuple):
