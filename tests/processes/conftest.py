@@ -2,7 +2,11 @@
 
 import pytest
 
+from simharness.model.errors import UnavailableError
 from simharness.processes.patched.template_process import TemplateKey, warm_template
+from tests.processes import running
+from tests.processes.runtimes import Run, run_as_executable
+from tests.processes.traced.support import what_is_missing
 
 
 @pytest.fixture
@@ -10,3 +14,13 @@ def monitored() -> None:
     """Skip the test if this kernel cannot pass system calls to the engine."""
     if not warm_template(TemplateKey((), (), (), (), ())).monitor.is_active:
         pytest.skip("needs the notifications of seccomp")
+
+
+@pytest.fixture(params=["program", pytest.param("executable", marks=pytest.mark.slow)])
+def run(request: pytest.FixtureRequest) -> Run:
+    """Runs a function of tests/processes/apps. A test with this fixture runs once in each runtime, and expects one result."""
+    if request.param == "program":
+        return running.run
+    if reason := what_is_missing((), ()):
+        raise UnavailableError(reason)
+    return run_as_executable

@@ -1,4 +1,4 @@
-"""What counts as a failure of a program, what does not, and how a failure is shown."""
+"""What counts as a failure of a program, what does not, and how a failure is shown. Both runtimes must agree."""
 
 import importlib.util
 import inspect
@@ -17,7 +17,8 @@ from simharness.scenario.emit import emit
 from simharness.scenario.kind_config import resolve_config
 from tests.cli.support import Terminal
 from tests.processes.apps import failing, locking
-from tests.processes.running import Ran, S, run, scenario_of
+from tests.processes.running import Ran, S, scenario_of
+from tests.processes.runtimes import Run
 
 IN_FAIL = f"AssertionError at failing.py:{inspect.getsourcelines(failing.fail)[1] + 1}"
 TAKE = inspect.getsourcelines(locking.take)[1]
@@ -41,10 +42,10 @@ def names(ran: Ran, kind: str = "ProgramFailed") -> list[str]:
         *("loose_job", "kept_job", "job_of_thread_pool", "unread_map", "coroutine_in_other_thread"),
         *("socket_server", "wsgi_server", "finalizer", "exit_function", "low_level_thread"),
         *("second_child_of_gather", "abandoned_shield", "mistake_of_abandoned_job"),
-        *("raised_after_the_end", "kept_by_a_busy_program"),
+        *("raised_after_the_end", "kept_by_a_busy_program", "kept_until_immediate_exit"),
     ],
 )
-def test_an_unhandled_error_is_one_failure(program: str) -> None:
+def test_an_unhandled_error_is_one_failure(run: Run, program: str) -> None:
     """Wherever an error ends, it is one event with its traceback and its signature (rulings PG1, PG7, PG8)."""
     ran = run(f"failing:{program}")
     assert [signature.removesuffix(" (unread)") for signature in signatures(ran)] == [IN_FAIL]
@@ -63,7 +64,7 @@ def test_an_unhandled_error_is_one_failure(program: str) -> None:
         "twisted_deferred",
     ],
 )
-def test_an_error_that_a_framework_only_logs_is_a_failure(program: str) -> None:
+def test_an_error_that_a_framework_only_logs_is_a_failure(run: Run, program: str) -> None:
     """A server that catches the error of a handler and writes its traceback has not handled it (ruling PG1)."""
     if importlib.util.find_spec(package := program.partition("_")[0]) is None:
         pytest.skip(f"{package} is not installed")
@@ -80,7 +81,7 @@ def test_an_error_that_a_framework_only_logs_is_a_failure(program: str) -> None:
         ("unread_future", "KeyError"),
     ],
 )
-def test_a_failure_without_a_traceback(program: str, name: str) -> None:
+def test_a_failure_without_a_traceback(run: Run, program: str, name: str) -> None:
     """A coroutine that never runs, and an error that the program stores and never reads, are failures."""
     assert names(run(f"failing:{program}")) == [name]
 
@@ -93,7 +94,7 @@ def test_a_failure_without_a_traceback(program: str, name: str) -> None:
         *("children_fail_alike", "second_child_read_later", "slow_http_client"),
     ],
 )
-def test_a_handled_error_is_no_failure(program: str) -> None:
+def test_a_handled_error_is_no_failure(run: Run, program: str) -> None:
     """The program catches the error, reads it, or has given up on the work that raises it."""
     assert signatures(run(f"failing:{program}")) == []
 
@@ -107,35 +108,56 @@ def test_a_handled_error_is_no_failure(program: str) -> None:
         ("wrapped_after_the_end", "RuntimeError"),
     ],
 )
-def test_an_error_that_python_would_not_show_is_a_failure(program: str, name: str) -> None:
+def test_an_error_that_python_would_not_show_is_a_failure(run: Run, program: str, name: str) -> None:
     """The standard library drops the error, or the run ends before the program raises it again (rulings PG1, PG7)."""
     assert names(run(f"failing:{program}")) == [name]
 
 
 @pytest.mark.parametrize("program", ["read_after_the_end", "read_after_an_answer"])
-def test_the_end_of_the_run_is_no_false_alarm(program: str) -> None:
+def test_the_end_of_the_run_is_no_false_alarm(run: Run, program: str) -> None:
     """A program that would read its error later passes. Nothing else that it does after the end is recorded (ruling PG7)."""
     ran = run(f"failing:{program}", peers=("a", "b"))
-    assert [event["kind"] for _, peer, event in ran.events if peer == "a" and "Program" in event["kind"]] == [
-        "ProgramWaiting"
-    ]
+    kinds = [event["kind"] for _, peer, event in ran.events if peer == "a" and "Program" in event["kind"]]
+    assert [kind for kind in kinds if kind != "ProgramStarted"] == ["ProgramWaiting"]
 
 
-def test_an_event_is_recorded_whatever_the_logger_drops() -> None:
+def test_an_event_is_recorded_whatever_the_logger_drops(run: Run) -> None:
     """Else an assertion that the event never occurs could not fail (ruling PG9)."""
     ran = run("failing:dropped_events")
     assert [event["despite"] for event in ran.of("a", "Seen")] == ["level", "adapter", "filter", "disabled", "disable"]
     assert ran.of("a", "ProgramLogged") == []
 
 
-def test_an_event_kind_of_the_engine_is_refused() -> None:
+def test_a_printed_object_is_an_event(run: Run) -> None:
+    """Also in pieces, as bytes, while another thread logs, and without a last line break (ruling EX4)."""
+    ran = run("failing:printed_events")
+    assert [event["how"] for event in ran.of("a", "Seen")] == [
+        "print",
+        "bytes: \xe9",
+        "during a log call",
+        "unfinished",
+    ]
+    assert ran.printed() == ['{"kind": "Delivered"}', '{"kind": 1}']
+
+
+def test_an_exit_status_has_one_byte(run: Run) -> None:
+    """So one entry of `tolerate` fits both runtimes."""
+    assert signatures(run("failing:negative_status")) == ["exit status 255"]
+
+
+def test_a_graceful_stop_does_not_hide_a_deadlock(run: Run) -> None:
+    """The handler ends the process with the signal itself, so no exit function runs."""
+    assert names(run("locking:stops_gracefully", mutations=(ProcessSignal(at_ns=5 * S, peer="a"),))) == ["deadlock"]
+
+
+def test_an_event_kind_of_the_engine_is_refused(run: Run) -> None:
     """Assertions would count the events of the program and of the engine together (ruling PG9)."""
     with pytest.raises(InputError, match="'Delivered', which is reserved"):
         run("failing:reserved_event")
 
 
 @pytest.mark.parametrize("kill", [PeerKill, ProcessExit, ProcessSignal])
-def test_a_kill_does_not_hide_an_error(kill: type[PeerKill]) -> None:
+def test_a_kill_does_not_hide_an_error(run: Run, kill: type[PeerKill]) -> None:
     """Unread errors and deadlocks are recorded before a kill. A network error might still have been read (rulings H8, PG1)."""
     mutations: tuple[Mutation, ...] = (kill(at_ns=5 * S, peer="a"),)
     assert signatures(run("failing:kept_task", mutations=mutations)) == [f"{IN_FAIL} (unread)"]
@@ -158,7 +180,7 @@ def test_a_kill_does_not_hide_an_error(kill: type[PeerKill]) -> None:
         ("locking:opposite_order", "deadlock", [], ["deadlock"]),
     ],
 )
-def test_tolerate(program: str, tolerate: str, failed: list[str], tolerated: list[str]) -> None:
+def test_tolerate(run: Run, program: str, tolerate: str, failed: list[str], tolerated: list[str]) -> None:
     """A tolerated failure is an event of another kind; a group needs all its errors tolerated (ruling PG2)."""
     ran = run(program, tolerate=[tolerate], args=["ignore"])
     assert (names(ran), names(ran, "ProgramErrorTolerated")) == (failed, tolerated)
@@ -177,11 +199,12 @@ def test_tolerate_takes_only_names_of_failures() -> None:
         ("ignore", ["exit status 3"]),
         ("other signal", ["exit signal 6"]),
         ("exit", []),
+        ("immediate exit", []),
         ("convention", []),
         ("raise again", []),
     ],
 )
-def test_sigterm_excuses_only_the_end_that_it_causes(handling: str, failed: list[str]) -> None:
+def test_sigterm_excuses_only_the_end_that_it_causes(run: Run, handling: str, failed: list[str]) -> None:
     """Death by the signal, status 143 and an exit in the handler are no failures; a later status is (ruling PG4)."""
     ran = run("failing:after_sigterm", args=[handling], mutations=(ProcessSignal(at_ns=S, peer="a"),))
     assert signatures(ran) == failed
@@ -194,9 +217,16 @@ def test_sigterm_excuses_only_the_end_that_it_causes(handling: str, failed: list
         *("opposite_order", "reentrant_locks", "semaphores", "conditions", "same_lock_twice", "join_with_lock"),
         *("holder_has_ended", "starved_pool", "full_queues", "event_with_lock"),
         *("tasks", "task_semaphores", "child_needs_lock", "unfinished_queue"),
+        *(
+            "main_thread_pauses",
+            "main_thread_computes",
+            "other_thread_computes",
+            "daemons_at_exit",
+            "result_from_idle_pool",
+        ),
     ],
 )
-def test_a_deadlock_is_a_failure(program: str) -> None:
+def test_a_deadlock_is_a_failure(run: Run, program: str) -> None:
     """A deadlock is one failure at a line of the program, also while other threads or tasks can run (ruling PG3)."""
     (signature,) = signatures(run(f"locking:{program}"))
     assert signature.startswith("deadlock at locking.py:")
@@ -206,17 +236,17 @@ def test_a_deadlock_is_a_failure(program: str) -> None:
     "program",
     [
         *("serve", "idle", "idle_tasks", "slow_holder", "lock_as_signal", "lock_with_timeout", "free_semaphore_holder"),
-        *("tasks_with_wait_for", "tasks_with_timeout", "acquired_by_wait_for"),
+        *("tasks_with_wait_for", "tasks_with_timeout", "acquired_by_wait_for", "joins_main_thread", "woken_by_alarm"),
     ],
 )
-def test_waiting_for_ever_is_no_deadlock(program: str) -> None:
+def test_waiting_for_ever_is_no_deadlock(run: Run, program: str) -> None:
     """Waiting for work, for a holder that can continue, or with a timeout is no failure."""
     ran = run(f"locking:{program}")
     assert ran.failures() == []
     assert ran.of("a", "ProgramWaiting")
 
 
-def test_a_deadlock_names_threads_locks_and_lines() -> None:
+def test_a_deadlock_names_threads_locks_and_lines(run: Run) -> None:
     """The thread that only serves is not part of the text."""
     waits = f"waits at locking.py:{TAKE + 3} in take: with second:"
     acquired = f"acquired at locking.py:{TAKE + 1}"
@@ -228,7 +258,7 @@ def test_a_deadlock_names_threads_locks_and_lines() -> None:
     ]
 
 
-def test_the_name_of_a_thread_has_no_address() -> None:
+def test_the_name_of_a_thread_has_no_address(run: Run) -> None:
     """An address would give each run its own digest."""
     (waiting,) = run("locking:named_by_address").of("a", "ProgramWaiting")
     assert any("thread worker-... in" in place for place in waiting["places"])

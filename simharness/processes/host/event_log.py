@@ -7,7 +7,7 @@ import sys
 from collections import deque
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 from simharness.model.program_events import OBJECT_TAG, PROGRAM_PRINTED, tagged
 from simharness.model.records import ENGINE_EVENTS
@@ -21,7 +21,7 @@ _MAX_INTEGER: Final = 2**64 - 1
 _LAST_LINES: Final = 12
 
 
-def is_event(value: object) -> bool:
+def is_event(value: object) -> TypeGuard[Mapping[Any, Any]]:
     """Tell whether a printed or logged value is an event of the code under test: a mapping with a `kind`."""
     return isinstance(value, Mapping) and isinstance(kind := value.get("kind"), str) and bool(kind)
 

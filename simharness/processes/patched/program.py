@@ -31,11 +31,15 @@ from simharness.processes.patched.process_protocol import Channel, DisconnectedE
 from simharness.processes.patched.program_stalls import ProgramStalls
 from simharness.processes.patched.scheduler import ThreadScheduler
 from simharness.processes.patched.turns import Turns
-from simharness.processes.python import deadlocks, frames, object_hashes, output, randomness, unhandled, waiters
+from simharness.processes.python import deadlocks, frames, object_hashes, output, randomness, real, unhandled, waiters
 from simharness.processes.python.failures import Failures
+from simharness.processes.python.frames import CodeOrigin, SourceLine
+from simharness.processes.python.inspection import Reason, inspect_process
 
 _SIGNAL_STATUS: Final = 128
 """By convention, a program that ends because of signal N exits with this status plus N."""
+_STATUS_MASK: Final = 0xFF
+"""The kernel keeps one byte of an exit status, so `sys.exit(-1)` gives 255."""
 _decode_start = msgspec.msgpack.Decoder(ProgramStart).decode
 
 
@@ -65,7 +69,7 @@ class Program:
         self.log.remember_search_path()
         output.install(self.log)
         unhandled.install(self._failures)
-        deadlocks.install()
+        deadlocks.install(threading.get_ident)
 
     def run(self, channel: Channel) -> NoReturn:
         """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""
@@ -154,6 +158,7 @@ class Program:
     def _exit(self, status: int) -> NoReturn:
         """End the program immediately."""
         self._excuse_exit_in_handler(frames.frames_of(sys._getframe()))
+        status &= _STATUS_MASK
         self._record_end("status", status, by_signal=status - _SIGNAL_STATUS)
         self._turns.run_without_program()
 
@@ -172,25 +177,32 @@ class Program:
         self._inspect("kill" if is_killed else "exit")
         self.log.add("ProgramEnded", **{kind: number})
 
-    def _inspect(self, reason: str) -> bool:
-        """Record what only the end shows: unread errors and a deadlock. At the end of the run, also where the program waits.
-
-        Return whether the program must run on alone, to show whether it reads the errors that it holds (ruling PG7).
-        """
+    def _inspect(self, reason: Reason) -> bool:
+        """Record what only the end shows. Return whether the program must run on alone, because it holds unread errors."""
         self.log.finish_lines()
-        futures = unhandled.all_futures()
-        if reason != "end":
-            unhandled.add_unread_errors(self._failures, futures, is_killed=reason == "kill")
-        threads = waiters.threads_of(self._scheduler)
-        all_waiters = threads + waiters.tasks_of(futures)
-        is_idle = sum(thread.is_blocked for thread in threads) == max(len(threads), len(self._scheduler.waiting))
-        deadlocks.add_deadlock(self._failures, all_waiters, is_idle=is_idle)
-        if reason != "end":
-            return False
-        self.log.add(PROGRAM_WAITING, places=waiters.describe(all_waiters))
-        self._scheduler.breakpoint = None
-        self.log.is_closed = bool(unhandled.hold_unread_errors(self._failures, futures))
-        return self.log.is_closed
+        found = inspect_process(self._failures, reason, _threads_of(self._scheduler), unhandled.all_futures())
+        if reason == "end":
+            self.log.add(PROGRAM_WAITING, places=found.places)
+            self._scheduler.breakpoint = None
+            self.log.is_closed = found.holds_errors
+        return found.holds_errors
+
+
+def _threads_of(scheduler: ThreadScheduler) -> waiters.Threads:
+    """Return the threads that have started and not ended."""
+    names = {thread.ident: thread.name for thread in threading.enumerate()}
+    found = []
+    for innermost in real.current_frames().values():
+        stack = frames.frames_of(innermost)
+        suspended = [frame for frame in stack if frame.f_code.co_qualname == "ThreadScheduler._suspend"]
+        thread = suspended[-1].f_locals["thread"] if suspended else scheduler.current
+        if any(SourceLine.of(frame).origin is not CodeOrigin.SIMULATOR for frame in stack):
+            is_blocked = thread in scheduler.waiting and thread.deadline_ns is None and not thread.ready()
+            name = waiters.name_of("thread", names.get(thread.ident, thread.ident))
+            found.append(waiters.Waiter(thread.ident, name, stack, is_blocked=is_blocked, ident=thread.ident))
+    # The scheduler also has threads that have not started, and the simulator's own, such as the timer of `alarm`.
+    is_idle = sum(waiter.is_blocked for waiter in found) == max(len(found), len(scheduler.waiting))
+    return waiters.Threads(sorted(found, key=lambda waiter: waiter.key), is_idle)
 
 
 def _load(entry: str) -> Callable[[], Any]:

@@ -1,7 +1,7 @@
 """The turns of a process. The program runs until all its threads wait; then the engine sends the next input."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import msgspec
 
@@ -48,7 +48,7 @@ class Turns:
         """Whether a debugger has opened."""
         self.at_disconnect: Callable[[], None] = lambda: None
         """Called when the engine has ended the connection, before the process ends."""
-        self.at_last_turn: Callable[[str], bool] = lambda _: False
+        self.at_last_turn: Callable[[Any], bool] = lambda _: False
         """Called with `TurnStart.last` if the program has not ended. Returns whether the program must run on alone."""
         self.after_running_alone: Callable[[], None] = lambda: None
         self.add_stalls: Callable[[Sequence[Stall], int], None] = lambda _faults, _origin_ns: None

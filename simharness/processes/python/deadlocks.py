@@ -7,13 +7,13 @@ has ended. Or nothing can wake any thread of the process, and one of them waits 
 import asyncio
 import functools
 import gc
+import inspect
 import re
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.processes.patched import threads
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.python.ownership import Ownership
@@ -26,6 +26,7 @@ _NEEDS_ANOTHER: Final = (
     *("Queue.put", "Queue.join", "Barrier.wait", "_wait_for_file_lock"),
 )
 """Calls that wait for other code to finish its work. `Event.wait` and `Queue.get` also wait for work, which may never come."""
+_MAY_AWAIT: Final = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR | inspect.CO_GENERATOR
 _TIMEOUT_CLASS: Final = re.compile("timeout|cancelscope", re.IGNORECASE)
 
 
@@ -38,20 +39,25 @@ class _Wait(NamedTuple):
     lock: Any = None
 
 
-def install() -> None:
-    """Record the holders of semaphores and of asyncio's locks. The locks of threads record theirs anyway."""
+def install(current_thread: Callable[[], int]) -> None:
+    """Record the holders of semaphores and of asyncio's locks. Each runtime gives the locks of threads an `ownership` itself.
+
+    `current_thread` returns the number of the running thread, which is the key of its `Waiter`.
+    """
     for name, by_with in (("acquire", False), ("__enter__", True)):
-        setattr(threading.Semaphore, name, _acquiring(getattr(threading.Semaphore, name), by_with=by_with))
+        setattr(
+            threading.Semaphore, name, _acquiring(getattr(threading.Semaphore, name), current_thread, by_with=by_with)
+        )
     for kind in (threading.Semaphore, threading.BoundedSemaphore):
-        kind.release = _releasing(kind.release, threading.get_ident)
+        kind.release = _releasing(kind.release, current_thread)
     for async_kind in (asyncio.Lock, asyncio.Semaphore):
         async_kind.acquire = _acquiring_in_task(async_kind.acquire)
         async_kind.release = _releasing(async_kind.release, _current_task)
 
 
 def _ownership(lock: Any) -> Ownership:
-    if isinstance(lock, threads.Lock | threads.RLock):
-        return lock.ownership
+    if not isinstance(lock, threading.Semaphore | asyncio.Semaphore | asyncio.Lock):
+        return lock.ownership  # type: ignore[no-any-return]  # a lock of threads
     if _OWNERSHIP not in vars(lock):
         vars(lock)[_OWNERSHIP] = Ownership()
     ownership: Ownership = vars(lock)[_OWNERSHIP]
@@ -63,11 +69,11 @@ def _current_task() -> object:
     return None if loop is None else asyncio.current_task(loop)
 
 
-def _acquiring(original: Callable[..., bool], *, by_with: bool) -> Any:
+def _acquiring(original: Callable[..., bool], current: Callable[[], object], *, by_with: bool) -> Any:
     @functools.wraps(original)
     def acquire(lock: object, *args: Any, **kwargs: Any) -> bool:
         if is_acquired := original(lock, *args, **kwargs):
-            _ownership(lock).acquired(threading.get_ident(), sys._getframe(1), by_with=by_with)
+            _ownership(lock).acquired(current(), sys._getframe(1), by_with=by_with)
         return is_acquired
 
     return acquire
@@ -79,7 +85,9 @@ def _acquiring_in_task(original: Callable[..., Any]) -> Any:
         result = await original(lock)
         frame = sys._getframe(1)
         by_with = frame.f_code.co_qualname == "_ContextManagerMixin.__aenter__"
-        if frame.f_code.co_qualname != "Handle._run":  # else a task only acquires, for another one
+        if (
+            frame.f_code.co_flags & _MAY_AWAIT
+        ):  # else the event loop is the caller: a task only acquires, for another one
             _ownership(lock).acquired(_current_task(), sys._getframe(2) if by_with else frame, by_with=by_with)
         return result
 
@@ -124,15 +132,20 @@ def add_deadlock(failures: Failures, waiters: Sequence[Waiter], *, is_idle: bool
 
 def _wait_of(waiter: Waiter, waiters: Sequence[Waiter]) -> _Wait:
     """Return what a waiter depends on. It has no keys if that is not known."""
+    if (joined := _joined_by(waiter)) is not None:
+        return _Wait([thread.key for thread in waiters if thread.ident == joined.ident])
     if (lock := _lock_of(waiter)) is not None:
         return _wait_for_lock(waiter, lock)
     if isinstance(waiter.key, asyncio.Task):
         return _Wait(_awaited_tasks(waiter), needs_all=waiter.local("_wait", "return_when") != asyncio.FIRST_COMPLETED)
-    if (handle := waiter.local("ThreadHandle.join")) is not None:
-        return _Wait([handle.ident])
     if (future := waiter.local("Future.result") or waiter.local("Future.exception")) is not None:
         return _Wait([worker.key for worker in waiters if _works_on(worker, future)])
     return _Wait(())
+
+
+def _joined_by(waiter: Waiter) -> Any:
+    """Return the thread, or the handle of the thread, for whose end a waiter waits; or None."""
+    return next((waiter.local(join) for join in ("Thread.join", "ThreadHandle.join") if join in waiter.calls), None)
 
 
 def _lock_of(waiter: Waiter) -> Any:
@@ -146,7 +159,9 @@ def _lock_of(waiter: Waiter) -> Any:
 def _wait_for_lock(waiter: Waiter, lock: Any) -> _Wait:
     ownership = _ownership(lock)
     holders = [holder for holder, _, _ in ownership.holders]
-    if any(code.co_name == "_set_tstate_lock" for _, code, _ in ownership.holders):  # `join` before Python 3.13
+    if any(
+        code.co_name == "_set_tstate_lock" for _, code, _ in ownership.holders
+    ):  # the exit joins threads so before Python 3.13
         return _Wait(holders)
     # Without a sign that it is a mutex, other code may still release it: that is the usual way to use it as a signal.
     may_be_signal = waiter.key in holders or isinstance(lock, threading.Semaphore | asyncio.Semaphore)
@@ -168,9 +183,15 @@ def _works_on(worker: Waiter, future: object) -> bool:
     """Return whether a thread of a pool runs the job of a future, or may take it from the queue."""
     for frame in worker.stack:
         if frame.f_code.co_qualname == "_worker" and frame.f_globals["__name__"] == "concurrent.futures.thread":
-            jobs = [frame.f_locals.get("work_item"), *frame.f_locals["work_queue"]._queue]
-            return any(job is not None and job.future is future for job in jobs)
+            jobs = [frame.f_locals.get("work_item"), *_items_of(frame.f_locals["work_queue"])]
+            return any(getattr(job, "future", None) is future for job in jobs)
     return False
+
+
+def _items_of(queue: Any) -> list[object]:
+    """Return what a `SimpleQueue` holds. The one in C shows its items only to the garbage collector, before 3.13 in a list."""
+    parts = gc.get_referents(queue) if not hasattr(queue, "_queue") else [[*queue._queue]]
+    return [item for part in parts for item in (part if isinstance(part, list) else (part,))]
 
 
 def _timed_tasks(waiters: Sequence[Waiter], waits: dict[Any, _Wait]) -> list[object]:
@@ -178,15 +199,22 @@ def _timed_tasks(waiters: Sequence[Waiter], waits: dict[Any, _Wait]) -> list[obj
     tasks = [waiter for waiter in waiters if isinstance(waiter.key, asyncio.Task)]
     timed = [task.key for task in tasks if any(task.local(call, "timeout_handle") for call in ("wait_for", "_wait"))]
     for loop in dict.fromkeys(task.key.get_loop() for task in tasks):
-        for timer in getattr(loop, "_scheduled", ()):
-            if not timer.cancelled():
-                callback = timer._callback
-                parts = (getattr(callback, "__self__", None), getattr(callback, "__closure__", None), timer._args)
-                timed += _tasks_in(parts, depth=5)
+        for part in _timer_parts(loop):
+            timed += _tasks_in((part, getattr(part, "__self__", None), getattr(part, "__closure__", None)), depth=5)
     for task in timed:
         if task in waits and waits[task].lock is None:
             timed += [awaited for awaited in waits[task].keys if awaited not in timed]
     return timed
+
+
+def _timer_parts(loop: Any) -> list[object]:
+    """Return the callbacks of a loop's timers, and their arguments."""
+    if isinstance(loop, asyncio.BaseEventLoop):
+        # A timer that has expired is among the ready handles until it runs.
+        timers = [timer for timer in (*vars(loop)["_scheduled"], *vars(loop)["_ready"]) if not timer.cancelled()]
+        return [part for timer in timers for part in (timer._callback, timer._args)]
+    # uvloop shows its timers only to the garbage collector. A timer drops its callback when it fires or is cancelled.
+    return gc.get_referents(*[timer for timer in gc.get_objects() if type(timer).__name__ == "TimerHandle"])
 
 
 def _tasks_in(value: object, depth: int) -> Iterator[object]:
@@ -230,10 +258,13 @@ def _waits_inside(waiter: Waiter) -> bool:
         return True  # the thread of its event loop decides
     if (loop := idle_loop_of(waiter)) is not None:
         return len(loop._selector.get_map()) == 1  # the pipe that wakes the loop
-    return any(function in waiter.calls for function in (*_ACQUIRING, "ThreadHandle.join", "_wait_for_file_lock"))
+    calls = (*_ACQUIRING, "ThreadHandle.join", "_wait_for_file_lock")
+    return waiter.waits_in_process or any(function in waiter.calls for function in calls)
 
 
 def _needs_another(waiter: Waiter) -> bool:
+    if _joined_by(waiter) is not None:  # the other thread may be idle
+        return False
     lock = _lock_of(waiter)
     if lock is not None:
         return all(code.co_name != "_set_tstate_lock" for _, code, _ in _ownership(lock).holders)

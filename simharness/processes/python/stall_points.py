@@ -25,7 +25,7 @@ _CALLERS: Final = frozenset(
         *("Program.run", "Program._run_to_end", "Program._guarded", "_load.<locals>.<lambda>"),
         *("_run_and_join.<locals>.run", "SimThread.start", "Threads._start.<locals>.run"),
         *("ThreadScheduler._run_thread.<locals>.start", "StallPoints.watch_loops.<locals>.run"),
-        *("PythonProcess.run", "_run_main"),
+        *("PythonProcess.run", "_run_main", "_StopHandler.__call__"),
     }
 )
 """The functions of the simulator that run the program. All others are stand-ins."""

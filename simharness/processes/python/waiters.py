@@ -2,14 +2,12 @@
 
 import asyncio
 import re
-import threading
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from types import FrameType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from simharness.processes.patched.scheduler import ThreadScheduler
-from simharness.processes.python import frames, real
+from simharness.processes.python import frames
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 
 MAX_LINES: Final = 12
@@ -31,10 +29,22 @@ class Waiter:
         name: Such as `thread MainThread`.
         stack: Its frames, the outermost first.
         is_blocked: Whether it waits without a timeout, and cannot continue now.
+        ident: What `threading.get_ident` returns in a thread. Unlike its number, a later thread may get the same.
+        waits_in_process: Whether the kernel knows that only another thread of the process can wake it.
     """
 
-    def __init__(self, key: Any, name: str, stack: Sequence[FrameType], *, is_blocked: bool) -> None:
+    def __init__(
+        self,
+        key: Any,
+        name: str,
+        stack: Sequence[FrameType],
+        *,
+        is_blocked: bool,
+        ident: int | None = None,
+        waits_in_process: bool = False,
+    ) -> None:
         self.key, self.name, self.stack, self.is_blocked = key, name, stack, is_blocked
+        self.ident, self.waits_in_process = ident, waits_in_process
 
     @cached_property
     def line(self) -> SourceLine:
@@ -60,23 +70,17 @@ class Waiter:
         return self.calls[function].f_locals.get(name) if function in self.calls else None
 
 
+class Threads(NamedTuple):
+    """The threads of a process, as its runtime sees them."""
+
+    waiters: list[Waiter]
+    """The threads that run Python code, in the order of their start."""
+    is_idle: bool
+    """Whether all of them are blocked, and no timer and no thread of a C library can wake one."""
+
+
 def _starts_thread(line: SourceLine) -> bool:
     return line.file.startswith("<") or line.function in {"Thread._bootstrap", "Thread._bootstrap_inner", "Thread.run"}
-
-
-def threads_of(scheduler: ThreadScheduler) -> list[Waiter]:
-    """Return the threads that have started and not ended, in the order of their start."""
-    names = {thread.ident: thread.name for thread in threading.enumerate()}
-    waiters = []
-    for innermost in real.current_frames().values():
-        stack = frames.frames_of(innermost)
-        suspended = [frame for frame in stack if frame.f_code.co_qualname == "ThreadScheduler._suspend"]
-        thread = suspended[-1].f_locals["thread"] if suspended else scheduler.current
-        if any(SourceLine.of(frame).origin is not CodeOrigin.SIMULATOR for frame in stack):
-            is_blocked = thread in scheduler.waiting and thread.deadline_ns is None and not thread.ready()
-            name = name_of("thread", names.get(thread.ident, thread.ident))
-            waiters.append(Waiter(thread.ident, name, stack, is_blocked=is_blocked))
-    return sorted(waiters, key=lambda waiter: waiter.key)
 
 
 def tasks_of(futures: Iterable[object]) -> list[Waiter]:

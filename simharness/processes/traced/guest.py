@@ -8,13 +8,25 @@ import json
 import os
 import signal
 import sys
-from typing import Any
+from typing import Any, NamedTuple
 
 _REQUEST_CALL = 1_000
 LIBC = ctypes.PyDLL(None)
 _CAPACITY = 4096
 CALL_GUEST = 63
 """The real-time signal by which the tracer makes a Python command run code of `warm/`."""
+INTERRUPT_GUEST = 62
+"""The signal for an inspection of a main thread that waits. Its handler runs also if C code repeats the call."""
+
+
+class ThreadState(NamedTuple):
+    """How a thread of a Python process waits. The request `thread_states` returns these."""
+
+    ident: int
+    is_blocked: bool
+    """Whether it waits without a timeout."""
+    waits_in_process: bool
+    """Whether it waits for a futex that no other process can reach."""
 
 
 def request(name: str, *arguments: object) -> Any:

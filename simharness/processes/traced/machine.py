@@ -160,7 +160,9 @@ class Machine:
         for process in (
             [self.main] if self.main else [process for process in self.processes.alive if not process.parent]
         ):
-            signals.send(process.threads[0], self._sent_signal)
+            self.python.inspect_if_fatal(process, self._sent_signal)
+            if process.threads:
+                signals.send(process.threads[0], self._sent_signal)
 
     def _is_alive(self) -> bool:
         """Tell whether the command still runs. After a stop signal it ends with its first process, as under Docker and systemd."""
@@ -175,6 +177,7 @@ class Machine:
         if is_main:
             self.main, self._main_status, self._has_stopped = None, status, bool(self._sent_signal)
         is_expected = self._sent_signal and self._sent_signal in {number, os.WEXITSTATUS(status) - _SIGNAL_STATUS}
+        is_expected = is_expected or (self._sent_signal and process in self.python.exiting_in_handler and not number)
         is_expected = is_expected or (self.python.is_end_explained and not number and os.WEXITSTATUS(status) == 1)
         if number in _CRASHES or (is_main and status and not is_expected):
             self.log.finish_lines()
@@ -185,6 +188,7 @@ class Machine:
 
     def _end(self) -> None:
         self.has_ended, status = True, self._main_status
+        self.python.inspect("kill")  # the processes that the first has left
         self.processes.kill_all()
         self.virtual_files.update()
         self.stack.process_ended()
@@ -245,7 +249,7 @@ def _become_ready(thread: Thread) -> None:
 
 def _describe_start(thread: Thread) -> dict[str, Any]:
     start = thread.machine.start
-    fields = {name: getattr(start, name) for name in ("program", "command", "env", "tolerate")}
+    fields = {name: getattr(start, name) for name in ("program", "command", "env", "tolerate", "stop_signal")}
     return {**fields, "python": msgspec.to_builtins(start.python), "imports": start.template.imports}
 
 

@@ -1,14 +1,17 @@
 """The tracer's side of Python commands that start warm. The other side is in `warm/`."""
 
 import time
+from collections.abc import Iterable
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from simharness.model.program_events import PROGRAM_STALLED
 from simharness.processes.patched.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
+from simharness.processes.traced.abi.x86_64 import FS_BASE
 from simharness.processes.traced.calls import signals
-from simharness.processes.traced.guest import CALL_GUEST
-from simharness.processes.traced.threads import Process, Thread
+from simharness.processes.traced.guest import CALL_GUEST, INTERRUPT_GUEST, ThreadState
+from simharness.processes.traced.threads import Process, Thread, Wait
 
 if TYPE_CHECKING:
     from simharness.processes.host.stall_faults import StallHit
@@ -25,6 +28,20 @@ _SAME_ON_ALL_MACHINES: Final = frozenset(
 _GRND_INSECURE: Final = 4
 _ENDED_BY_ANY_SIGNAL: Final = ("pause", "rt_sigsuspend")
 """Python repeats other calls after a signal, so the program does not notice `CALL_GUEST`."""
+_GIL_WAIT_NS: Final = 5_000_000
+"""The timeout with which a thread waits for the GIL: Python's switch interval."""
+_ANSWER_NS, _ANSWER_STEP_NS = 20 * _GIL_WAIT_NS, 100_000
+"""How long the tracer waits for an answer at the end of the run, and how often it looks."""
+
+
+@dataclass
+class _Question:
+    """An inspection that a process has not answered yet, with its threads as they were before the signal."""
+
+    reason: str
+    waits: dict[Thread, Wait | None]
+    states: dict[Thread, ThreadState]
+    answering: Thread | None = None
 
 
 class PythonGuests:
@@ -36,7 +53,9 @@ class PythonGuests:
         """The thread of a template that imports modules for the peers."""
         self.is_end_explained = False
         """Whether the first process has reported the error with which it ends."""
-        self._reason = "stall"
+        self.exiting_in_handler: list[Process] = []
+        """The processes that have begun to exit in their handler of the stop signal."""
+        self._questions: dict[Process, _Question] = {}
         self._hits: dict[Thread, StallHit] = {}
         self._places: dict[Process, list[str]] = {}
         self._holds_errors = False
@@ -58,10 +77,12 @@ class PythonGuests:
         if self._machine.may_stall:
             signals.send(thread, CALL_GUEST, to_process=False)
 
-    def event(self, _thread: Thread, kind: str, fields: dict[str, Any], even_if_closed: bool) -> None:
+    def event(self, thread: Thread, kind: str, fields: dict[str, Any], even_if_closed: bool) -> None:
         """Record an event."""
-        log = self._machine.log
-        (log.add_even_if_closed if even_if_closed else log.add)(kind, **fields)
+        log, question = self._machine.log, self._questions.get(thread.process)
+        # The log is closed while the tracer waits for a late answer.
+        is_answer = question is not None and question.answering is thread and question.reason == "end"
+        (log.add_even_if_closed if even_if_closed or is_answer else log.add)(kind, **fields)
 
     def mute(self, thread: Thread, is_muted: bool) -> bool:
         """Set `Thread.is_muted`, and return its old value."""
@@ -76,6 +97,10 @@ class PythonGuests:
         """Note that a process has reported the error with which it ends."""
         self.is_end_explained |= thread.process is self._machine.main
 
+    def exit_in_handler(self, thread: Thread) -> None:
+        """Note that a process exits in its handler of the stop signal."""
+        self.exiting_in_handler.append(thread.process)
+
     # --- stalls ----------------------------------------------------------------------------------------------------------
 
     def begin_stalls(self) -> None:
@@ -85,9 +110,12 @@ class PythonGuests:
                 _call_guest(process)
 
     def reason(self, thread: Thread) -> str:
-        """Return why the tracer has sent `CALL_GUEST`: `stall`, or a reason of `inspect`."""
-        thread.process.stalls_itself |= self._reason == "stall"
-        return self._reason
+        """Return why the tracer has sent its signal: `stall`, or a reason of `inspect`."""
+        if (question := self._questions.get(thread.process)) is not None:
+            question.answering = thread
+            return question.reason
+        thread.process.stalls_itself = True
+        return "stall"
 
     def visit(self, thread: Thread, line: str) -> int | None:
         """Count a point. Return the longest time of a stall that occurs there, or 0; None if no fault lasts."""
@@ -111,19 +139,66 @@ class PythonGuests:
 
     # --- the end ---------------------------------------------------------------------------------------------------------
 
-    def inspect(self, reason: str) -> dict[Process, list[str]]:
-        """Let each process report the errors that no code has read. At `end`, return where its threads and tasks wait.
+    def inspect(self, reason: str, processes: Iterable[Process] | None = None) -> dict[Process, list[str]]:
+        """Let each process report its unread errors and its deadlock. At `end`, return where its threads and tasks wait.
 
-        A process whose main thread is not in a wait that a signal ends does not answer.
+        The main thread does that in the handler of a signal. A process whose main thread blocks all signals does not answer.
         """
-        self._reason, self._places = reason, {}
-        for process in list(self._machine.processes.alive):
-            if _call_guest(process) and (thread := process.threads[0]) in self._machine.scheduler.runnable:
-                self._machine.scheduler.run_alone(thread, partial(self._places.__contains__, process))
+        scheduler, self._places = self._machine.scheduler, {}
+        for process in list(self._machine.processes.alive if processes is None else processes):
+            if not (process.is_warm and process.threads):
+                continue
+            scheduler.wake_ready()  # else a thread whose data has come would look blocked
+            question = _Question(reason, {thread: thread.wait for thread in process.threads}, self._states(process))
+            if _interrupt_guest(process) or _call_guest(process):
+                self._questions[process] = question
+                if (thread := process.threads[0]) in scheduler.runnable:
+                    scheduler.run_alone(thread, partial(self._places.__contains__, process))
+        if reason == "end":
+            self._wait_for_answers()
         return self._places
+
+    def inspect_if_fatal(self, process: Process, number: int) -> None:
+        """Inspect a process that is about to get a signal, if it will die without running any code."""
+        masks = process.threads[0].signal_masks()
+        if masks.interrupting & ~masks.caught & 1 << number - 1:
+            self.inspect("kill", [process])
+
+    def _wait_for_answers(self) -> None:
+        """Let all threads run for a moment, unrecorded, if a main thread needs the GIL that another one holds."""
+        machine = self._machine
+        machine.log.is_closed, start_ns = True, machine.scheduler.now_ns
+        for limit_ns in range(start_ns, start_ns + _ANSWER_NS, _ANSWER_STEP_NS):
+            if any(process.threads and process.is_warm for process in self._questions):
+                machine.scheduler.run(limit_ns)
+        machine.log.is_closed = False
+
+    def thread_states(self, thread: Thread) -> list[ThreadState]:
+        """Return how the threads of a process wait. For an inspection, that is how they waited before its signal."""
+        if (question := self._questions.get(thread.process)) is None:
+            return list(self._states(thread.process).values())
+        states = []
+        for other in thread.process.threads:
+            has_not_run = other in question.waits and (other is thread or other.wait is question.waits[other])
+            states.append(question.states[other] if has_not_run else _running(other))
+        return states
+
+    def _states(self, process: Process) -> dict[Thread, ThreadState]:
+        queues = [queue for (space, _), queue in self._machine.futexes.items() if space is process.address_space]
+        return {
+            thread: _running(thread)
+            if thread.wait is None or thread.wait.deadline_ns is not None
+            else ThreadState(thread.registers[FS_BASE], True, any(thread in queue for queue in queues))
+            for thread in process.threads
+        }
+
+    def has_timers(self, thread: Thread) -> bool:
+        """Tell whether a timer will send a signal to the process."""
+        return any(timer.left_ns() for timer in thread.process.timers.values())
 
     def inspected(self, thread: Thread, places: list[str], holds_errors: bool) -> None:
         """Take the answer for `inspect`."""
+        self._questions.pop(thread.process, None)
         self._places[thread.process] = places
         self._holds_errors |= holds_errors
 
@@ -158,13 +233,29 @@ def _uses_machine(thread: Thread) -> bool:
     return thread.call_name not in _SAME_ON_ALL_MACHINES
 
 
+def _running(thread: Thread) -> ThreadState:
+    return ThreadState(thread.registers[FS_BASE], is_blocked=False, waits_in_process=False)
+
+
 def _call_guest(process: Process) -> bool:
     """Send `CALL_GUEST` to the main thread of a process if that is harmless, and return whether it is."""
-    if not process.is_warm or not process.threads:
+    if not process.is_warm or not process.threads or process.threads[0].call_name in _ENDED_BY_ANY_SIGNAL:
         return False
+    return _send_if_handled(process.threads[0], CALL_GUEST)
+
+
+def _interrupt_guest(process: Process) -> bool:
+    """Send `INTERRUPT_GUEST` to a main thread that waits, and return whether. Its handler takes the GIL, so not in that wait."""
     thread = process.threads[0]
-    masks = thread.signal_masks()
-    if not masks.caught & ~masks.blocked & 1 << CALL_GUEST - 1 or thread.call_name in _ENDED_BY_ANY_SIGNAL:
+    if (wait := thread.wait) is None or not wait.is_interruptible:
         return False
-    signals.send(thread, CALL_GUEST, to_process=False)
-    return True
+    is_short = wait.deadline_ns is not None and wait.deadline_ns <= thread.machine.scheduler.now_ns + _GIL_WAIT_NS
+    return not (is_short and thread.call_name == "futex") and _send_if_handled(thread, INTERRUPT_GUEST)
+
+
+def _send_if_handled(thread: Thread, number: int) -> bool:
+    masks = thread.signal_masks()
+    is_handled = bool(masks.caught & ~masks.blocked & 1 << number - 1)
+    if is_handled:
+        signals.send(thread, number, to_process=False)
+    return is_handled

@@ -71,6 +71,11 @@ async def task_kept_until_exit():
     await asyncio.sleep(2)
 
 
+async def kept_until_immediate_exit():
+    await task_kept_until_exit()
+    os._exit(0)
+
+
 async def task_cancelled_after_its_error():
     task = asyncio.create_task(fail_later())
     await asyncio.sleep(2)
@@ -452,6 +457,7 @@ def after_sigterm():
     handlers = {
         "ignore": lambda *_: None,
         "exit": lambda *_: sys.exit(1),
+        "immediate exit": lambda *_: os._exit(1),
         "convention": lambda *_: threading.Timer(1, os._exit, [143]).start(),
         "raise again": lambda number, _: (signal.signal(number, signal.SIG_DFL), os.kill(os.getpid(), number)),
         "other signal": lambda *_: os.kill(os.getpid(), signal.SIGABRT),
@@ -459,6 +465,10 @@ def after_sigterm():
     signal.signal(signal.SIGTERM, handlers[sys.argv[1]])
     time.sleep(6)
     sys.exit(3)
+
+
+def negative_status():
+    sys.exit(-1)
 
 
 # --- values in events ------------------------------------------------------------------------------------------------
@@ -491,6 +501,17 @@ def dropped_events():
     logging.disable()
     logging.error({"kind": "Seen", "despite": "disable"})
     logging.error("only a text")
+
+
+def printed_events():
+    print('{"kind": "Seen", "how": "print"}', '{"kind": "Delivered"}', '{"kind": 1}', sep="\n")
+    for byte in '{"kind": "Seen", "how": "bytes: \xe9"}\n'.encode():
+        os.write(2, bytes([byte]))
+    logging.getLogger().addHandler(type("Slow", (logging.Handler,), {"emit": lambda *_: time.sleep(2)})())
+    threading.Timer(1, print, ['{"kind": "Seen", "how": "during a log call"}']).start()
+    logging.info("slow")
+    print('{"kind": "Seen", "how": "unfinished"}', end="")
+    time.sleep(99)
 
 
 def reserved_event():

@@ -3,10 +3,11 @@
 import asyncio
 import contextlib
 import queue
+import signal
 import socket
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 
 
 def start(function, *args):
@@ -95,6 +96,42 @@ def event_with_lock():
         done.wait()
 
 
+def daemons_at_exit():
+    one, two = threading.Lock(), threading.Lock()
+    for locks in ((one, two), (two, one)):
+        threading.Thread(target=take, args=locks, daemon=True).start()
+    time.sleep(2)
+
+
+def main_thread_pauses():
+    daemons_at_exit()
+    signal.pause()
+
+
+def main_thread_computes():
+    daemons_at_exit()
+    time.sleep(7.99)
+    while True:
+        time.time()
+
+
+def other_thread_computes():
+    start(main_thread_computes).join()
+
+
+def stops_gracefully():
+    signal.signal(
+        signal.SIGTERM, lambda number, _: (signal.signal(number, signal.SIG_DFL), signal.raise_signal(number))
+    )
+    main_thread_pauses()
+
+
+def result_from_idle_pool():
+    pool = ThreadPoolExecutor()
+    pool.submit(int).result()
+    Future().result()
+
+
 async def tasks(kind=asyncio.Lock):
     await asyncio.start_server(print, "0.0.0.0", 7000)
     one, two = kind(), kind()
@@ -131,6 +168,18 @@ def idle():
 async def idle_tasks():
     await asyncio.to_thread(int)
     await asyncio.wait([asyncio.create_task(asyncio.Queue().get()), asyncio.Future()])
+
+
+def joins_main_thread():
+    start(threading.main_thread().join)
+    threading.Event().wait()
+
+
+def woken_by_alarm():
+    done = Future()
+    signal.signal(signal.SIGALRM, lambda *_: done.set_result(None))
+    signal.alarm(99)
+    done.result()
 
 
 def named_by_address():

@@ -55,6 +55,8 @@ RBX, R10, R9, R8, RAX, RCX, RDX, RSI, RDI, ORIG_RAX, RIP, RSP = 5, 7, 8, 9, 10, 
 """Indices in `struct user_regs_struct`."""
 ARGUMENTS: Final = (RDI, RSI, RDX, R10, R8, R9)
 NUMBER, RESULT, INSTRUCTION, STACK = ORIG_RAX, RAX, RIP, RSP
+FS_BASE: Final = 21
+"""The index of the thread pointer. Its value is what `pthread_self` returns, and so the ident of a thread of Python."""
 CALL_LENGTH: Final = 2
 """Bytes of the instruction `syscall`."""
 

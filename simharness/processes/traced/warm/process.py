@@ -2,23 +2,27 @@
 
 import atexit
 import builtins
+import ctypes
 import logging
+import os
 import runpy
 import signal
 import sys
 import threading
 import types
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from importlib.machinery import BuiltinImporter, SourceFileLoader
 from pathlib import Path
 from typing import Any
 
 from simharness.processes.host.event_log import EventLog
-from simharness.processes.python import frames, output, unhandled, waiters
+from simharness.processes.python import deadlocks, frames, output, unhandled, waiters
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import COMMAND_CODE
-from simharness.processes.traced.guest import CALL_GUEST, request
+from simharness.processes.python.inspection import Inspection, Reason, inspect_process
+from simharness.processes.traced.guest import CALL_GUEST, INTERRUPT_GUEST, LIBC, ThreadState, request
+from simharness.processes.traced.warm import lock_holders, process_end
 from simharness.processes.traced.warm.guest_stalls import GuestStalls
 
 
@@ -55,16 +59,27 @@ class PythonProcess:
         self._failures = Failures(self._log)
         output.record_logging(self._log, _muted)
         unhandled.install(self._failures)
+        deadlocks.install(lock_holders.current_thread)
         self._stalls = GuestStalls()
+        self._inherited: dict[int, object] = {}
+        """Copies of the parent's futures, by address. The parent reads their errors, and runs those that are tasks."""
+        os.register_at_fork(after_in_child=self._after_fork)
         signal.signal(CALL_GUEST, self._on_signal)
+        # Python runs its own handlers only when a call returns to it. `sigwait` and libpq repeat the call instead.
+        self._c_handler = ctypes.CFUNCTYPE(None, ctypes.c_int)(lambda number: self._on_signal(number, None))
+        LIBC.signal(INTERRUPT_GUEST, self._c_handler)
 
-    def run(self, kind: str, target: str, arguments: list[str], *, command: list[str], tolerate: Sequence[str]) -> None:
+    def _configure(self, start: Mapping[str, Any]) -> None:
+        self._failures.tolerate = start["tolerate"]
+        process_end.watch(start["stop_signal"], self._inspect)
+
+    def run(self, kind: str, target: str, arguments: list[str], *, start: Mapping[str, Any]) -> None:
         """Do what the interpreter does with a `PythonStart`. It then ends in its usual way."""
-        self._failures.tolerate = tolerate
+        self._configure(start)
         if kind == "module":
             frames.set_entry(target)
         atexit.register(self._at_exit)
-        sys.orig_argv[:] = command
+        sys.orig_argv[:] = start["command"]
         request("begin_command")
         try:
             _run_main(kind, target, arguments)
@@ -81,7 +96,8 @@ class PythonProcess:
     def attach(self) -> None:
         """Watch a process that has started by `exec`. The interpreter runs its command."""
         start = request("start")
-        self._failures.tolerate = start["tolerate"]
+        lock_holders.install()
+        self._configure(start)
         if sys.argv[0] == "-m":
             frames.set_entry(sys.orig_argv[-len(sys.argv)].removeprefix("-m"))
         elif start["python"] and start["python"][1] == "module":
@@ -113,35 +129,52 @@ class PythonProcess:
         request("begin_command")
 
     def _at_exit(self) -> None:
-        unhandled.add_unread_errors(self._failures, unhandled.all_futures(), is_killed=False)
+        self._inspect("exit")
+        LIBC.signal(INTERRUPT_GUEST, None)  # Python soon cannot run its handler
         self._stalls.stop_watching([], all_threads=True)
         # Python now empties the modules of `sys.modules`, while finalizers still hash objects, log and fail.
         for name in [name for name in sys.modules if name.startswith("simharness.")]:
             del sys.modules[name]
 
     def _on_signal(self, _number: int, frame: types.FrameType | None) -> None:
-        """Do what the tracer has sent `CALL_GUEST` for."""
-        reason = request("reason")
-        if reason == "stall":
+        """Do what the tracer has sent `CALL_GUEST` or `INTERRUPT_GUEST` for."""
+        if (reason := request("reason")) == "stall":
             self._stalls.begin(frame)
-            return
-        futures = unhandled.all_futures()
-        if reason == "end":
-            holds_errors = bool(unhandled.hold_unread_errors(self._failures, futures))
-            self._log.is_closed = True
-            request("inspected", waiters.describe(_threads(frame) + waiters.tasks_of(futures)), holds_errors)
         else:
-            unhandled.add_unread_errors(self._failures, futures, is_killed=reason == "kill")
-            request("inspected", [], False)
+            request("inspected", *self._inspect(reason))
+
+    def _inspect(self, reason: Reason) -> Inspection:
+        futures = [future for future in unhandled.all_futures() if id(future) not in self._inherited]
+        found = inspect_process(self._failures, reason, _threads(), futures)
+        self._log.is_closed |= reason == "end"
+        return found
+
+    def _after_fork(self) -> None:
+        self._inherited = {id(future): future for future in unhandled.all_futures() if _is_of_parent(future)}
 
 
-def _threads(interrupted: types.FrameType | None) -> list[waiters.Waiter]:
-    innermost = {**sys._current_frames(), threading.get_ident(): interrupted}
-    return [
-        waiters.Waiter(ident, waiters.name_of("thread", thread.name), frames.frames_of(frame), is_blocked=False)
-        for ident, thread in list(threading._active.items())  # type: ignore[attr-defined]  # a stalled thread may have its lock
-        if (frame := innermost.get(ident)) is not None
-    ]
+def _is_of_parent(future: Any) -> bool:
+    """Tell whether a future is done, or is a task that waits. This takes no lock: a thread of the parent may have held it."""
+    return getattr(future, "_state", "FINISHED") == "FINISHED" or getattr(future, "_fut_waiter", None) is not None
+
+
+def _threads() -> waiters.Threads:
+    """Return the threads with their stacks. Only the tracer knows how they wait."""
+    states = [ThreadState(*state) for state in request("thread_states")]
+    innermost, active = sys._current_frames(), vars(threading)["_active"]  # a stalled thread may have its lock
+    found, is_idle = [], all(state.is_blocked for state in states) and not request("has_timers")
+    for ident, is_blocked, waits_in_process in states:
+        if ident in innermost:
+            number, stack = lock_holders.number_of(ident), frames.frames_of(innermost[ident])
+            name = waiters.name_of("thread", active[ident].name if ident in active else number)
+            found.append(
+                waiters.Waiter(
+                    number, name, stack, is_blocked=is_blocked, ident=ident, waits_in_process=waits_in_process
+                )
+            )
+        else:  # a thread of a C library, which may wait for the network
+            is_idle &= waits_in_process
+    return waiters.Threads(found, is_idle)
 
 
 def _run_main(kind: str, target: str, arguments: list[str]) -> None:

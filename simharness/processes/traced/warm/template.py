@@ -21,6 +21,7 @@ from typing import NoReturn
 
 from simharness.processes.python import frames, object_hashes, randomness, sharing
 from simharness.processes.traced.guest import CALL_GUEST, LIBC, enter_machine, request
+from simharness.processes.traced.warm import lock_holders
 from simharness.processes.traced.warm.process import PythonProcess
 
 
@@ -34,6 +35,7 @@ class _MachineRandomness(randomness.SystemRandomness):
 def main() -> None:
     """Become a template, and in each copy run the command of a peer."""
     gc.disable()
+    lock_holders.install()
     source = _MachineRandomness()
     randomness.defer_seeds(source)
     sysconfig.get_config_vars()  # it reads HOME, which would keep each package that calls it from being shared
@@ -51,7 +53,7 @@ def main() -> None:
     vars(platform)["_uname_cache"] = None
     threading.main_thread()._set_native_id()  # type: ignore[attr-defined]  # private, so it has no stub
     gc.enable()
-    process.run(*start["python"][1:], command=start["command"], tolerate=start["tolerate"])
+    process.run(*start["python"][1:], start=start)
 
 
 class _Importer:
