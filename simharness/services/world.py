@@ -187,7 +187,9 @@ class World:
         """
         if not callable(condition):
             raise TypeError(f"`eventually` takes a function, not {condition!r}; write `lambda: ...`")
-        is_good = (lambda _: True) if only_asserts(condition) else bool
+        if isgeneratorfunction(condition) or isasyncgenfunction(condition):  # its result is always true
+            raise TypeError(f"{condition.__name__} yields, so a call does not run it")
+        is_good = (lambda result: result is None or bool(result)) if only_asserts(condition) else bool
         attempts = _Attempts(condition, is_good, lambda error: isinstance(error, NameError), seconds, AssertionError)
         return attempts.run()  # type: ignore[no-any-return]  # as above
 

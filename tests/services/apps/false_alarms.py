@@ -69,6 +69,8 @@ def passes(world, order):
         world.eventually(has_three, seconds=0.1)
     with pytest.raises(AssertionError, match="the last call returned None"):
         world.eventually(lambda: get().get("missing"), seconds=0.1)
+    with pytest.raises(TypeError, match="yields"):
+        world.eventually(lambda: (yield))
 
 
 @in_both_runtimes()
