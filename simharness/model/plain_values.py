@@ -1,7 +1,7 @@
 """Plain values as text. So the arguments of a test can cross into another process, and stand in a scenario file.
 
 The text is a Python expression on one line, such as `Order(state=State.OPEN, total=Decimal('1.50'))`. It does not depend on
-the order of hashes. It has only literals, members of enums, and calls of classes.
+the order of hashes. It has only literals, names of classes, functions and members of enums, and calls of classes.
 """
 
 import ast
@@ -23,6 +23,7 @@ import zoneinfo
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial, reduce
+from types import FunctionType
 from typing import Any, Final
 
 Namespace = Mapping[str, Any]
@@ -48,6 +49,8 @@ _MARKS_OF_RECORDS: Final = (
     "_field_defaults",
 )
 """The attributes of a dataclass, a model of attrs, pydantic or msgspec, and a named tuple."""
+_NAMED: Final = type | FunctionType
+"""These cross by their name, as in `st.sampled_from([deposit, withdraw])`."""
 _MAX_DECIMAL_BITS: Final = 2_000
 """Python limits the digits of a decimal integer, to 640 at the least. Hexadecimal ones have no limit."""
 
@@ -61,6 +64,7 @@ def encode(value: object, namespace: Namespace | None = None) -> str:
 
     Plain values are numbers, texts, bytes, times, addresses, paths, enums, and containers of them. So are instances of
     dataclasses, named tuples and the models of attrs, msgspec and pydantic, and of any class whose `repr` builds an equal object.
+    Classes and functions are plain if they stand at the top level of a module.
 
     Raises:
         NotPlainError: If the value, or a part of it, is not plain. The message names that part.
@@ -94,16 +98,16 @@ def decode(text: str, namespace: Namespace | None = None, *, only_data: bool = F
         >>> decode("[date(2020, 1, 2), -inf]")
         [datetime.date(2020, 1, 2), -inf]
     """
-    find_class = partial(_find_data_class if only_data else _find_class, namespace=namespace or {})
+    find = partial(_find_data if only_data else _find, namespace=namespace or {})
     try:
-        return _read(ast.parse(text.strip(), mode="eval").body, find_class)
+        return _read(ast.parse(text.strip(), mode="eval").body, find)
     except Exception as error:  # the class of a user may raise anything
         raise NotPlainError(f"{text:.80} is not a plain value: {error}") from error
 
 
-def _read(node: ast.expr, find_class: Callable[[str], Any]) -> Any:
+def _read(node: ast.expr, find: Callable[[str, Any], Any]) -> Any:
     def read(nodes: Iterable[Any]) -> list[Any]:
-        return [_read(item, find_class) for item in nodes]
+        return [_read(item, find) for item in nodes]
 
     match node:
         case ast.Constant(constant):
@@ -111,39 +115,40 @@ def _read(node: ast.expr, find_class: Callable[[str], Any]) -> Any:
         case ast.Name("inf" | "nan" as name):
             return float(name)
         case ast.UnaryOp(ast.USub(), operand):
-            return -_read(operand, find_class)
+            return -_read(operand, find)
         case ast.List(items) | ast.Tuple(items) | ast.Set(items):
             return {ast.List: list, ast.Tuple: tuple, ast.Set: set}[type(node)](read(items))
         case ast.Dict(keys, values):
             return dict(zip(read(keys), read(values), strict=True))
         case ast.Call(function, args, keywords):
-            named = {str(argument.arg): _read(argument.value, find_class) for argument in keywords}
-            return find_class(ast.unparse(function))(*read(args), **named)
-        case ast.Attribute(owner, name):
-            return getattr(find_class(ast.unparse(owner)), name)
-    raise NotPlainError(f"`{ast.unparse(node)}` is no literal, member of an enum or call of a class")
+            named = {str(argument.arg): _read(argument.value, find) for argument in keywords}
+            return find(ast.unparse(function), type)(*read(args), **named)
+        case ast.Name() | ast.Attribute():
+            return find(ast.unparse(node), _NAMED | enum.Enum | dt.timezone)
+    raise NotPlainError(f"`{ast.unparse(node)}` is no literal, name or call of a class")
 
 
-def _find_class(name: str, namespace: Namespace, *, imports: bool = True) -> Any:
-    """Return the class of a dotted name. Other objects hide no class: a module may have `import time` or `date = 3`."""
+def _find(name: str, kinds: Any, namespace: Namespace, *, imports: bool = True) -> Any:
+    """Return what a dotted name means. Objects of other kinds hide nothing: a module may have `import time` or `date = 3`."""
     first, *rest = name.split(".")
     for scope in (namespace, {cls.__name__: cls for cls in _STANDARD}, vars(builtins), sys.modules):
         with suppress(KeyError, AttributeError):
-            if isinstance(found := reduce(getattr, rest, scope[first]), type):
+            if isinstance(found := reduce(getattr, rest, scope[first]), kinds):
                 return found
     with suppress(ImportError, AttributeError, ValueError):
-        if imports and rest and isinstance(found := pkgutil.resolve_name(name), type):
+        if imports and rest and isinstance(found := pkgutil.resolve_name(name), kinds):
             return found
-    raise NotPlainError(f"there is no class {name}")
+    raise NotPlainError(f"there is no {'class' if kinds is type else 'class, function or member'} {name}")
 
 
-def _find_data_class(name: str, namespace: Namespace) -> Any:
-    """Return a class whose call only builds a value. Others, such as `subprocess.Popen`, can do anything."""
-    cls = _find_class(name, namespace, imports=False)
+def _find_data(name: str, kinds: Any, namespace: Namespace) -> Any:
+    """Return a class whose call only builds a value, or a member of one. Others, such as `subprocess.Popen`, can do anything."""
+    found = _find(name, kinds, namespace, imports=False)
+    cls = found if isinstance(found, type) else type(found)
     is_record = any(hasattr(cls, attribute) for attribute in _MARKS_OF_RECORDS)
     if is_record or cls in (*_STANDARD, set, frozenset, complex, bytearray, range) or issubclass(cls, enum.Enum):
-        return cls
-    raise NotPlainError(f"the class {name} is not plain data")
+        return found
+    raise NotPlainError(f"the {'class' if cls is found else 'function'} {name} is not plain data")
 
 
 class _Writer:
@@ -161,6 +166,8 @@ class _Writer:
             return repr(value)
         if cls in (list, tuple, set, frozenset, dict):
             return self._write_container(value)
+        if isinstance(value, _NAMED):
+            return self._name_of(value)
         if isinstance(value, enum.Enum):
             name = value.name or ""  # a combination of flags has no name, or one such as `A|B`
             has_name = name.isascii() and name.isidentifier() and not keyword.iskeyword(name)
@@ -196,13 +203,13 @@ class _Writer:
                 return text
         raise NotPlainError(f"{value!r:.80} is not plain data")
 
-    def _name_of(self, cls: type) -> str:
-        aliases = [name for name, value in self._namespace.items() if value is cls]
-        for name in (cls.__qualname__, *aliases, f"{cls.__module__}.{cls.__qualname__}"):
+    def _name_of(self, named: Any) -> str:
+        aliases = [name for name, value in self._namespace.items() if value is named]
+        for name in (named.__qualname__, *aliases, f"{named.__module__}.{named.__qualname__}"):
             with suppress(NotPlainError):
-                if _find_class(name, self._namespace) is cls:
-                    return name
-        raise NotPlainError(f"the class {cls.__qualname__} cannot be imported; define it at the top level of a module")
+                if _find(name, _NAMED, self._namespace) is named:
+                    return str(name)
+        raise NotPlainError(f"{named.__qualname__} cannot be imported; define it at the top level of a module")
 
 
 def _standard_arguments(value: Any) -> tuple[list[Any], dict[str, Any]] | None:
@@ -224,6 +231,8 @@ def _standard_arguments(value: Any) -> tuple[list[Any], dict[str, Any]] | None:
         return [value.real, value.imag], {}
     if cls in (collections.OrderedDict, collections.Counter):
         return [dict(value)], {}
+    if cls is collections.defaultdict:
+        return [value.default_factory, dict(value)], {}
     if cls is collections.deque:
         return [list(value)], {} if value.maxlen is None else {"maxlen": value.maxlen}
     return None

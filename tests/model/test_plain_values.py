@@ -75,6 +75,7 @@ def test_a_value_comes_back_with_the_same_repr(value) -> None:
         ([-math.inf, -0.0, math.nan, 1 << 20_000], f"[-inf, -0.0, nan, 0x1{'0' * 5_000}]"),
         (dt.time(2, 30, tzinfo=ZoneInfo("UTC"), fold=1), "time(2, 30, tzinfo=ZoneInfo('UTC'), fold=1)"),
         (collections.deque([Path("a/b")], 2), "deque([PosixPath('a/b')], maxlen=2)"),
+        (collections.defaultdict(list, a=[Order, encode]), "collections.defaultdict(list, {'a': [Order, encode]})"),
         ([range(3), types.SimpleNamespace(a=1)], "[range(0, 3), types.SimpleNamespace(a=1)]"),
     ],
     ids=lambda value: type(value).__name__,
@@ -101,6 +102,7 @@ def test_other_values_are_refused_by_their_part() -> None:
         ([1, len], "<built-in function len> is not plain data"),
         (Order(object()), "<object object"),
         (Local.ONE, "define it at the top level"),
+        (lambda: 1, "<lambda> cannot be imported"),
         (changed, "does not restore"),
         (cycle, "RecursionError"),
         (type("Text", (str,), {})("a"), "'a' is not plain data"),
@@ -113,3 +115,10 @@ def test_other_values_are_refused_by_their_part() -> None:
 def test_a_bad_text_gets_one_error(text: str) -> None:
     with pytest.raises(NotPlainError, match="is not a plain value"):
         decode(text)
+
+
+def test_a_text_from_an_unknown_source_names_no_function() -> None:
+    """A record could call it."""
+    assert decode("Order(State.OPEN)", globals(), only_data=True) == Order(State.OPEN)
+    with pytest.raises(NotPlainError, match="the function encode is not plain data"):
+        decode("Order(encode)", globals(), only_data=True)

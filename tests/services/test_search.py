@@ -107,7 +107,7 @@ def test_another_fixture_is_refused_by_name(value) -> None:
 
 @pytest.mark.parametrize(
     ("strategy", "message"),
-    [(st.data(), "`st.data()` cannot draw"), (st.lists(st.none() | st.functions()), "is not plain data")],
+    [(st.data(), "`st.data()` cannot draw"), (st.lists(st.none() | st.functions()), "cannot be imported")],
 )
 def test_a_strategy_of_other_values_is_refused_before_the_search(strategy, message: str) -> None:
     test = sim.test(cases.ONE, path=strategy)(cases.takes_a_path)
