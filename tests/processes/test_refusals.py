@@ -32,7 +32,7 @@ def test_a_module_with_sockets_of_its_own_counts_as_missing() -> None:
 
 def test_a_module_that_cannot_be_preloaded_stops_the_run() -> None:
     with pytest.raises(
-        InputError, match=r"preload\nrule: cannot import tests[.]programs[.]apps[.]broken: ZeroDivision"
+        InputError, match=r"preload\nrule: cannot import tests[.]processes[.]apps[.]broken: ZeroDivision"
     ):
         run("waiting:sleeps", preload=["tests.processes.apps.broken"])
 
