@@ -125,7 +125,7 @@ import errno, json, sys
 from simharness.processes.host import confinement as s
 from tests.processes.test_containment import attempt
 missing = [(s.JUMP_IF_EQUAL, 0, 1, int(sys.argv[1])), (s.RETURN, 0, 0, s.FAIL | errno.ENOSYS)]
-missing += [(s.JUMP_IF_EQUAL, 0, 3, s._SECCOMP[s.ARCHITECTURE]), (s.LOAD, 0, 0, s.ARGUMENTS_AT + 8),
+missing += [(s.JUMP_IF_EQUAL, 0, 3, s.NUMBERS["seccomp"]), (s.LOAD, 0, 0, s.ARGUMENTS_AT + 8),
             (s.JUMP_IF_SET, 0, 1, 8), (s.RETURN, 0, 0, s.FAIL | errno.EINVAL)]
 assert s.install_filter(missing, 0) == 0
 print(json.dumps({name: attempt(name) for name in sys.argv[2:]}))

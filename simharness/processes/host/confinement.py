@@ -11,15 +11,16 @@ from os import fstat, uname  # programs get replacements for these functions
 from os import open as open_descriptor
 from typing import Final
 
-from simharness.processes.host.system_calls import ARCHITECTURES
+from simharness.processes.host.call_numbers import ARCHITECTURES, numbers_on
 from simharness.processes.host.write_access import DEVICES
 
 ARCHITECTURE: Final = uname().machine
 IS_SUPPORTED: Final = sys.platform == "linux" and ARCHITECTURE in ARCHITECTURES and sys.maxsize > 2**32
 LIBC: Final = ctypes.CDLL(None)
+NUMBERS: Final = numbers_on(ARCHITECTURE) if IS_SUPPORTED else {}
+"""The number of each system call on this machine."""
 _PR_SET_NO_NEW_PRIVS: Final = 38
 
-_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _MIN_LANDLOCK: Final = 2
 """Version 1 forbids every rename between two directories."""
 _WRITE_FILE: Final = 1 << 1
@@ -31,7 +32,6 @@ _TCP, _TCP_SINCE = 0b10, 4
 _SCOPES, _SCOPES_SINCE = 0b11, 6
 """Signal other processes, and connect to abstract Unix sockets."""
 
-_SECCOMP: Final = {"x86_64": 317, "aarch64": 277}
 _AUDIT_ARCHITECTURE: Final = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
 LOAD, JUMP_IF_EQUAL, JUMP_IF_SET, RETURN = 0x20, 0x15, 0x45, 0x06
 ALLOW, NOTIFY, FAIL = 0x7FFF0000, 0x7FC00000, 0x00050000
@@ -41,9 +41,9 @@ Instruction = tuple[int, int, int, int]
 """An instruction of classic BPF: operation, instructions to skip if true and if false, constant."""
 
 
-def _system_call(number: int, *arguments: int | bytes | None) -> int:
+def _system_call(name: str, *arguments: int | bytes | None) -> int:
     values = [ctypes.c_long(value) if isinstance(value, int) else value for value in arguments]
-    result: int = LIBC.syscall(ctypes.c_long(number), *values)
+    result: int = LIBC.syscall(ctypes.c_long(NUMBERS[name]), *values)
     return result
 
 
@@ -54,7 +54,7 @@ def prctl(option: int, value: int) -> None:
 
 def landlock_version() -> int:
     """Return the version of Landlock's interface, or 0."""
-    return max(_system_call(_CREATE_RULESET, None, 0, 1), 0) if IS_SUPPORTED else 0
+    return max(_system_call("landlock_create_ruleset", None, 0, 1), 0) if IS_SUPPORTED else 0
 
 
 def restrict_writes(paths: tuple[str, ...]) -> None:
@@ -69,16 +69,16 @@ def restrict_writes(paths: tuple[str, ...]) -> None:
         _TCP if version >= _TCP_SINCE else 0,
         _SCOPES if version >= _SCOPES_SINCE else 0,
     )
-    ruleset = _system_call(_CREATE_RULESET, handled, len(handled), 0)
+    ruleset = _system_call("landlock_create_ruleset", handled, len(handled), 0)
     for path in (*paths, *DEVICES, "/proc/self"):
         with suppress(OSError):  # a machine may lack a device
             descriptor = open_descriptor(path, os.O_PATH)
             is_directory = stat.S_ISDIR(fstat(descriptor).st_mode)
             rule = struct.pack("=Qi", of_files | (_CHANGE_ENTRIES if is_directory else 0), descriptor)
-            _system_call(_ADD_RULE, ruleset, 1, rule, 0)
+            _system_call("landlock_add_rule", ruleset, 1, rule, 0)
             os.close(descriptor)
     prctl(_PR_SET_NO_NEW_PRIVS, 1)
-    _system_call(_RESTRICT_SELF, ruleset, 0)
+    _system_call("landlock_restrict_self", ruleset, 0)
     os.close(ruleset)
 
 
@@ -100,4 +100,4 @@ def install_filter(rules: list[Instruction], flags: int, *, otherwise: int = ALL
     code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *instruction) for instruction in instructions))
     prctl(_PR_SET_NO_NEW_PRIVS, 1)
     program = struct.pack("@HP", len(instructions), ctypes.addressof(code))
-    return _system_call(_SECCOMP[ARCHITECTURE], 1, flags, program)
+    return _system_call("seccomp", 1, flags, program)

@@ -8,10 +8,10 @@ import os
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from simharness.processes.host.call_numbers import numbers_on
 from simharness.processes.host.permissions import Need
 from simharness.processes.host.write_access import Change
 
-ARCHITECTURES: Final = ("x86_64", "aarch64")
 WRITE_FLAGS: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 MAX_PATH: Final = 4096
 _AT_FDCWD: Final = -100
@@ -57,8 +57,6 @@ class SystemCall(NamedTuple):
     """One system call."""
 
     name: str
-    numbers: tuple[int, int | None]
-    """Its number on each of `ARCHITECTURES`."""
     effect: Effect
     paths: tuple[PathArgument, ...] = ()
     target: int | None = None
@@ -103,8 +101,8 @@ class Caller(NamedTuple):
         return raw_path, raw_path if raw_path.startswith("/") else f"/proc/{self.pid}/{start}/{raw_path}"
 
 
-def _file(name: str, x86: int, arm: int | None, *paths: PathArgument, when: Condition | None = None) -> SystemCall:
-    return SystemCall(name, (x86, arm), Effect.FILE, paths, condition=when)
+def _file(name: str, *paths: PathArgument, when: Condition | None = None) -> SystemCall:
+    return SystemCall(name, Effect.FILE, paths, condition=when)
 
 
 def _path(index: int, change: Change = Change.CONTENT, need: Need = Need.WRITE) -> PathArgument:
@@ -118,102 +116,102 @@ def _at(index: int, change: Change = Change.CONTENT, flags: int | None = None, n
 _DESCRIPTOR: Final = PathArgument(0, None, Change.CONTENT, need=Need.OWN)
 
 SYSTEM_CALLS: Final = (
-    _file("openat", 257, 56, _at(0), when=Condition(2, WRITE_FLAGS)),
-    _file("open", 2, None, _path(0), when=Condition(1, WRITE_FLAGS)),
-    _file("creat", 85, None, _path(0, need=Need.CREATE)),
-    _file("truncate", 76, 45, _path(0)),
-    _file("unlink", 87, None, _path(0, Change.ENTRY)),
-    _file("unlinkat", 263, 35, _at(0, Change.ENTRY)),
-    _file("rmdir", 84, None, _path(0, Change.ENTRY)),
-    _file("mkdir", 83, None, _path(0, Change.NEW_DIRECTORY, need=Need.CREATE)),
-    _file("mkdirat", 258, 34, _at(0, Change.NEW_DIRECTORY, need=Need.CREATE)),
-    _file("mknod", 133, None, _path(0, Change.ENTRY, need=Need.CREATE)),
-    _file("mknodat", 259, 33, _at(0, Change.ENTRY, need=Need.CREATE)),
-    _file("rename", 82, None, _path(0, Change.ENTRY), _path(1, Change.ENTRY, need=Need.CREATE)),
-    _file("renameat", 264, 38, _at(0, Change.ENTRY), _at(2, Change.ENTRY, need=Need.CREATE)),
-    _file("renameat2", 316, 276, _at(0, Change.ENTRY), _at(2, Change.ENTRY, need=Need.CREATE)),
+    _file("openat", _at(0), when=Condition(2, WRITE_FLAGS)),
+    _file("open", _path(0), when=Condition(1, WRITE_FLAGS)),
+    _file("creat", _path(0, need=Need.CREATE)),
+    _file("truncate", _path(0)),
+    _file("unlink", _path(0, Change.ENTRY)),
+    _file("unlinkat", _at(0, Change.ENTRY)),
+    _file("rmdir", _path(0, Change.ENTRY)),
+    _file("mkdir", _path(0, Change.NEW_DIRECTORY, need=Need.CREATE)),
+    _file("mkdirat", _at(0, Change.NEW_DIRECTORY, need=Need.CREATE)),
+    _file("mknod", _path(0, Change.ENTRY, need=Need.CREATE)),
+    _file("mknodat", _at(0, Change.ENTRY, need=Need.CREATE)),
+    _file("rename", _path(0, Change.ENTRY), _path(1, Change.ENTRY, need=Need.CREATE)),
+    _file("renameat", _at(0, Change.ENTRY), _at(2, Change.ENTRY, need=Need.CREATE)),
+    _file("renameat2", _at(0, Change.ENTRY), _at(2, Change.ENTRY, need=Need.CREATE)),
     # The source of a hard link counts too, because the new name would make it writable.
-    _file("link", 86, None, _path(0, need=Need.OWN), _path(1, Change.ENTRY, need=Need.CREATE)),
-    _file("linkat", 265, 37, _at(0, need=Need.OWN), _at(2, Change.ENTRY, need=Need.CREATE)),
-    _file("symlink", 88, None, _path(1, Change.ENTRY, need=Need.CREATE)),
-    _file("symlinkat", 266, 36, _at(1, Change.ENTRY, need=Need.CREATE)),
-    _file("chmod", 90, None, _path(0, need=Need.OWN)),
-    _file("fchmod", 91, 52, _DESCRIPTOR),
-    _file("fchmodat", 268, 53, _at(0, need=Need.OWN)),
-    _file("fchmodat2", 452, 452, _at(0, flags=3, need=Need.OWN)),
-    _file("chown", 92, None, _path(0, need=Need.OWN)),
-    _file("lchown", 94, None, _path(0, Change.LINK, need=Need.OWN)),
-    _file("fchown", 93, 55, _DESCRIPTOR),
-    _file("fchownat", 260, 54, _at(0, flags=4, need=Need.OWN)),
-    _file("utime", 132, None, _path(0)),
-    _file("utimes", 235, None, _path(0)),
-    _file("futimesat", 261, None, _at(0)),
-    _file("utimensat", 280, 88, _at(0, flags=3)),
-    _file("setxattr", 188, 5, _path(0)),
-    _file("lsetxattr", 189, 6, _path(0, Change.LINK)),
-    _file("fsetxattr", 190, 7, _DESCRIPTOR),
-    _file("removexattr", 197, 14, _path(0)),
-    _file("lremovexattr", 198, 15, _path(0, Change.LINK)),
-    _file("fremovexattr", 199, 16, _DESCRIPTOR),
-    SystemCall("write", (1, 64), Effect.DISK),
-    SystemCall("pwrite64", (18, 68), Effect.DISK),
-    SystemCall("writev", (20, 66), Effect.DISK),
-    SystemCall("pwritev", (296, 70), Effect.DISK),
-    SystemCall("pwritev2", (328, 287), Effect.DISK),
-    SystemCall("sendfile", (40, 71), Effect.DISK),
-    SystemCall("copy_file_range", (326, 285), Effect.DISK),
-    SystemCall("splice", (275, 76), Effect.DISK),
-    SystemCall("fallocate", (285, 47), Effect.DISK),
-    SystemCall("ftruncate", (77, 46), Effect.DISK),
-    SystemCall("fsync", (74, 82), Effect.DISK),
-    SystemCall("fdatasync", (75, 83), Effect.DISK),
-    SystemCall("sync", (162, 81), Effect.DISK),
-    SystemCall("syncfs", (306, 267), Effect.DISK),
-    SystemCall("mmap", (9, 222), Effect.DISK, condition=Condition(3, _MAP_SHARED)),
-    SystemCall("msync", (26, 227), Effect.DISK, condition=Condition(2, _MS_SYNC)),
+    _file("link", _path(0, need=Need.OWN), _path(1, Change.ENTRY, need=Need.CREATE)),
+    _file("linkat", _at(0, need=Need.OWN), _at(2, Change.ENTRY, need=Need.CREATE)),
+    _file("symlink", _path(1, Change.ENTRY, need=Need.CREATE)),
+    _file("symlinkat", _at(1, Change.ENTRY, need=Need.CREATE)),
+    _file("chmod", _path(0, need=Need.OWN)),
+    _file("fchmod", _DESCRIPTOR),
+    _file("fchmodat", _at(0, need=Need.OWN)),
+    _file("fchmodat2", _at(0, flags=3, need=Need.OWN)),
+    _file("chown", _path(0, need=Need.OWN)),
+    _file("lchown", _path(0, Change.LINK, need=Need.OWN)),
+    _file("fchown", _DESCRIPTOR),
+    _file("fchownat", _at(0, flags=4, need=Need.OWN)),
+    _file("utime", _path(0)),
+    _file("utimes", _path(0)),
+    _file("futimesat", _at(0)),
+    _file("utimensat", _at(0, flags=3)),
+    _file("setxattr", _path(0)),
+    _file("lsetxattr", _path(0, Change.LINK)),
+    _file("fsetxattr", _DESCRIPTOR),
+    _file("removexattr", _path(0)),
+    _file("lremovexattr", _path(0, Change.LINK)),
+    _file("fremovexattr", _DESCRIPTOR),
+    SystemCall("write", Effect.DISK),
+    SystemCall("pwrite64", Effect.DISK),
+    SystemCall("writev", Effect.DISK),
+    SystemCall("pwritev", Effect.DISK),
+    SystemCall("pwritev2", Effect.DISK),
+    SystemCall("sendfile", Effect.DISK),
+    SystemCall("copy_file_range", Effect.DISK),
+    SystemCall("splice", Effect.DISK),
+    SystemCall("fallocate", Effect.DISK),
+    SystemCall("ftruncate", Effect.DISK),
+    SystemCall("fsync", Effect.DISK),
+    SystemCall("fdatasync", Effect.DISK),
+    SystemCall("sync", Effect.DISK),
+    SystemCall("syncfs", Effect.DISK),
+    SystemCall("mmap", Effect.DISK, condition=Condition(3, _MAP_SHARED)),
+    SystemCall("msync", Effect.DISK, condition=Condition(2, _MS_SYNC)),
     # `socket` itself is harmless. Libraries call it to find out whether the machine has IPv6.
-    SystemCall("connect", (42, 203), Effect.NETWORK, target=1),
-    SystemCall("bind", (49, 200), Effect.NETWORK, target=1),
-    SystemCall("listen", (50, 201), Effect.NETWORK),
-    SystemCall("sendto", (44, 206), Effect.NETWORK, target=4, condition=Condition(5, _ANY_BIT)),
-    SystemCall("sendmsg", (46, 211), Effect.NETWORK, target=1),
-    SystemCall("sendmmsg", (307, 269), Effect.NETWORK, target=1),
-    SystemCall("clone", (56, 220), Effect.NEW_PROCESS, condition=Condition(0, _CLONE_THREAD, is_set=False)),
-    SystemCall("fork", (57, None), Effect.NEW_PROCESS),
-    SystemCall("vfork", (58, None), Effect.NEW_PROCESS),
-    SystemCall("execve", (59, 221), Effect.NEW_PROCESS),
-    SystemCall("execveat", (322, 281), Effect.NEW_PROCESS),
+    SystemCall("connect", Effect.NETWORK, target=1),
+    SystemCall("bind", Effect.NETWORK, target=1),
+    SystemCall("listen", Effect.NETWORK),
+    SystemCall("sendto", Effect.NETWORK, target=4, condition=Condition(5, _ANY_BIT)),
+    SystemCall("sendmsg", Effect.NETWORK, target=1),
+    SystemCall("sendmmsg", Effect.NETWORK, target=1),
+    SystemCall("clone", Effect.NEW_PROCESS, condition=Condition(0, _CLONE_THREAD, is_set=False)),
+    SystemCall("fork", Effect.NEW_PROCESS),
+    SystemCall("vfork", Effect.NEW_PROCESS),
+    SystemCall("execve", Effect.NEW_PROCESS),
+    SystemCall("execveat", Effect.NEW_PROCESS),
     # The signal 0 only asks whether a process exists.
-    SystemCall("kill", (62, 129), Effect.SIGNAL, target=0, condition=Condition(1, _ANY_BIT)),
-    SystemCall("tkill", (200, 130), Effect.SIGNAL, target=0),
-    SystemCall("tgkill", (234, 131), Effect.SIGNAL, target=0),
-    SystemCall("rt_sigqueueinfo", (129, 138), Effect.SIGNAL, target=0),
-    SystemCall("rt_tgsigqueueinfo", (297, 240), Effect.SIGNAL, target=0),
-    SystemCall("pidfd_send_signal", (424, 424), Effect.SIGNAL),
+    SystemCall("kill", Effect.SIGNAL, target=0, condition=Condition(1, _ANY_BIT)),
+    SystemCall("tkill", Effect.SIGNAL, target=0),
+    SystemCall("tgkill", Effect.SIGNAL, target=0),
+    SystemCall("rt_sigqueueinfo", Effect.SIGNAL, target=0),
+    SystemCall("rt_tgsigqueueinfo", Effect.SIGNAL, target=0),
+    SystemCall("pidfd_send_signal", Effect.SIGNAL),
     # In these calls, the process id 0 means the caller.
-    SystemCall("setpriority", (141, 140), Effect.OTHER_PROCESS, target=1, condition=Condition(1, _ANY_BIT)),
-    SystemCall("sched_setaffinity", (203, 122), Effect.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
-    SystemCall("prlimit64", (302, 261), Effect.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
-    SystemCall("ptrace", (101, 117), Effect.OTHER_PROCESS),
-    SystemCall("process_vm_writev", (311, 271), Effect.OTHER_PROCESS),
-    SystemCall("shmget", (29, 194), Effect.MACHINE),
-    SystemCall("semget", (64, 190), Effect.MACHINE),
-    SystemCall("msgget", (68, 186), Effect.MACHINE),
-    SystemCall("mq_open", (240, 180), Effect.MACHINE),
-    SystemCall("mq_unlink", (241, 181), Effect.MACHINE),
-    SystemCall("settimeofday", (164, 170), Effect.MACHINE),
-    SystemCall("clock_settime", (227, 112), Effect.MACHINE),
-    SystemCall("sethostname", (170, 161), Effect.MACHINE),
-    SystemCall("mount", (165, 40), Effect.MACHINE),
-    SystemCall("umount2", (166, 39), Effect.MACHINE),
-    SystemCall("reboot", (169, 142), Effect.MACHINE),
+    SystemCall("setpriority", Effect.OTHER_PROCESS, target=1, condition=Condition(1, _ANY_BIT)),
+    SystemCall("sched_setaffinity", Effect.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
+    SystemCall("prlimit64", Effect.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
+    SystemCall("ptrace", Effect.OTHER_PROCESS),
+    SystemCall("process_vm_writev", Effect.OTHER_PROCESS),
+    SystemCall("shmget", Effect.MACHINE),
+    SystemCall("semget", Effect.MACHINE),
+    SystemCall("msgget", Effect.MACHINE),
+    SystemCall("mq_open", Effect.MACHINE),
+    SystemCall("mq_unlink", Effect.MACHINE),
+    SystemCall("settimeofday", Effect.MACHINE),
+    SystemCall("clock_settime", Effect.MACHINE),
+    SystemCall("sethostname", Effect.MACHINE),
+    SystemCall("mount", Effect.MACHINE),
+    SystemCall("umount2", Effect.MACHINE),
+    SystemCall("reboot", Effect.MACHINE),
 )
 
-HIDDEN_CALLS: Final = {"io_uring_setup": 425, "clone3": 435, "openat2": 437, "setxattrat": 463, "removexattrat": 466}
+HIDDEN_CALLS: Final = ("io_uring_setup", "clone3", "openat2", "setxattrat", "removexattrat")
 """Newer calls that bypass the table. They fail as on an old kernel, and libraries then use the calls above."""
 
 
 def calls_by_number(architecture: str) -> dict[int, SystemCall]:
-    """Return the calls that one of `ARCHITECTURES` has."""
-    index = ARCHITECTURES.index(architecture)
-    return {number: call for call in SYSTEM_CALLS if (number := call.numbers[index]) is not None}
+    """Return the calls that a processor has."""
+    numbers = numbers_on(architecture)
+    return {numbers[call.name]: call for call in SYSTEM_CALLS if call.name in numbers}

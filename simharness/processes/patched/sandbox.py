@@ -21,6 +21,7 @@ from simharness.processes.host.confinement import (
     LOAD,
     NOTIFY,
     NUMBER_AT,
+    NUMBERS,
     RETURN,
     Instruction,
     install_filter,
@@ -74,12 +75,11 @@ def pass_calls_to_engine(control: int) -> int | None:
     if not IS_SUPPORTED or not _engine_can_read_memory():
         return None
     calls = calls_by_number(ARCHITECTURE)
-    numbers = {call.name: number for number, call in calls.items()}
     exceptions = [
         instruction
         for name, descriptor in (("sendmsg", control), ("write", control + 1))
         for instruction in (
-            (JUMP_IF_EQUAL, 0, 4, numbers[name]),
+            (JUMP_IF_EQUAL, 0, 4, NUMBERS[name]),
             load_argument(0),
             (JUMP_IF_EQUAL, 0, 1, descriptor),
             (RETURN, 0, 0, ALLOW),
@@ -109,8 +109,8 @@ def _rules(calls: Mapping[int, SystemCall], action: int) -> list[Instruction]:
     for number, call in calls.items():
         body = [(RETURN, 0, 0, action)] if call.condition is None else _conditional(call.condition, action)
         instructions += [(JUMP_IF_EQUAL, 0, len(body), number), *body]
-    for number in HIDDEN_CALLS.values():
-        instructions += [(JUMP_IF_EQUAL, 0, 1, number), (RETURN, 0, 0, FAIL | errno.ENOSYS)]
+    for name in HIDDEN_CALLS:
+        instructions += [(JUMP_IF_EQUAL, 0, 1, NUMBERS[name]), (RETURN, 0, 0, FAIL | errno.ENOSYS)]
     return instructions
 
 

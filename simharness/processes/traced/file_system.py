@@ -13,8 +13,9 @@ from simharness.processes.host.write_access import DEVICES, Change, WriteAccess
 from simharness.processes.net.errors import failure
 from simharness.processes.patched.call_monitor import EscapeError
 from simharness.processes.traced import site_hook, system_files
+from simharness.processes.traced.abi.fcntl import AT_FDCWD
 from simharness.processes.traced.abi.x86_64 import ARCHITECTURE, NUMBER
-from simharness.processes.traced.calls.handler import FREE
+from simharness.processes.traced.calls.action import RUN, RUN_FREE, Action
 from simharness.processes.traced.peer_disk import VOLATILE
 from simharness.processes.traced.threads import Thread
 from simharness.processes.traced.virtual_files import link_of
@@ -22,8 +23,6 @@ from simharness.processes.traced.virtual_files import link_of
 if TYPE_CHECKING:
     from simharness.processes.traced.machine import Machine
 
-WORKING_DIRECTORY: Final = -100
-"""AT_FDCWD."""
 CHANGING_CALLS: Final = calls_by_number(ARCHITECTURE)
 _ALIASES: Final = {
     "/var/run": "/run",
@@ -42,6 +41,7 @@ _ALIAS: Final = _prefixes(tuple(_ALIASES))
 _VOLATILE: Final = _prefixes(VOLATILE)
 _ROOT_LINK: Final = re.compile(r"(/proc/[^/]+/root)+(?=/|$)")
 _MAX_LINKS: Final = 40
+"""Linux follows so many symbolic links in one path."""
 
 
 class Location(NamedTuple):
@@ -113,9 +113,7 @@ class FileSystem:
             return f"/proc/{self._machine.processes.virtual_id(int(match[1]))}{match[2]}"
         return real
 
-    def locate(
-        self, thread: Thread, path: str, directory: int = WORKING_DIRECTORY, last: Change = Change.CONTENT
-    ) -> Location:
+    def locate(self, thread: Thread, path: str, directory: int = AT_FDCWD, last: Change = Change.CONTENT) -> Location:
         """Return what a path names. A relative one starts at the descriptor `directory`.
 
         `last` tells whether the call follows a symbolic link at the end of the path.
@@ -125,7 +123,7 @@ class FileSystem:
         """
         absolute, start = path, ""
         if not path.startswith("/"):
-            start = thread.process.link("cwd") if directory == WORKING_DIRECTORY else link_of(thread, directory)
+            start = thread.process.link("cwd") if directory == AT_FDCWD else link_of(thread, directory)
             if not path:
                 raise failure(errno.ENOENT)
             if not start.startswith("/"):
@@ -237,18 +235,18 @@ class FileSystem:
         """Tell the disk of the current call."""
         self._disk.calls.before_path_call(CHANGING_CALLS[thread.registers[NUMBER]], _caller(thread), targets)
 
-    def before_descriptor_call(self, thread: Thread, link: str) -> int | None:
+    def before_descriptor_call(self, thread: Thread, link: str) -> int | Action:
         """Handle a call that writes or syncs an open file."""
         is_sync = thread.call_name in _SYNCS
         if link.startswith(self._files):
             self.has_shared_map |= thread.call_name == "mmap"
             self._disk.calls.before_descriptor_call(CHANGING_CALLS[thread.registers[NUMBER]], _caller(thread))
         if is_sync:
-            return 0 if link.startswith("/") else None  # no real sync is needed
+            return 0 if link.startswith("/") else RUN  # no real sync is needed
         if not self.is_private(link):
-            return FREE if thread.call_name == "mmap" else None
+            return RUN_FREE if thread.call_name == "mmap" else RUN
         self.note_changed(link)
-        return None
+        return RUN
 
     def note_changed(self, real: str) -> None:
         """Set the time of a file, if it still has this name."""

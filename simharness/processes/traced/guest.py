@@ -10,7 +10,8 @@ import signal
 import sys
 from typing import Any, NamedTuple
 
-_REQUEST_CALL = 1_000
+REQUEST_CALL = 1_000
+"""No kernel has a system call with this number. The tracer answers it."""
 LIBC = ctypes.PyDLL(None)
 _CAPACITY = 4096
 CALL_GUEST = 63
@@ -34,7 +35,7 @@ def request(name: str, *arguments: object) -> Any:
     message, size = json.dumps([name, *arguments]).encode(), _CAPACITY
     while True:
         buffer = ctypes.create_string_buffer(message, max(size, len(message)))
-        size = LIBC.syscall(_REQUEST_CALL, buffer, ctypes.c_long(len(message)), ctypes.c_long(len(buffer)))
+        size = LIBC.syscall(REQUEST_CALL, buffer, ctypes.c_long(len(message)), ctypes.c_long(len(buffer)))
         if size <= len(buffer):
             return json.loads(buffer.raw[:size])
 

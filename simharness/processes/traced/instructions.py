@@ -1,11 +1,25 @@
 """Closes the ways in which a guest could read real time or randomness without a system call."""
 
-import mmap
 import signal
-import struct
+from contextlib import suppress
 from typing import Final
 
 from simharness.processes.traced.abi import x86_64
+from simharness.processes.traced.abi.auxvec import (
+    AT_EGID,
+    AT_EUID,
+    AT_GID,
+    AT_IGNORE,
+    AT_NULL,
+    AT_RANDOM,
+    AT_SYSINFO_EHDR,
+    AT_UID,
+    AuxiliaryEntry,
+)
+from simharness.processes.traced.abi.c_types import ULONG, as_uint
+from simharness.processes.traced.abi.limits import PATH_MAX
+from simharness.processes.traced.abi.mman import MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, MAP_PRIVATE, PROT_READ, PROT_WRITE
+from simharness.processes.traced.abi.prctl import PR_SET_TSC, PR_TSC_SIGSEGV
 from simharness.processes.traced.abi.x86_64 import (
     INSTRUCTION,
     NUMBER,
@@ -18,20 +32,32 @@ from simharness.processes.traced.abi.x86_64 import (
     SCRATCH_ADDRESS,
     STACK,
 )
+from simharness.processes.traced.calls.identity import USER_ID
+from simharness.processes.traced.ptrace import NO_CALL, system_call
 from simharness.processes.traced.threads import Thread
 
-USER_ID: Final = 1_000
-"""The id of the user and the group of a machine."""
-SCRATCH_BYTES: Final = 16_384
-_MAP_FIXED_NOREPLACE: Final = 0x100000
-_AT_IGNORE, _AT_RANDOM, _AT_VDSO = 1, 25, 33
-_AT_IDS: Final = range(11, 15)
+SCRATCH_BYTES: Final = 4 * PATH_MAX
+"""Room for two paths of a guest, each with the real directory before it."""
 _MAX_STACK_BYTES: Final = 1 << 20
+"""So much is read of the stack of a new program, to reach the auxiliary vector behind the arguments and the environment."""
+_RANDOM_BYTES: Final = 16
+"""AT_RANDOM points to so many. The C library makes its stack canary of them."""
 _COUNTER_NS: Final = 50
 """Reading the processor's counter takes time too, so a loop on it ends."""
-_WORD: Final = 0xFFFF_FFFF
+_COUNTS_PER_NS: Final = 2
+"""The counter runs at 2 GHz."""
 _CPUID_RESULTS: Final[dict[tuple[int, int], list[int]]] = {}
-_LEAVES_WITH_INDEX: Final = (4, 7, 0xB, 0xD, 0xF, 0x10, 0x12, 0x14, 0x17, 0x18, 0x1D, 0x1E, 0x1F, 0x24, 0x8000_001D)
+
+
+def trap_counter() -> None:
+    """Make `rdtsc` raise SIGSEGV in this process, and in all that it starts."""
+    system_call("prctl", PR_SET_TSC, PR_TSC_SIGSEGV)
+
+
+def trap_cpuid() -> None:
+    """Make `cpuid` raise SIGSEGV in this process, if the processor can. `execve` ends that."""
+    with suppress(OSError):
+        system_call("arch_prctl", x86_64.ARCH_SET_CPUID, 0)
 
 
 def edit_auxiliary_vector(thread: Thread) -> None:
@@ -42,15 +68,15 @@ def edit_auxiliary_vector(thread: Thread) -> None:
     while words[index]:  # the environment
         index += 1
     for at in range(index + 1, len(words), 2):
-        key = words[at]
-        if not key:
+        key, address = words[at], start + at * ULONG.size
+        if key == AT_NULL:
             return
-        if key == _AT_VDSO:
-            thread.pack("QQ", start + 8 * at, _AT_IGNORE, 0)
-        elif key == _AT_RANDOM:
-            thread.write(words[at + 1], thread.machine.random.randbytes(16))
-        elif key in _AT_IDS:
-            thread.pack("QQ", start + 8 * at, key, USER_ID)
+        if key == AT_SYSINFO_EHDR:
+            AuxiliaryEntry(type=AT_IGNORE, un=0).write(thread, address)
+        elif key == AT_RANDOM:
+            thread.write(words[at + 1], thread.machine.random.randbytes(_RANDOM_BYTES))
+        elif key in {AT_UID, AT_EUID, AT_GID, AT_EGID}:
+            AuxiliaryEntry(type=key, un=USER_ID).write(thread, address)
 
 
 def prepare_program(thread: Thread) -> None:
@@ -58,10 +84,10 @@ def prepare_program(thread: Thread) -> None:
 
     The stack has no room for arguments: that of a goroutine may be nearly full.
     """
-    flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _MAP_FIXED_NOREPLACE
-    thread.inject("mmap", SCRATCH_ADDRESS, SCRATCH_BYTES, mmap.PROT_READ | mmap.PROT_WRITE, flags, -1, 0)
+    flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED_NOREPLACE
+    thread.inject("mmap", SCRATCH_ADDRESS, SCRATCH_BYTES, PROT_READ | PROT_WRITE, flags, -1, 0)
     thread.inject("arch_prctl", x86_64.ARCH_SET_CPUID, 0)
-    thread.process.call_address = thread.registers[INSTRUCTION] - x86_64.CALL_LENGTH
+    thread.process.call_address = thread.registers[INSTRUCTION] - len(x86_64.SYSCALL)
 
 
 def emulate(thread: Thread, stop: int) -> bool:
@@ -70,7 +96,7 @@ def emulate(thread: Thread, stop: int) -> bool:
         return False
     registers = thread.registers
     try:
-        code = thread.read(registers[INSTRUCTION], 3)
+        code = thread.read(registers[INSTRUCTION], len(x86_64.RDTSCP))  # the longest of them
     except OSError:
         return False
     if code.startswith(x86_64.CPUID):
@@ -78,12 +104,14 @@ def emulate(thread: Thread, stop: int) -> bool:
     elif code.startswith((x86_64.RDTSC, x86_64.RDTSCP)):
         scheduler = thread.machine.scheduler
         scheduler.now_ns += _COUNTER_NS
-        registers[RAX], registers[RDX] = struct.unpack("II", struct.pack("Q", 2 * scheduler.now_ns))  # 2 GHz
+        registers[RDX], registers[RAX] = divmod(
+            _COUNTS_PER_NS * scheduler.now_ns, 2**32
+        )  # the upper and the lower half
         if code == x86_64.RDTSCP:
-            registers[RCX] = 0
+            registers[RCX] = 0  # the number of the processor
     else:
         return False
-    registers[INSTRUCTION] += 3 if code == x86_64.RDTSCP else 2
+    registers[INSTRUCTION] += len(code if code == x86_64.RDTSCP else x86_64.RDTSC)  # `cpuid` is as long as `rdtsc`
     thread.store_registers()
     return True
 
@@ -91,8 +119,8 @@ def emulate(thread: Thread, stop: int) -> bool:
 def _cpuid(thread: Thread) -> list[int]:
     """Return the result of `cpuid` without the hidden features. Python cannot run the instruction, so a guest does, once."""
     registers = thread.registers
-    leaf = registers[RAX] & _WORD
-    key = leaf, registers[RCX] & _WORD if leaf in _LEAVES_WITH_INDEX else 0
+    leaf = as_uint(registers[RAX])
+    key = leaf, as_uint(registers[RCX]) if leaf in x86_64.LEAVES_WITH_INDEX else 0
     if key not in _CPUID_RESULTS:
         saved: list[int] = registers[:]
         _allow_cpuid(thread, 1)
@@ -108,6 +136,6 @@ def _cpuid(thread: Thread) -> list[int]:
 
 def _allow_cpuid(thread: Thread, value: int) -> None:
     registers = thread.registers
-    registers[INSTRUCTION], registers[NUMBER] = thread.process.call_address, -1
+    registers[INSTRUCTION], registers[NUMBER] = thread.process.call_address, NO_CALL
     registers[RAX], registers[RDI], registers[RSI] = x86_64.CALL_NUMBERS["arch_prctl"], x86_64.ARCH_SET_CPUID, value
     thread.step()

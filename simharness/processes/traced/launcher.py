@@ -6,26 +6,24 @@ import resource
 import signal
 import sys
 import traceback
-from contextlib import suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
 from simharness.processes.host import confinement
 from simharness.processes.host.confinement import ALLOW, FAIL, JUMP_IF_EQUAL, JUMP_IF_SET, RETURN, Instruction
-from simharness.processes.traced.abi.x86_64 import ARCH_SET_CPUID, CALL_NUMBERS
+from simharness.processes.traced import instructions
+from simharness.processes.traced.abi.mman import MAP_SHARED
+from simharness.processes.traced.abi.personality import ADDR_NO_RANDOMIZE
+from simharness.processes.traced.abi.prctl import PR_SET_CHILD_SUBREAPER
+from simharness.processes.traced.abi.seccomp import SECCOMP_FILTER_FLAG_SPEC_ALLOW, SECCOMP_RET_TRACE
+from simharness.processes.traced.abi.x86_64 import CALL_NUMBERS
 from simharness.processes.traced.calls.descriptors import PLAIN_COMMANDS
-from simharness.processes.traced.calls.handler import CONSTANT, HARMLESS
 from simharness.processes.traced.calls.identity import OPEN_FILES, STACK_BYTES
+from simharness.processes.traced.calls.table import CALLS, Runner
 from simharness.processes.traced.machine import Machine, Shared
 from simharness.processes.traced.ptrace import seize, system_call
 from simharness.processes.traced.threads import Thread
 
-_TRACE: Final = 0x7FF00000
-_NO_MITIGATIONS: Final = 4
-"""SECCOMP_FILTER_FLAG_SPEC_ALLOW. Older kernels slow a filtered process down without it."""
-_NO_RANDOM_ADDRESSES: Final = 0x40000
-_SET_COUNTER, _COUNTER_TRAPS, _SET_SUBREAPER = 26, 2, 36
-_MAP_SHARED: Final = 1
 _WARM_BOOT: Final = (
     "import sys; sys.path[0] = sys.argv.pop(); import simharness; del sys.path[0];"
     "__import__('simharness.processes.python.object_hashes', fromlist=['install']).install();"
@@ -47,14 +45,13 @@ def prepare_tracer() -> None:
     """
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(resource.getrlimit(resource.RLIMIT_NOFILE)[1], OPEN_FILES),) * 2)
-    system_call("prctl", _SET_SUBREAPER, 1)
+    system_call("prctl", PR_SET_CHILD_SUBREAPER, 1)
     # Guests trap `cpuid`. A switch between a process with that trap and one without writes a register of the processor, which
     # in a virtual machine takes as long as the rest of a stop. Libraries run `cpuid` when they load, and all are loaded by now.
-    with suppress(OSError):
-        system_call("arch_prctl", ARCH_SET_CPUID, 0)
+    instructions.trap_cpuid()
     call = "personality"
     try:
-        system_call(call, _NO_RANDOM_ADDRESSES)
+        system_call(call, ADDR_NO_RANDOMIZE)
         call = "pidfd_getfd"
         os.close(system_call(call, pidfd := system_call("pidfd_open", os.getpid()), 0))
         os.close(pidfd)
@@ -108,8 +105,9 @@ def _become_template(machine: Machine, shared: Shared, is_traced: int) -> NoRetu
         if machine.start.template.imports is not None:
             command[1:] = "-c", _WARM_BOOT, str(Path(__file__).parents[3])
         environment = dict(machine.start.template.env)
-        system_call("prctl", _SET_COUNTER, _COUNTER_TRAPS)
-        if confinement.install_filter(_filter(), _NO_MITIGATIONS, otherwise=_TRACE) == 0:
+        instructions.trap_counter()
+        # Without the flag, older kernels slow a filtered process down to protect it from speculation attacks.
+        if confinement.install_filter(_filter(), SECCOMP_FILTER_FLAG_SPEC_ALLOW, otherwise=SECCOMP_RET_TRACE) == 0:
             os.execve(command[0], command, environment)  # noqa: S606  # this Python
     except BaseException:  # noqa: BLE001  # this copy of the tracer must not go on
         traceback.print_exc()
@@ -119,16 +117,20 @@ def _become_template(machine: Machine, shared: Shared, is_traced: int) -> NoRetu
 
 def _filter() -> list[Instruction]:
     """Return the seccomp filter for the calls that need no stop."""
-    actions = dict.fromkeys(HARMLESS, ALLOW) | {name: FAIL | code for code, names in CONSTANT.items() for name in names}
-    bodies = {name: [(RETURN, 0, 0, action)] for name, action in actions.items()}
+    bodies = {
+        name: [(RETURN, 0, 0, ALLOW if call.runner is Runner.KERNEL else FAIL | call.error)]
+        for name, call in CALLS.items()
+        if call.runner is not Runner.HANDLER
+    }
+    # Two frequent calls need their handler only for some arguments.
     bodies["mmap"] = [
-        confinement.load_argument(3),
-        (JUMP_IF_SET, 1, 0, _MAP_SHARED),
+        confinement.load_argument(3),  # the flags
+        (JUMP_IF_SET, 1, 0, MAP_SHARED),
         (RETURN, 0, 0, ALLOW),
-        (RETURN, 0, 0, _TRACE),
+        (RETURN, 0, 0, SECCOMP_RET_TRACE),
     ]
     tests = [step for command in PLAIN_COMMANDS for step in ((JUMP_IF_EQUAL, 0, 1, command), (RETURN, 0, 0, ALLOW))]
-    bodies["fcntl"] = [confinement.load_argument(1), *tests, (RETURN, 0, 0, _TRACE)]
+    bodies["fcntl"] = [confinement.load_argument(1), *tests, (RETURN, 0, 0, SECCOMP_RET_TRACE)]
     return [
         step for name, body in bodies.items() for step in ((JUMP_IF_EQUAL, 0, len(body), CALL_NUMBERS[name]), *body)
     ]

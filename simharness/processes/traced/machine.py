@@ -19,7 +19,8 @@ from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
 from simharness.processes.patched.process_protocol import WALL_START_NS, TurnEnd, TurnStart
 from simharness.processes.traced.calls import signals
-from simharness.processes.traced.calls.handler import FREE, Outcome, handles
+from simharness.processes.traced.calls.action import DONE_FREE
+from simharness.processes.traced.calls.handler import Outcome, handles
 from simharness.processes.traced.calls.processes import FIRST_ID, Processes
 from simharness.processes.traced.calls.semaphores import Semaphores
 from simharness.processes.traced.calls.shared_memory import SharedMemory
@@ -44,6 +45,7 @@ for _name in ("clocks", "descriptors", "files", "futexes", "identity", "sockets"
 AHEAD_NS: Final = 1_000_000
 """A machine may run so far ahead of the engine. Else each short sleep would cost a turn."""
 _ID_RANGE: Final = 700_000
+"""The first id of a process or a segment is drawn from so many. All process ids then have seven digits."""
 _MAX_START_DELAY_NS: Final = 500_000
 _CRASHES: Final = (
     signal.SIGSEGV,
@@ -55,6 +57,7 @@ _CRASHES: Final = (
     signal.SIGSYS,
 )
 _SIGNAL_STATUS: Final = 128
+"""A shell exits with this status plus the signal that has ended its command."""
 
 
 class Shared(NamedTuple):
@@ -265,4 +268,4 @@ def _request(thread: Thread, address: int, size: int, capacity: int) -> Outcome:
     if name != "visit":
         return len(answer)
     thread.finish(len(answer))  # code that does not stall must take no longer under the fault
-    return FREE
+    return DONE_FREE

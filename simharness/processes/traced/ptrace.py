@@ -3,19 +3,46 @@
 import ctypes
 import errno
 import os
-import struct
 from contextlib import suppress
+from signal import SIGTRAP
 from typing import Any, Final
 
 from simharness.processes.net.errors import failure
+from simharness.processes.traced.abi.errno import ERESTART_RESTARTBLOCK, ERESTARTNOHAND, ERESTARTNOINTR, ERESTARTSYS
+from simharness.processes.traced.abi.limits import PATH_MAX
+from simharness.processes.traced.abi.ptrace import (
+    PTRACE_CONT,
+    PTRACE_EVENT_EXEC,
+    PTRACE_EVENT_SECCOMP,
+    PTRACE_EVENT_STOP,
+    PTRACE_GETEVENTMSG,
+    PTRACE_GETSIGINFO,
+    PTRACE_INTERRUPT,
+    PTRACE_O_EXITKILL,
+    PTRACE_O_TRACECLONE,
+    PTRACE_O_TRACEEXEC,
+    PTRACE_O_TRACEFORK,
+    PTRACE_O_TRACESECCOMP,
+    PTRACE_O_TRACESYSGOOD,
+    PTRACE_O_TRACEVFORK,
+    PTRACE_SEIZE,
+    PTRACE_SETSIGINFO,
+    PTRACE_SINGLESTEP,
+    PTRACE_SYSCALL,
+    WALL,
+)
+from simharness.processes.traced.abi.siginfo import SigInfo
+from simharness.processes.traced.abi.time import Timespec
 from simharness.processes.traced.abi.x86_64 import (
     ARGUMENTS,
-    CALL_LENGTH,
     CALL_NUMBERS,
     INSTRUCTION,
     NUMBER,
-    REGISTERS,
+    PTRACE_GETREGS,
+    PTRACE_SETREGS,
     RESULT,
+    SYSCALL,
+    Registers,
 )
 
 LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -24,20 +51,32 @@ _ptrace.argtypes, _ptrace.restype = [ctypes.c_long] * 4, ctypes.c_long
 _syscall: Final = LIBC["syscall"]
 _syscall.argtypes, _syscall.restype = [ctypes.c_long] * 5, ctypes.c_long
 
-_CONTINUE, _STEP, _GET_REGISTERS, _SET_REGISTERS, _TO_EXIT = 7, 9, 12, 13, 24
-_GET_MESSAGE, _GET_SIGNAL, _SET_SIGNAL, _SEIZE, _INTERRUPT = 0x4201, 0x4202, 0x4203, 0x4206, 0x4207
-_OPTIONS: Final = 0x10009F
-"""Trace fork, vfork, clone, exec and seccomp, mark the stops of calls, and kill all guests when the tracer ends."""
-_ALL_CHILDREN: Final = 0x40000000
-_STOPPED: Final = 0x7F
+_OPTIONS: Final = (
+    PTRACE_O_TRACESYSGOOD
+    | PTRACE_O_TRACEFORK
+    | PTRACE_O_TRACEVFORK
+    | PTRACE_O_TRACECLONE
+    | PTRACE_O_TRACEEXEC
+    | PTRACE_O_TRACESECCOMP
+    | PTRACE_O_EXITKILL
+)
 
-CALL_STOP, EXIT_STOP, EXEC_STOP, INTERRUPT_STOP = 0x705, 0x85, 0x405, 0x8005
-"""Why a thread has stopped: before a call, after a call, in a new program, on request. Below 65 it is a signal."""
-RESTART, RESTART_ALWAYS, RESTART_WITHOUT_HANDLER, _RESTART_BLOCK = -512, -513, -514, -516
-"""Results that make the kernel restart a call, or fail it with EINTR. `RESTART` follows SA_RESTART of the signal's handler."""
-SIGNAL_INFO_BYTES: Final = 128
-_PAGE: Final = 4096
-_PAIR: Final = struct.Struct("qq")
+# Why a thread has stopped: the status of `waitpid` without its lowest byte. Any other reason is the number of a signal.
+CALL_STOP: Final = SIGTRAP | PTRACE_EVENT_SECCOMP << 8
+"""Before a call."""
+EXIT_STOP: Final = SIGTRAP | 0x80
+"""After a call. PTRACE_O_TRACESYSGOOD sets the bit that tells it from a real SIGTRAP."""
+EXEC_STOP: Final = SIGTRAP | PTRACE_EVENT_EXEC << 8
+"""In a new program."""
+INTERRUPT_STOP: Final = SIGTRAP | PTRACE_EVENT_STOP << 8
+"""On request of the tracer."""
+NO_CALL: Final = -1
+"""In place of the number of a call, this makes the kernel neither run nor restart one."""
+_INTERRUPTED: Final = (-errno.EINTR, -ERESTART_RESTARTBLOCK)
+_RESTARTS: Final = (-ERESTARTSYS, -ERESTARTNOINTR, -ERESTARTNOHAND)
+_SHORT_TEXT_BYTES: Final = 256
+"""Most paths are shorter, and a short read is faster."""
+_SECOND: Final = 1_000_000_000
 
 
 class ThreadEndedError(Exception):
@@ -62,7 +101,7 @@ def seize(pid: int) -> None:
     Raises:
         OSError: If that is not allowed.
     """
-    if _ptrace(_SEIZE, pid, 0, _OPTIONS) or _ptrace(_INTERRUPT, pid, 0, 0):
+    if _ptrace(PTRACE_SEIZE, pid, 0, _OPTIONS) or _ptrace(PTRACE_INTERRUPT, pid, 0, 0):
         raise failure(ctypes.get_errno())
 
 
@@ -79,8 +118,8 @@ class Tracees:
 
         Waiting for one thread could hang: the end of a main thread is reported only after those of the others.
         """
-        tid, status = os.waitpid(-1, _ALL_CHILDREN)
-        if status & 0xFF == _STOPPED:
+        tid, status = os.waitpid(-1, WALL)
+        if os.WIFSTOPPED(status):
             if tid not in self.by_tid:
                 self._early[tid] = None
             return tid, status >> 8
@@ -98,7 +137,7 @@ class Tracees:
     def reap_orphans(self) -> None:
         """Remove the zombies whose parents have ended. All other threads are stopped, so nothing else is reported."""
         with suppress(ChildProcessError):
-            while os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT | _ALL_CHILDREN):
+            while os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT | WALL):
                 self.next_stop()
 
 
@@ -109,7 +148,7 @@ class Tracee:
         self.tracees, self.tid = tracees, tid
         self.memory = memory
         """A descriptor of `/proc/PID/mem`."""
-        self.registers: Any = (ctypes.c_long * REGISTERS)()
+        self.registers: Any = Registers()
         self._address = ctypes.addressof(self.registers)
         self.is_before_call = self.has_ended = False
         tracees.by_tid[tid] = self
@@ -134,35 +173,27 @@ class Tracee:
         except OSError:
             raise failure(errno.EFAULT) from None
 
-    def unpack(self, layout: str, address: int) -> tuple[int, ...]:
-        """Return integers of the guest, in the format of `struct`."""
-        return struct.unpack(layout, self.read(address, struct.calcsize(layout)))
-
-    def pack(self, layout: str, address: int, *values: int) -> None:
-        """Store integers in the guest, unless the pointer is null."""
-        if address:
-            self.write(address, struct.pack(layout, *values))
-
     def read_text(self, address: int) -> str:
         """Return a string that ends with a zero byte."""
-        text, end, _ = self.read(address, 256).partition(b"\0")
-        return os.fsdecode(text if end else self.read(address, _PAGE).partition(b"\0")[0])
+        text, end, _ = self.read(address, _SHORT_TEXT_BYTES).partition(b"\0")
+        return os.fsdecode(text if end else self.read(address, PATH_MAX).partition(b"\0")[0])
 
     def read_time(self, address: int, unit_ns: int = 1) -> int:
         """Return a `timespec` in nanoseconds, or with `unit_ns` 1000 a `timeval`."""
-        seconds, rest = _PAIR.unpack(self.read(address, _PAIR.size))
-        if seconds < 0 or not 0 <= rest * unit_ns < 1_000_000_000:  # noqa: PLR2004  # a second
+        time = Timespec.read(self, address)
+        seconds, rest_ns = time.sec, time.nsec * unit_ns
+        if seconds < 0 or not 0 <= rest_ns < _SECOND:
             raise failure(errno.EINVAL)
-        return int(seconds * 1_000_000_000 + rest * unit_ns)
+        return seconds * _SECOND + rest_ns
 
     def write_time(self, address: int, time_ns: int, unit_ns: int = 1) -> None:
         """Store what `read_time` reads, unless the pointer is null."""
         if address:
-            self.write(address, _PAIR.pack(time_ns // 1_000_000_000, time_ns % 1_000_000_000 // unit_ns))
+            self.write(address, bytes(Timespec(sec=time_ns // _SECOND, nsec=time_ns % _SECOND // unit_ns)))
 
     # --- running -----------------------------------------------------------------------------------------------------
 
-    def resume(self, signal: int = 0, request: int = _CONTINUE) -> int:
+    def resume(self, signal: int = 0, request: int = PTRACE_CONT) -> int:
         """Run until the next stop, and return its reason.
 
         Raises:
@@ -174,7 +205,7 @@ class Tracee:
             if stop == EXEC_STOP and tid != self.tid:  # `execve` gives a thread the id of the main thread
                 self._replace(self.tracees.by_tid[tid])
             if stop and tid == self.tid:
-                _ptrace(_GET_REGISTERS, tid, 0, self._address)
+                _ptrace(PTRACE_GETREGS, tid, 0, self._address)
                 self.is_before_call = stop == CALL_STOP
                 return stop
         raise ThreadEndedError
@@ -186,14 +217,14 @@ class Tracee:
 
     def store_registers(self) -> None:
         """Let changes of `registers` take effect."""
-        _ptrace(_SET_REGISTERS, self.tid, 0, self._address)
+        _ptrace(PTRACE_SETREGS, self.tid, 0, self._address)
 
     def finish(self, result: int) -> None:
         """Set the result of the current call. If the kernel has not run it yet, it never does."""
         if self.is_before_call:
-            self.registers[NUMBER], self.is_before_call = -1, False
+            self.registers[NUMBER], self.is_before_call = NO_CALL, False
         self.registers[RESULT] = result
-        _ptrace(_SET_REGISTERS, self.tid, 0, self._address)
+        _ptrace(PTRACE_SETREGS, self.tid, 0, self._address)
 
     @property
     def arguments(self) -> list[int]:
@@ -222,7 +253,7 @@ class Tracee:
     def enter(self, *arguments: int) -> int:
         """Start the current call with other first arguments, and return the next stop. The registers are not restored."""
         self._substitute(None, arguments)
-        return self.resume(0, _TO_EXIT)
+        return self.resume(0, PTRACE_SYSCALL)
 
     def run(self, *arguments: int, name: str | None = None) -> int:
         """Let the kernel run the current call, with other first arguments or another name, and return its result.
@@ -230,7 +261,7 @@ class Tracee:
         The call must not block.
         """
         saved = self._substitute(name, arguments)
-        stop = self.resume(0, _TO_EXIT)
+        stop = self.resume(0, PTRACE_SYSCALL)
         assert stop == EXIT_STOP, hex(stop)
         result: int = self.registers[RESULT]
         self._restore(saved, result)
@@ -243,22 +274,22 @@ class Tracee:
         restarts the original call or runs a signal handler, by its own rules.
         """
         saved = self._substitute(name, arguments)
-        _ptrace(_INTERRUPT, self.tid, 0, 0)
+        _ptrace(PTRACE_INTERRUPT, self.tid, 0, 0)
         stop = self.resume()
         assert stop == INTERRUPT_STOP, hex(stop)
         result: int = self.registers[RESULT]
-        if result in {-errno.EINTR, _RESTART_BLOCK}:
-            result = RESTART_WITHOUT_HANDLER
+        if result in _INTERRUPTED:  # only a signal handler may fail the call, and `restart_syscall` would use real time
+            result = -ERESTARTNOHAND
         self._restore(saved, result)
-        return None if RESTART_WITHOUT_HANDLER <= result <= RESTART else result
+        return None if result in _RESTARTS else result
 
     def rewind(self, saved: list[int] | None = None) -> None:
         """Go from after a call to the stop before it. No signal may be deliverable, apart from ignored ones, which are dropped."""
         registers = self.registers
         if saved is not None:
             registers[:] = saved
-        registers[RESULT], registers[NUMBER] = registers[NUMBER], -1
-        registers[INSTRUCTION] -= CALL_LENGTH
+        registers[RESULT], registers[NUMBER] = registers[NUMBER], NO_CALL
+        registers[INSTRUCTION] -= len(SYSCALL)
         self.store_registers()
         while self.resume() != CALL_STOP:
             pass
@@ -272,21 +303,21 @@ class Tracee:
     def step(self) -> None:
         """Run one instruction with the present `registers`."""
         self.store_registers()
-        self.resume(0, _STEP)
+        self.resume(0, PTRACE_SINGLESTEP)
 
     def event_message(self) -> int:
         """Return the id of the thread that this one has just created."""
         value = ctypes.c_long()
-        _ptrace(_GET_MESSAGE, self.tid, 0, ctypes.addressof(value))
+        _ptrace(PTRACE_GETEVENTMSG, self.tid, 0, ctypes.addressof(value))
         return value.value
 
-    def signal_info(self) -> bytes:
+    def signal_info(self) -> SigInfo:
         """Return the `siginfo_t` of the signal for which the thread has stopped."""
-        buffer = ctypes.create_string_buffer(SIGNAL_INFO_BYTES)
-        _ptrace(_GET_SIGNAL, self.tid, 0, ctypes.addressof(buffer))
-        return buffer.raw
+        buffer = ctypes.create_string_buffer(SigInfo.SIZE)
+        _ptrace(PTRACE_GETSIGINFO, self.tid, 0, ctypes.addressof(buffer))
+        return SigInfo.unpack(buffer.raw)
 
-    def set_signal_info(self, info: bytes) -> None:
+    def set_signal_info(self, info: SigInfo) -> None:
         """Replace what `signal_info` returns."""
-        buffer = ctypes.create_string_buffer(info, SIGNAL_INFO_BYTES)
-        _ptrace(_SET_SIGNAL, self.tid, 0, ctypes.addressof(buffer))
+        buffer = ctypes.create_string_buffer(bytes(info), SigInfo.SIZE)
+        _ptrace(PTRACE_SETSIGINFO, self.tid, 0, ctypes.addressof(buffer))

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from simharness.model.program_events import PROGRAM_STALLED
 from simharness.processes.patched.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
-from simharness.processes.traced.abi.x86_64 import FS_BASE
+from simharness.processes.traced.abi.random import GRND_INSECURE
+from simharness.processes.traced.abi.x86_64 import THREAD_POINTER
 from simharness.processes.traced.calls import signals
 from simharness.processes.traced.guest import CALL_GUEST, INTERRUPT_GUEST, ThreadState
-from simharness.processes.traced.threads import Process, Thread, Wait
+from simharness.processes.traced.threads import Process, Thread, Wait, signal_bit
 
 if TYPE_CHECKING:
     from simharness.processes.host.stall_faults import StallHit
@@ -25,7 +26,6 @@ _SAME_ON_ALL_MACHINES: Final = frozenset(
     }
 )
 """The calls that a shared import may make, besides reading installed files."""
-_GRND_INSECURE: Final = 4
 _ENDED_BY_ANY_SIGNAL: Final = ("pause", "rt_sigsuspend")
 """Python repeats other calls after a signal, so the program does not notice `CALL_GUEST`."""
 _GIL_WAIT_NS: Final = 5_000_000
@@ -161,7 +161,7 @@ class PythonGuests:
     def inspect_if_fatal(self, process: Process, number: int) -> None:
         """Inspect a process that is about to get a signal, if it will die without running any code."""
         masks = process.threads[0].signal_masks()
-        if masks.interrupting & ~masks.caught & 1 << number - 1:
+        if masks.interrupting & ~masks.caught & signal_bit(number):
             self.inspect("kill", [process])
 
     def _wait_for_answers(self) -> None:
@@ -188,7 +188,7 @@ class PythonGuests:
         return {
             thread: _running(thread)
             if thread.wait is None or thread.wait.deadline_ns is not None
-            else ThreadState(thread.registers[FS_BASE], True, any(thread in queue for queue in queues))
+            else ThreadState(thread.registers[THREAD_POINTER], True, any(thread in queue for queue in queues))
             for thread in process.threads
         }
 
@@ -229,12 +229,12 @@ def _uses_machine(thread: Thread) -> bool:
         return thread.arguments[0] != time.CLOCK_MONOTONIC
     if thread.call_name == "getrandom":
         # Rust seeds its hash tables so. All peers may have the same seed, as they do for the tables of Python.
-        return not thread.arguments[2] & _GRND_INSECURE
+        return not thread.arguments[2] & GRND_INSECURE
     return thread.call_name not in _SAME_ON_ALL_MACHINES
 
 
 def _running(thread: Thread) -> ThreadState:
-    return ThreadState(thread.registers[FS_BASE], is_blocked=False, waits_in_process=False)
+    return ThreadState(thread.registers[THREAD_POINTER], is_blocked=False, waits_in_process=False)
 
 
 def _call_guest(process: Process) -> bool:
@@ -255,7 +255,7 @@ def _interrupt_guest(process: Process) -> bool:
 
 def _send_if_handled(thread: Thread, number: int) -> bool:
     masks = thread.signal_masks()
-    is_handled = bool(masks.caught & ~masks.blocked & 1 << number - 1)
+    is_handled = bool(masks.caught & ~masks.blocked & signal_bit(number))
     if is_handled:
         signals.send(thread, number, to_process=False)
     return is_handled

@@ -5,12 +5,15 @@ import os
 import select
 from collections import deque
 from collections.abc import Callable
+from signal import NSIG
+from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Final
 
 from simharness.processes.traced import instructions
 from simharness.processes.traced.abi.x86_64 import CALL_NAMES, NUMBER
 from simharness.processes.traced.calls import signals
-from simharness.processes.traced.calls.handler import FREE, HANDLERS, NotSimulatedCallError
+from simharness.processes.traced.calls.action import DONE, DONE_FREE, RUN, RUN_FREE, Action
+from simharness.processes.traced.calls.handler import HANDLERS, NotSimulatedCallError
 from simharness.processes.traced.output import trace_call
 from simharness.processes.traced.ptrace import CALL_STOP, ThreadEndedError
 from simharness.processes.traced.threads import CallInterruptedError, Process, Thread, Wait, Woken
@@ -40,9 +43,9 @@ _POLLS_PER_DOUBLING, _MAX_DOUBLINGS = 500, 6
 SLICE_CALLS: Final = 500
 """A thread that does not wait is preempted after so many calls."""
 _MAX_DRAWN_SLICE: Final = 60
+"""With a drawn order of threads, slices are short. So preemption also falls between the calls of one request."""
 _POLL_EVERY: Final = 8
 """While threads can run, those that wait are looked at only after so many slices."""
-_MAX_SIGNAL: Final = 64
 
 
 class Timer:
@@ -184,11 +187,10 @@ class Scheduler:
             signal, thread.signal = thread.signal, 0
             stop = thread.resume(signal)
             if stop != CALL_STOP:
-                if stop <= _MAX_SIGNAL and not instructions.emulate(thread, stop):
+                if stop < NSIG and not instructions.emulate(thread, stop):
                     signals.deliver(thread, stop)
                 continue
-            outcome = self._start_call(thread)
-            if outcome == FREE:
+            if not self._start_call(thread):
                 continue
             if machine.python.importing is not None:
                 machine.python.note_call(thread)
@@ -205,8 +207,8 @@ class Scheduler:
                 self._begin_wait(thread, Wait(self.now_ns + stall_ns, is_interruptible=False))
                 return
 
-    def _start_call(self, thread: Thread) -> object:
-        """Call the handler. If that returns a generator, store it in the thread."""
+    def _start_call(self, thread: Thread) -> bool:
+        """Call the handler. If that returns a generator, store it in the thread. Return whether the call takes time."""
         if not thread.process.call_address:
             instructions.prepare_program(thread)
         thread.restarted, thread.restart = thread.restart, None
@@ -221,11 +223,11 @@ class Scheduler:
             outcome = handler.function(thread, *handler.pick(handler.unpack(registers))[: handler.arity])
         except OSError as error:
             outcome = self._failed(thread, error)
-        if outcome is not None and type(outcome) is not int:
+        if type(outcome) is GeneratorType:
             thread.call, thread.woken = outcome, None
-            return None
+            return True
         self._end_call(thread, outcome)
-        return outcome
+        return outcome is not RUN_FREE and outcome is not DONE_FREE
 
     def _continue_call(self, thread: Thread) -> bool:
         """Run the generator of a call. Return whether the call has ended."""
@@ -236,7 +238,7 @@ class Scheduler:
         except StopIteration as stop:
             outcome = stop.value
         except CallInterruptedError:
-            outcome = None
+            outcome = DONE
         except OSError as error:
             outcome = self._failed(thread, error)
         else:
@@ -247,9 +249,12 @@ class Scheduler:
         self._end_call(thread, outcome)
         return True
 
-    def _end_call(self, thread: Thread, outcome: int | None) -> None:
-        if outcome is not None and outcome != FREE:
+    def _end_call(self, thread: Thread, outcome: int | Action) -> None:
+        if isinstance(outcome, int):
             thread.finish(outcome)
+        else:
+            # Nothing is left to do, because the state of the thread decides what the kernel does next. So both must agree.
+            assert thread.is_before_call == (outcome is RUN or outcome is RUN_FREE), (thread.call_name, outcome)
         if self._machine.start.traces_calls:
             trace_call(thread)
 

@@ -12,8 +12,7 @@ from typing import Final
 from simharness.processes.net.errors import failure
 from simharness.processes.traced import name_server
 from simharness.processes.traced.calls.clocks import TICK_NS
-from simharness.processes.traced.calls.identity import KERNEL_RELEASE, MEMORY_BYTES, OPEN_FILES
-from simharness.processes.traced.instructions import USER_ID
+from simharness.processes.traced.calls.identity import KERNEL_RELEASE, MEMORY_BYTES, OPEN_FILES, USER_ID
 from simharness.processes.traced.protocol import HOME
 from simharness.processes.traced.threads import Thread
 

@@ -1,12 +1,15 @@
 """The processes and threads of a machine, and the ways in which a call of theirs waits."""
 
 import enum
+import errno
 import os
 import signal
 from collections.abc import Callable, Generator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypeVar
 
-from simharness.processes.traced.ptrace import RESTART, RESTART_WITHOUT_HANDLER, Tracee, system_call
+from simharness.processes.traced.abi.errno import ERESTARTNOHAND, ERESTARTSYS
+from simharness.processes.traced.calls.action import RESTART, Action
+from simharness.processes.traced.ptrace import Tracee, system_call
 
 if TYPE_CHECKING:
     from simharness.processes.traced.machine import Machine
@@ -34,11 +37,16 @@ class Wait(NamedTuple):
 
 Waiting: TypeAlias = Generator[Wait, Woken, _Result]
 """A call that may wait, and its result."""
-TIMED_OUT: Final = -(1 << 20)
-"""The result of `Thread.block` at its deadline. No call has this result."""
-_IGNORED_BY_DEFAULT: Final = sum(
-    1 << number - 1 for number in (signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH)
-)
+Blocking: TypeAlias = Waiting[int | Literal[Action.RESTART]]
+"""A call that the kernel runs, and that may block."""
+
+
+def signal_bit(number: int) -> int:
+    """Return the bit of a signal in a set of signals."""
+    return 1 << number - 1
+
+
+_IGNORED_BY_DEFAULT: Final = sum(map(signal_bit, (signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH)))
 
 
 class CallInterruptedError(Exception):
@@ -77,7 +85,7 @@ class Process:
         """Where the program has an instruction for system calls. 0 until its first call."""
         self.shared_maps: list[tuple[int, int, Any, int]] | None = None
         """The start, end, file and offset of each shared mapping. None if they may have changed."""
-        self.limits: dict[int, tuple[int, ...]] = {} if parent is None else dict(parent.limits)
+        self.limits: dict[int, tuple[int, int]] = {} if parent is None else dict(parent.limits)
         self.has_signalfd: bool = parent is not None and parent.has_signalfd
         self.is_warm: bool = parent is not None and parent.is_warm
         """Whether it runs the code of `warm/`."""
@@ -123,7 +131,7 @@ class Thread(Tracee):
         self.machine: Machine = machine
         self.process = process
         process.threads.append(self)
-        self.call: Waiting[int | None] | None = None
+        self.call: Waiting[int | Action] | None = None
         """The handler of the call in which it waits."""
         self.call_name = "clone"
         self.wait: Wait | None = None
@@ -146,6 +154,7 @@ class Thread(Tracee):
     def signal_masks(self) -> SignalMasks:
         """Return the signals of the thread, as the kernel has them."""
         status = self.process.read_file(f"task/{self.tid}/status")
+        # Five lines, each a name and a mask, in the order of `SignalMasks`.
         words = status[status.index(b"SigPnd") :].split(None, 10)
         return SignalMasks(*[int(word, 16) for word in words[1:10:2]])
 
@@ -172,30 +181,34 @@ class Thread(Tracee):
         deadline_ns: int | None = None,
         *arguments: int,
         is_ready: Callable[[], object] | None = None,
-    ) -> Waiting[int | None]:
+        on_timeout: int = -errno.EAGAIN,
+    ) -> Blocking:
         """Let the kernel run a call that may block, with other first `arguments`.
 
         If it would block, wait for events of the guest's `descriptors`, or until `is_ready`. Return the call's result,
-        `TIMED_OUT`, or None if the kernel will restart it.
+        `on_timeout` at the deadline, or `RESTART` if it may succeed now.
         """
         result = self.attempt(*arguments)
-        return result if result is not None else (yield from self.wait_to_restart(descriptors, deadline_ns, is_ready))
+        if result is not None:
+            return result
+        return (yield from self.wait_to_restart(descriptors, deadline_ns, is_ready, on_timeout))
 
     def wait_to_restart(
         self,
         descriptors: Sequence[tuple[int, int]],
         deadline_ns: int | None,
         is_ready: Callable[[], object] | None = None,
-    ) -> Waiting[int | None]:
+        on_timeout: int = -errno.EAGAIN,
+    ) -> Blocking:
         """Do what `block` does after an attempt that would have blocked."""
         if not self.has_signal():
             woken = yield Wait(deadline_ns, is_ready, self.copies_of(descriptors))
             if woken is Woken.TIMEOUT:
-                return TIMED_OUT
+                return on_timeout
         self.restart = Wait(deadline_ns)
-        return None
+        return RESTART
 
-    def retry(self, deadline_ns: int | None = None, *arguments: int) -> Waiting[int | None]:
+    def retry(self, deadline_ns: int | None = None, *arguments: int) -> Blocking:
         """Like `block`, for a call without a descriptor to wait for. It is tried again after each call of another thread."""
         scheduler = self.machine.scheduler
         calls = scheduler.calls
@@ -218,6 +231,6 @@ class Thread(Tracee):
             return woken is Woken.READY
         # The kernel applies its rules for restarts only to a call that it has run. As on Linux, a timeout rules out SA_RESTART.
         self.attempt(name="pause")
-        self.finish(RESTART if may_restart and deadline_ns is None else RESTART_WITHOUT_HANDLER)
+        self.finish(-ERESTARTSYS if may_restart and deadline_ns is None else -ERESTARTNOHAND)
         self.restart = Wait(deadline_ns)
         raise CallInterruptedError

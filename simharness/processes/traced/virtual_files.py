@@ -16,6 +16,7 @@ from typing import Final
 
 from simharness.processes.net.errors import failure
 from simharness.processes.net.open_file import ENDED, FAILED, HUNG_UP, READABLE, WRITABLE, OpenFile
+from simharness.processes.traced.abi.socket import MSG_DONTWAIT, MSG_NOSIGNAL
 from simharness.processes.traced.threads import Thread
 
 _SEND_BUFFER: Final = 16_384
@@ -65,7 +66,7 @@ class VirtualFile:
         elif self.end is not None:
             with guest_socket(thread, descriptor) as theirs:
                 if ends_reading:
-                    theirs.recv(len(_FILLER), socket.MSG_DONTWAIT)
+                    theirs.recv(len(_FILLER), MSG_DONTWAIT)
                     self._is_readable = False
                 if ends_writing:
                     theirs.send(_FILLER)
@@ -99,7 +100,7 @@ class VirtualFile:
             if not self._is_shut and (not self._is_readable or arrivals != self._arrivals):  # each arrival is an edge
                 self._is_readable, self._arrivals = True, arrivals
                 with suppress(BlockingIOError, BrokenPipeError):
-                    end.send(_MARK, socket.MSG_NOSIGNAL)
+                    end.send(_MARK, MSG_NOSIGNAL)
             if flags & _DEAD == _DEAD and not file.unread():
                 self._has_error = bool(flags & FAILED)
                 if not self._has_error:

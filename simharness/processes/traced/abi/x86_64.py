@@ -1,67 +1,51 @@
-"""All that the tracer knows about the processor: call numbers, registers and instructions. A port replaces this module."""
+"""All of the interface that depends on the processor: registers, instructions, and two structs.
 
-import struct
-from typing import Final
+A port adds a module like this one, and replaces the traps of `instructions.py`.
+"""
+
+import ctypes
+from typing import Annotated, Final
+
+from simharness.processes.host.call_numbers import numbers_on
+from simharness.processes.traced.abi.c_types import Byte, Long, Struct, UInt, ULong, c_struct
+from simharness.processes.traced.abi.ipc import IpcPerm
+
+HEADERS: Final = ("sys/reg.h", "asm/ptrace-abi.h", "asm/prctl.h", "asm/stat.h", "linux/sem.h")
 
 ARCHITECTURE: Final = "x86_64"
+CALL_NUMBERS: Final = numbers_on(ARCHITECTURE)
+"""The number of each call, by its name."""
+CALL_NAMES: Final = {number: name for name, number in CALL_NUMBERS.items()}
 
-_FROM_0: Final = """
-read write open close stat fstat lstat poll lseek mmap mprotect munmap brk rt_sigaction rt_sigprocmask rt_sigreturn ioctl
-pread64 pwrite64 readv writev access pipe select sched_yield mremap msync mincore madvise shmget shmat shmctl dup dup2 pause
-nanosleep getitimer alarm setitimer getpid sendfile socket connect accept sendto recvfrom sendmsg recvmsg shutdown bind listen
-getsockname getpeername socketpair setsockopt getsockopt clone fork vfork execve exit wait4 kill uname semget semop semctl shmdt
-msgget msgsnd msgrcv msgctl fcntl flock fsync fdatasync truncate ftruncate getdents getcwd chdir fchdir rename mkdir rmdir creat
-link unlink symlink readlink chmod fchmod chown fchown lchown umask gettimeofday getrlimit getrusage sysinfo times ptrace getuid
-syslog getgid setuid setgid geteuid getegid setpgid getppid getpgrp setsid setreuid setregid getgroups setgroups setresuid
-getresuid setresgid getresgid getpgid setfsuid setfsgid getsid capget capset rt_sigpending rt_sigtimedwait rt_sigqueueinfo
-rt_sigsuspend sigaltstack utime mknod uselib personality ustat statfs fstatfs sysfs getpriority setpriority sched_setparam
-sched_getparam sched_setscheduler sched_getscheduler sched_get_priority_max sched_get_priority_min sched_rr_get_interval mlock
-munlock mlockall munlockall vhangup modify_ldt pivot_root _sysctl prctl arch_prctl adjtimex setrlimit chroot sync acct
-settimeofday mount umount2 swapon swapoff reboot sethostname setdomainname iopl ioperm create_module init_module delete_module
-get_kernel_syms query_module quotactl nfsservctl getpmsg putpmsg afs_syscall tuxcall security gettid readahead setxattr
-lsetxattr fsetxattr getxattr lgetxattr fgetxattr listxattr llistxattr flistxattr removexattr lremovexattr fremovexattr tkill
-time futex sched_setaffinity sched_getaffinity set_thread_area io_setup io_destroy io_getevents io_submit io_cancel
-get_thread_area lookup_dcookie epoll_create epoll_ctl_old epoll_wait_old remap_file_pages getdents64 set_tid_address
-restart_syscall semtimedop fadvise64 timer_create timer_settime timer_gettime timer_getoverrun timer_delete clock_settime
-clock_gettime clock_getres clock_nanosleep exit_group epoll_wait epoll_ctl tgkill utimes vserver mbind set_mempolicy
-get_mempolicy mq_open mq_unlink mq_timedsend mq_timedreceive mq_notify mq_getsetattr kexec_load waitid add_key request_key
-keyctl ioprio_set ioprio_get inotify_init inotify_add_watch inotify_rm_watch migrate_pages openat mkdirat mknodat fchownat
-futimesat newfstatat unlinkat renameat linkat symlinkat readlinkat fchmodat faccessat pselect6 ppoll unshare set_robust_list
-get_robust_list splice tee sync_file_range vmsplice move_pages utimensat epoll_pwait signalfd timerfd_create eventfd fallocate
-timerfd_settime timerfd_gettime accept4 signalfd4 eventfd2 epoll_create1 dup3 pipe2 inotify_init1 preadv pwritev
-rt_tgsigqueueinfo perf_event_open recvmmsg fanotify_init fanotify_mark prlimit64 name_to_handle_at open_by_handle_at
-clock_adjtime syncfs sendmmsg setns getcpu process_vm_readv process_vm_writev kcmp finit_module sched_setattr sched_getattr
-renameat2 seccomp getrandom memfd_create kexec_file_load bpf execveat userfaultfd membarrier mlock2 copy_file_range preadv2
-pwritev2 pkey_mprotect pkey_alloc pkey_free statx io_pgetevents rseq
-"""
-_FROM_424: Final = """
-pidfd_send_signal io_uring_setup io_uring_enter io_uring_register open_tree move_mount fsopen fsconfig fsmount fspick pidfd_open
-clone3 close_range openat2 pidfd_getfd faccessat2 process_madvise epoll_pwait2 mount_setattr quotactl_fd landlock_create_ruleset
-landlock_add_rule landlock_restrict_self memfd_secret process_mrelease futex_waitv set_mempolicy_home_node cachestat fchmodat2
-map_shadow_stack futex_wake futex_wait futex_requeue statmount listmount lsm_get_self_attr lsm_set_self_attr lsm_list_modules
-mseal setxattrat getxattrat listxattrat removexattrat
-"""
-REQUEST_CALL: Final = 1_000
-"""No kernel has this call. `guest.py` uses it to talk to the tracer."""
-CALL_NAMES: Final = {
-    **dict(enumerate(_FROM_0.split())),
-    **dict(enumerate(_FROM_424.split(), 424)),
-    REQUEST_CALL: "request",
-}
-CALL_NUMBERS: Final = {name: number for number, name in CALL_NAMES.items()}
-
-REGISTERS: Final = 27
-RBX, R10, R9, R8, RAX, RCX, RDX, RSI, RDI, ORIG_RAX, RIP, RSP = 5, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 19
-"""Indices in `struct user_regs_struct`."""
+PTRACE_GETREGS: Final = 12
+PTRACE_SETREGS: Final = 13
+Registers: Final = ctypes.c_long * 27
+"""`struct user_regs_struct`, as an array. The following are indices in it."""
+RBX: Final = 5
+R10: Final = 7
+R9: Final = 8
+R8: Final = 9
+RAX: Final = 10
+RCX: Final = 11
+RDX: Final = 12
+RSI: Final = 13
+RDI: Final = 14
+ORIG_RAX: Final = 15
+RIP: Final = 16
+RSP: Final = 19
+FS_BASE: Final = 21
 ARGUMENTS: Final = (RDI, RSI, RDX, R10, R8, R9)
 NUMBER, RESULT, INSTRUCTION, STACK = ORIG_RAX, RAX, RIP, RSP
-FS_BASE: Final = 21
-"""The index of the thread pointer. Its value is what `pthread_self` returns, and so the ident of a thread of Python."""
-CALL_LENGTH: Final = 2
-"""Bytes of the instruction `syscall`."""
+THREAD_POINTER: Final = FS_BASE
+"""Its value is what `pthread_self` returns, and so the ident of a thread of Python."""
+CLONE_PARENT_TID, CLONE_CHILD_TID = RDX, R10
+"""The arguments of `clone` that point to the id of the new thread. Their order differs between processors."""
 
-CPUID, RDTSC, RDTSCP = b"\x0f\xa2", b"\x0f\x31", b"\x0f\x01\xf9"
+SYSCALL, CPUID, RDTSC, RDTSCP = b"\x0f\x05", b"\x0f\xa2", b"\x0f\x31", b"\x0f\x01\xf9"
+"""The machine code of these instructions."""
 ARCH_SET_CPUID: Final = 0x1012
+LEAVES_WITH_INDEX: Final = (4, 7, 0xB, 0xD, 0xF, 0x10, 0x12, 0x14, 0x17, 0x18, 0x1D, 0x1E, 0x1F, 0x24, 0x8000_001D)
+"""For these values of eax, the result of `cpuid` also depends on ecx. For the others, ecx is undefined."""
 HIDDEN_FEATURES: Final = {
     1: (0, 0xFFFF_0000, 1 << 30, 0),  # the number of the processor; rdrand
     7: (0, 1 << 18 | 1 << 11 | 1 << 4, 1 << 22, 0),  # rdseed; transactions, which abort at random; rdpid
@@ -72,5 +56,38 @@ HIDDEN_FEATURES: Final = {
 """The bits of eax, ebx, ecx and edx that are cleared in the result of `cpuid`, by leaf."""
 
 SCRATCH_ADDRESS: Final = 0x6FFF_0000_0000
-"""Far from where Linux puts programs, heaps and libraries."""
-STAT: Final = struct.Struct("3Q4IQ3q6q24x")
+"""Where the tracer maps memory for the arguments that it rewrites. It is far from programs, heaps and libraries."""
+
+
+@c_struct("struct stat", "st_")
+class Stat(Struct):
+    """The status of a file."""
+
+    dev: ULong
+    ino: ULong
+    nlink: ULong
+    mode: UInt
+    uid: UInt
+    gid: UInt
+    rdev: ULong
+    size: Long
+    blksize: Long
+    blocks: Long
+    atime: Long
+    atime_nsec: Long
+    mtime: Long
+    mtime_nsec: Long
+    ctime: Long
+    ctime_nsec: Long
+    _rest: Annotated[tuple[int, ...], Byte * 24] = ()
+
+
+@c_struct("struct semid64_ds", "sem_")
+class SemidDs(Struct):
+    """The status of a set of semaphores, with the time of the last operation and the number of semaphores."""
+
+    perm: IpcPerm
+    otime: Long
+    _ctime: Annotated[tuple[int, ...], Byte * 24] = ()
+    nsems: ULong
+    _rest: Annotated[tuple[int, ...], Byte * 16] = ()

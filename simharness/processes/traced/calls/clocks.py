@@ -2,29 +2,59 @@
 
 import errno
 import signal
-import struct
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from simharness.processes.net.errors import failure
 from simharness.processes.net.open_file import READABLE, OpenFile
+from simharness.processes.traced.abi.c_types import INT, LONG, ULONG, Int, as_uint
+from simharness.processes.traced.abi.resource import Tms
+from simharness.processes.traced.abi.siginfo import (
+    SI_TIMER,
+    SIGEV_NONE,
+    SIGEV_SIGNAL,
+    SIGEV_THREAD_ID,
+    SigEvent,
+    TimerSigInfo,
+)
+from simharness.processes.traced.abi.time import (
+    CLOCK_BOOTTIME,
+    CLOCK_BOOTTIME_ALARM,
+    CLOCK_MONOTONIC,
+    CLOCK_MONOTONIC_COARSE,
+    CLOCK_MONOTONIC_RAW,
+    CLOCK_PROCESS_CPUTIME_ID,
+    CLOCK_REALTIME,
+    CLOCK_REALTIME_ALARM,
+    CLOCK_REALTIME_COARSE,
+    CLOCK_TAI,
+    TIMER_ABSTIME,
+    ITimerSpec,
+    Timezone,
+)
 from simharness.processes.traced.calls import signals
-from simharness.processes.traced.calls.handler import Int, Outcome, handles
-from simharness.processes.traced.threads import CallInterruptedError, Thread, Wait, Waiting
+from simharness.processes.traced.calls.handler import Outcome, handles
+from simharness.processes.traced.threads import CallInterruptedError, Thread, Wait, Waiting, signal_bit
 
 if TYPE_CHECKING:
     from simharness.processes.traced.scheduler import Timer
 
 _SECOND, _MICROSECOND = 1_000_000_000, 1_000
 TICK_NS: Final = 10_000_000
-_WALL_CLOCKS: Final = (0, 5, 8, 11)
-_STEADY_CLOCKS: Final = (1, 4, 6, 7, 9)
-_ABSOLUTE: Final = 1
+"""The unit of `times` and of `/proc`. Linux fixes it at 100 Hz."""
+_WALL_CLOCKS: Final = (CLOCK_REALTIME, CLOCK_REALTIME_COARSE, CLOCK_REALTIME_ALARM, CLOCK_TAI)
+_STEADY_CLOCKS: Final = (
+    CLOCK_MONOTONIC,
+    CLOCK_MONOTONIC_RAW,
+    CLOCK_MONOTONIC_COARSE,
+    CLOCK_BOOTTIME,
+    CLOCK_BOOTTIME_ALARM,
+)
 _SLACK_NS: Final = 50_000
 """Linux lets a sleep last so much longer. It also keeps a loop of very short sleeps cheap."""
-_NOTIFY_NONE, _NOTIFY_THREAD = 1, 4
-_SI_TIMER: Final = -2
-_PROCESSOR_CLOCK: Final = 2
+_YIELD_NS: Final = 5_000
+"""`sched_yield` sleeps so long. Then other threads run, and a loop that only yields lets time pass."""
+_VALUE_AT: Final = ITimerSpec.offset("value")
 _ALARM_SIGNALS: Final = {
     signal.ITIMER_REAL: signal.SIGALRM,
     signal.ITIMER_VIRTUAL: signal.SIGVTALRM,
@@ -55,26 +85,26 @@ def _clock_getres(thread: Thread, _clock: Int, address: int) -> Outcome:
 @handles("gettimeofday")
 def _gettimeofday(thread: Thread, address: int, zone: int) -> Outcome:
     thread.write_time(address, thread.machine.wall_ns(), _MICROSECOND)
-    thread.pack("ii", zone, 0, 0)
+    Timezone().store(thread, zone)
     return 0
 
 
 @handles("time")
 def _time(thread: Thread, address: int) -> Outcome:
     seconds = thread.machine.wall_ns() // _SECOND
-    thread.pack("q", address, seconds)
+    LONG.store(thread, address, seconds)
     return seconds
 
 
 @handles("times")
 def _times(thread: Thread, address: int) -> Outcome:
-    thread.pack("4q", address, 0, 0, 0, 0)
+    Tms().store(thread, address)
     return thread.machine.scheduler.now_ns // TICK_NS
 
 
 @handles("sched_yield")
 def _sched_yield(thread: Thread) -> Waiting[int]:
-    yield Wait(thread.machine.scheduler.now_ns + _SLACK_NS // 10, is_interruptible=False)
+    yield Wait(thread.machine.scheduler.now_ns + _YIELD_NS, is_interruptible=False)
     return 0
 
 
@@ -85,7 +115,7 @@ def _nanosleep(thread: Thread, duration: int, remainder: int) -> Outcome:
 
 @handles("clock_nanosleep")
 def _clock_nanosleep(thread: Thread, clock: Int, flags: Int, time: int, remainder: int) -> Outcome:
-    if flags & _ABSOLUTE:
+    if flags & TIMER_ABSTIME:
         return _sleep(thread, thread.read_time(time) - clock_ns(thread, clock), 0)
     return _sleep(thread, thread.read_time(time), remainder)
 
@@ -104,7 +134,7 @@ def _sleep(thread: Thread, duration_ns: int, remainder: int) -> Waiting[int]:
 class IntervalTimer:
     """A timer that a guest sets. `expire` gets the number of periods that have ended, and returns False to end the timer."""
 
-    def __init__(self, thread: Thread, expire: Callable[[int], bool], clock: int = 1) -> None:
+    def __init__(self, thread: Thread, expire: Callable[[int], bool], clock: int = CLOCK_MONOTONIC) -> None:
         self._scheduler, self._expire, self.clock = thread.machine.scheduler, expire, clock
         self._counted = None if clock in (*_WALL_CLOCKS, *_STEADY_CLOCKS) else thread.process
         """The process whose processor time it counts."""
@@ -127,9 +157,8 @@ class IntervalTimer:
 
     def _fire(self) -> None:
         late_ns, interval_ns, self._timer = self._now_ns() - self._due_ns, self._interval_ns, None
-        if (
-            self._counted is not None and late_ns < 0
-        ):  # the process has waited meanwhile. Linux too looks only once a tick
+        if self._counted is not None and late_ns < 0:
+            # The process has waited meanwhile. Linux too looks only once a tick.
             if self._counted.threads:
                 self._timer = self._scheduler.set_timer(self._scheduler.now_ns + max(-late_ns, TICK_NS), self._fire)
         elif self._expire(1 + late_ns // interval_ns if interval_ns else 1) and interval_ns:
@@ -138,14 +167,14 @@ class IntervalTimer:
     def get(self, thread: Thread, address: int, unit_ns: int = 1) -> int:
         """Store its `itimerspec` or `itimerval` in the guest, unless the pointer is null."""
         thread.write_time(address, self._interval_ns, unit_ns)
-        thread.write_time(address and address + 16, self.left_ns(), unit_ns)
+        thread.write_time(address and address + _VALUE_AT, self.left_ns(), unit_ns)
         return 0
 
     def exchange(self, thread: Thread, new: int, old: int, flags: int = 0, unit_ns: int = 1) -> int:
         """Set it from the memory of the guest, and store the previous setting there."""
-        interval_ns, first_ns = thread.read_time(new, unit_ns), thread.read_time(new + 16, unit_ns)
+        interval_ns, first_ns = thread.read_time(new, unit_ns), thread.read_time(new + _VALUE_AT, unit_ns)
         self.get(thread, old, unit_ns)
-        if first_ns and flags & _ABSOLUTE:
+        if first_ns and flags & TIMER_ABSTIME:
             first_ns = max(first_ns - clock_ns(thread, self.clock), 1)
         self.set(first_ns, interval_ns)
         return 0
@@ -161,7 +190,7 @@ def _alarm_timer(thread: Thread, which: int = signal.ITIMER_REAL) -> IntervalTim
             signals.send(process.threads[0], _ALARM_SIGNALS[which])
         return bool(process.threads)
 
-    clock = 1 if which == signal.ITIMER_REAL else _PROCESSOR_CLOCK
+    clock = CLOCK_MONOTONIC if which == signal.ITIMER_REAL else CLOCK_PROCESS_CPUTIME_ID
     timer: IntervalTimer = process.timers.setdefault(f"alarm {which}", IntervalTimer(thread, expire, clock))
     return timer
 
@@ -180,35 +209,40 @@ def _getitimer(thread: Thread, which: Int, address: int) -> Outcome:
 def _alarm(thread: Thread, seconds: Int) -> Outcome:
     timer = _alarm_timer(thread)
     left_ns = timer.left_ns()
-    timer.set(seconds % 2**32 * _SECOND, 0)
+    timer.set(as_uint(seconds) * _SECOND, 0)
+    # Linux rounds to the nearest second, but 0 would mean that no alarm was set.
     return left_ns and max((left_ns + _SECOND // 2) // _SECOND, 1)
 
 
 @handles("timer_create")
-def _timer_create(thread: Thread, clock: Int, event: int, address: int) -> Outcome:
+def _timer_create(thread: Thread, clock: Int, event_at: int, address: int) -> Outcome:
     process, address_space = thread.process, thread.process.address_space
     number = next(number for number in range(len(process.timers) + 1) if number not in process.timers)
-    value, signal_number, notify, tid = thread.unpack("qiii", event) if event else (number, signal.SIGALRM, 0, 0)
-    target = thread.machine.processes.thread(tid) if notify == _NOTIFY_THREAD else None
+    event = (
+        SigEvent.read(thread, event_at)
+        if event_at
+        else SigEvent(value=number, signo=signal.SIGALRM, notify=SIGEV_SIGNAL)
+    )
+    target = thread.machine.processes.thread(event.notify_thread_id) if event.notify == SIGEV_THREAD_ID else None
 
     def expire(periods: int) -> bool:
         if not process.threads or process.address_space is not address_space or (target and target.has_ended):
             return False
-        if notify == _NOTIFY_NONE:
+        if event.notify == SIGEV_NONE:
             return True
         # A timer has at most one signal pending, and counts the other periods.
         receiver = target or process.threads[0]
         masks = receiver.signal_masks()
-        if process.timers.get(("last", signal_number)) is timer and (masks.own | masks.shared) >> signal_number - 1 & 1:
+        if process.timers.get(("last", event.signo)) is timer and (masks.own | masks.shared) & signal_bit(event.signo):
             timer.overruns += periods
         else:
-            process.timers["last", signal_number], timer.overruns = timer, periods - 1
-            info = struct.pack("iii4xiiq96x", signal_number, 0, _SI_TIMER, number, timer.overruns, value)
-            signals.send(receiver, signal_number, info, to_process=target is None)
+            process.timers["last", event.signo], timer.overruns = timer, periods - 1
+            info = TimerSigInfo(signo=event.signo, code=SI_TIMER, tid=number, overrun=timer.overruns, value=event.value)
+            signals.send(receiver, event.signo, bytes(info), to_process=target is None)
         return True
 
     timer = process.timers[number] = IntervalTimer(thread, expire, clock)
-    thread.pack("i", address, number)
+    INT.store(thread, address, number)
     return 0
 
 
@@ -266,10 +300,10 @@ class TimerFile(OpenFile):
 
     def read(self, size: int) -> bytes:
         """Return how often it has expired since the last call."""
-        if size < 8:  # noqa: PLR2004  # the size of the counter
+        if size < ULONG.size:
             raise failure(errno.EINVAL)
         count, self.expirations = self.expirations, 0
-        return struct.pack("Q", count)
+        return ULONG.pack(count)
 
     def close(self) -> None:
         """Stop the timer."""

@@ -1,42 +1,80 @@
 """Reading, writing and waiting on descriptors of every kind."""
 
 import errno
-import fcntl
 import os
 import select
 import socket
 import stat
-import struct
-import termios
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from typing import Final
 
 from simharness.processes.host.write_access import Change
 from simharness.processes.net.errors import failure
+from simharness.processes.traced.abi.c_types import INT, LONG, UINT, ULONG, Int, aligned, as_int, as_uint
+from simharness.processes.traced.abi.fcntl import (
+    F_ADD_SEALS,
+    F_DUPFD,
+    F_DUPFD_CLOEXEC,
+    F_GET_FILE_RW_HINT,
+    F_GET_RW_HINT,
+    F_GET_SEALS,
+    F_GETFD,
+    F_GETFL,
+    F_GETLK,
+    F_GETPIPE_SZ,
+    F_OFD_GETLK,
+    F_OFD_SETLK,
+    F_OFD_SETLKW,
+    F_SET_FILE_RW_HINT,
+    F_SET_RW_HINT,
+    F_SETFD,
+    F_SETFL,
+    F_SETLK,
+    F_SETLKW,
+    F_SETOWN,
+    F_SETPIPE_SZ,
+    F_UNLCK,
+    LOCK_EX,
+    Flock,
+)
+from simharness.processes.traced.abi.ioctl import FIONREAD, TIOCOUTQ, is_socket_request, is_terminal_request
+from simharness.processes.traced.abi.limits import UIO_MAXIOV
+from simharness.processes.traced.abi.poll import PollFd
+from simharness.processes.traced.abi.signalfd import SignalfdSigInfo
+from simharness.processes.traced.abi.socket import (
+    MSG_DONTWAIT,
+    MSG_NOSIGNAL,
+    MSG_PEEK,
+    MSG_WAITALL,
+    IoVec,
+    MMsgHdr,
+    MsgHdr,
+)
 from simharness.processes.traced.calls import sockets
-from simharness.processes.traced.calls.handler import FREE, Int, NotSimulatedCallError, Outcome, handles
-from simharness.processes.traced.instructions import USER_ID
-from simharness.processes.traced.threads import TIMED_OUT, Thread, Wait, Waiting, Woken
+from simharness.processes.traced.calls.action import DONE, RESTART, RUN, RUN_FREE, Action
+from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.identity import USER_ID
+from simharness.processes.traced.threads import Blocking, Thread, Wait, Waiting, Woken
 from simharness.processes.traced.virtual_files import guest_socket, link_of
 
-Buffers = Sequence[tuple[int, ...]]
+Buffers = Sequence[tuple[int, int]]
 """The address and the length of each part of the guest's memory that a call reads or writes."""
 _RANDOM: Final = ("/dev/urandom", "/dev/random")
-_MAX_BUFFERS: Final = 1024
 _MAX_RANDOM_BYTES: Final = 1 << 25
+"""Linux too returns at most 32 MiB in one call (`getrandom(2)`)."""
 _MILLISECOND, _MICROSECOND = 1_000_000, 1_000
 _SIGNALFD: Final = "anon_inode:[signalfd]"
-_SIGNALFD_BYTES: Final = 128
 _SENDFILE_BYTES: Final = 65_536
-_MESSAGE: Final = "QI4xQQQQi"
-"""`struct msghdr`: address and its length, buffers and their number, control data and its length, flags."""
+"""`sendfile` may send less than it is asked for. The limit keeps a large file out of the tracer's memory."""
+_NAME_LENGTH_AT: Final = MsgHdr.offset("namelen")
+_BITS_PER_WORD: Final = 8 * ULONG.size
 
 
 def buffers_at(thread: Thread, address: int, count: int) -> Buffers:
     """Return an array of `struct iovec`."""
-    if not 0 <= count <= _MAX_BUFFERS:
+    if not 0 <= count <= UIO_MAXIOV:
         raise failure(errno.EINVAL)
-    return list(struct.iter_unpack("QQ", thread.read(address, 16 * count))) if count else []
+    return [(buffer.base, buffer.len) for buffer in IoVec.read_array(thread, address, count)]
 
 
 def _gather(thread: Thread, buffers: Buffers) -> bytes:
@@ -74,7 +112,7 @@ def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
     link = link_of(thread, descriptor)
     if link in _RANDOM:
         return (_read if thread.call_name == "pread64" else _readv)(thread, descriptor, address, size)
-    return None if thread.machine.files.is_private(link) else FREE
+    return RUN if thread.machine.files.is_private(link) else RUN_FREE
 
 
 @handles("recvfrom")
@@ -84,10 +122,9 @@ def _recvfrom(thread: Thread, descriptor: Int, address: int, size: int, flags: I
 
 @handles("recvmsg")
 def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outcome:
-    name, _, address, count, *_ = thread.unpack(_MESSAGE, message)
-    return _receive(
-        thread, descriptor, buffers_at(thread, address, count), flags, sockets.Sender(name, message + 8, message)
-    )
+    header = MsgHdr.read(thread, message)
+    sender = sockets.Sender(header.name, message + _NAME_LENGTH_AT, message)
+    return _receive(thread, descriptor, buffers_at(thread, header.iov, header.iovlen), flags, sender)
 
 
 def _receive(
@@ -101,7 +138,7 @@ def _receive(
     if link in _RANDOM:
         return _scatter(thread, buffers, machine.random.randbytes(min(_size(buffers), _MAX_RANDOM_BYTES)))
     if _is_file(thread, descriptor, link):
-        return None if machine.files.is_private(link) else FREE
+        return RUN if machine.files.is_private(link) else RUN_FREE
     return _receive_real(thread, descriptor, buffers, flags, link, sender)
 
 
@@ -115,30 +152,34 @@ def _is_file(thread: Thread, descriptor: int, link: str) -> bool:
 
 def _receive_real(
     thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str, sender: "sockets.Sender | None"
-) -> Waiting[int | None]:
+) -> Waiting[int | Action]:
     capacity = 0 if sender is None else sockets.capacity_of(thread, sender.name, sender.length)
     result = yield from _transfer(thread, descriptor, select.POLLIN, flags, link)
-    if result is None or result < 0:
+    if result is RESTART or result < 0:
         return result
     if link == _SIGNALFD:
-        for at in range(buffers[0][0], buffers[0][0] + result, _SIGNALFD_BYTES):
-            thread.pack("iI", at + 12, thread.machine.processes.virtual_id(thread.unpack("i", at + 12)[0]), USER_ID)
-            thread.pack("QQ", at + 56, 0, 0)  # processor times
+        start, _ = buffers[0]
+        for address in range(start, start + result, SignalfdSigInfo.SIZE):
+            info = SignalfdSigInfo.read(thread, address)
+            info.pid, info.uid = thread.machine.processes.virtual_id(info.pid), USER_ID
+            info.utime = info.stime = 0  # real processor times differ between runs
+            info.write(thread, address)
     if sender is not None:
         sockets.translate_unix_name(thread, sender.name, sender.length, capacity)
-    if flags & (socket.MSG_WAITALL | socket.MSG_PEEK | socket.MSG_DONTWAIT) == socket.MSG_WAITALL:
+    if flags & (MSG_WAITALL | MSG_PEEK | MSG_DONTWAIT) == MSG_WAITALL:
         return (yield from _complete(thread, descriptor, buffers, result, select.POLLIN, link))
     return result
 
 
-def _transfer(thread: Thread, descriptor: int, event: int, flags: int, link: str) -> Waiting[int | None]:
+def _transfer(thread: Thread, descriptor: int, event: int, flags: int, link: str) -> Blocking:
     """Read or write a pipe, a Unix socket or a similar file of the kernel."""
     result = thread.attempt()
-    if result is not None or flags & socket.MSG_DONTWAIT:
+    if result is not None:
         return result
+    if flags & MSG_DONTWAIT:
+        return RESTART
     timeout_ns = sockets.timeout_ns_of(thread, descriptor, event) if link.startswith("socket:") else None
-    result = yield from thread.wait_to_restart(((descriptor, event),), thread.deadline_after(timeout_ns))
-    return -errno.EAGAIN if result == TIMED_OUT else result
+    return (yield from thread.wait_to_restart(((descriptor, event),), thread.deadline_after(timeout_ns)))
 
 
 def _complete(thread: Thread, descriptor: int, buffers: Buffers, done: int, event: int, link: str) -> Waiting[int]:
@@ -161,7 +202,7 @@ def _complete(thread: Thread, descriptor: int, buffers: Buffers, done: int, even
                 return done
             thread.rewind()
             rest = address + done - start, start + length - done
-            count = thread.attempt(descriptor, *rest, socket.MSG_NOSIGNAL, 0, 0, name=name)
+            count = thread.attempt(descriptor, *rest, MSG_NOSIGNAL, 0, 0, name=name)
             if count is not None and count <= 0:
                 return done
             done += count or 0
@@ -187,24 +228,25 @@ def _sendto(thread: Thread, descriptor: Int, address: int, size: int, flags: Int
 
 @handles("sendmsg")
 def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outcome:
-    name, length, address, count, control, control_length, _ = thread.unpack(_MESSAGE, message)
-    if control_length:
-        sockets.check_control_data(thread, descriptor, thread.read(control, control_length))
-    target = thread.read(name, length) if name and length else b""
-    return _send(thread, descriptor, buffers_at(thread, address, count), flags, target)
+    header = MsgHdr.read(thread, message)
+    if header.controllen:
+        sockets.check_control_data(thread, descriptor, thread.read(header.control, header.controllen))
+    target = thread.read(header.name, header.namelen) if header.name and header.namelen else b""
+    return _send(thread, descriptor, buffers_at(thread, header.iov, header.iovlen), flags, target)
 
 
 @handles("sendmmsg", "recvmmsg")
-def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int) -> Waiting[int | None]:
+def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int) -> Waiting[int | Action]:
     """Both calls may do less than they are asked for. So they transfer one message."""
     if thread.machine.virtual_files.find(thread, descriptor) is None:
         raise failure(errno.ENOSYS)  # callers then use `sendmsg`
     if not count:
         return 0
     outcome = (_sendmsg if thread.call_name == "sendmmsg" else _recvmsg)(thread, descriptor, messages, flags)
-    assert outcome is not None
-    size = outcome if isinstance(outcome, int) else (yield from outcome)
-    thread.pack("I", messages + 56, size or 0)
+    assert isinstance(outcome, Generator), "each transfer of a virtual file may wait"
+    size = yield from outcome
+    assert isinstance(size, int), "the kernel runs no transfer of a virtual file"
+    UINT.store(thread, messages + MMsgHdr.offset("len"), size)
     return 1
 
 
@@ -223,36 +265,39 @@ def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, tar
     return _send_real(thread, descriptor, buffers, flags, link)
 
 
-def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) -> Waiting[int | None]:
+def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) -> Waiting[int | Action]:
     """Send a datagram to a named Unix socket. No descriptor of the sender shows when that has room."""
-    arguments, name = thread.arguments, sockets.store_real_name(thread, target)
+    name, length = sockets.store_real_name(thread, target)
     if thread.call_name == "sendto":
-        arguments[4:] = name
+        *arguments, _, _ = thread.arguments
+        arguments += name, length
     else:
-        message = struct.pack(_MESSAGE, *name, *thread.unpack(_MESSAGE, arguments[1])[2:])
-        arguments[1] = sum(name)  # behind the name
-        thread.write(arguments[1], message)
-    timeout_ns = None if flags & socket.MSG_DONTWAIT else sockets.timeout_ns_of(thread, descriptor, select.POLLOUT)
-    result = yield from thread.retry(thread.deadline_after(timeout_ns), *arguments)
-    return -errno.EAGAIN if result == TIMED_OUT else result
+        # The guest's own header must not change, so the kernel gets a copy, which lies behind the name.
+        _, message, *_ = thread.arguments
+        header = MsgHdr.read(thread, message)
+        header.name, header.namelen = name, length
+        header.write(thread, name + length)
+        arguments = [descriptor, name + length]
+    timeout_ns = None if flags & MSG_DONTWAIT else sockets.timeout_ns_of(thread, descriptor, select.POLLOUT)
+    return (yield from thread.retry(thread.deadline_after(timeout_ns), *arguments))
 
 
-def _send_real(thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str) -> Waiting[int | None]:
+def _send_real(thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str) -> Blocking:
     result = yield from _transfer(thread, descriptor, select.POLLOUT, flags, link)
-    if result is None or flags & socket.MSG_DONTWAIT:
+    if result is RESTART or flags & MSG_DONTWAIT:
         return result
     return (yield from _complete(thread, descriptor, buffers, result, select.POLLOUT, link))
 
 
 @handles("sendfile")
-def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: int) -> Waiting[int | None]:
+def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: int) -> Waiting[int | Action]:
     link = link_of(thread, target)
     virtual, stream = thread.machine.virtual_files.by_link.get(link), thread.machine.streams.get(link)
     if stream is None and _is_file(thread, target, link):
         return thread.machine.files.before_descriptor_call(thread, link)
     copy = thread.process.copy_descriptor(source)
     try:
-        offset = thread.unpack("q", offset_at)[0] if offset_at else os.lseek(copy, 0, os.SEEK_CUR)
+        offset = LONG.read(thread, offset_at) if offset_at else os.lseek(copy, 0, os.SEEK_CUR)
         data = os.pread(copy, min(size, _SENDFILE_BYTES), offset)
         if virtual is not None:
             count = yield from sockets.send(thread, target, virtual, data, 0, b"")
@@ -261,7 +306,7 @@ def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: in
             thread.machine.output.print(stream, data)
         else:  # the kernel's `sendfile` gives up before it starts if an interrupt is pending
             count = yield from _write_for_guest(thread, target, data)
-        thread.pack("q", offset_at, offset + count)
+        LONG.store(thread, offset_at, offset + count)
         if not offset_at:
             os.lseek(copy, offset + count, os.SEEK_SET)
         return count
@@ -291,7 +336,7 @@ def _write_for_guest(thread: Thread, descriptor: int, data: bytes) -> Waiting[in
 def _epoll_wait(thread: Thread, descriptor: Int, _events: int, _count: Int, timeout_ms: Int, mask: int) -> Outcome:
     thread.machine.virtual_files.update()
     if not timeout_ms:
-        return None
+        return RUN
     deadline_ns = thread.deadline_after(None if timeout_ms < 0 else timeout_ms * _MILLISECOND)
     if thread.process.may_have_signal or (mask and thread.call_name == "epoll_pwait"):
         thread.has_signal()
@@ -299,14 +344,14 @@ def _epoll_wait(thread: Thread, descriptor: Int, _events: int, _count: Int, time
     return _wait_for_events(thread, descriptor, deadline_ns)
 
 
-def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -> Waiting[int | None]:
+def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -> Waiting[int | Action]:
     """Wait before the call and not after an attempt. That saves two of three stops in each turn of an event loop."""
     while True:
         poll = select.poll()
         poll.register(copy := thread.process.copy_descriptor(descriptor), select.POLLIN)
         if poll.poll(0):
             os.close(copy)
-            return None
+            return RUN
         woken = yield Wait(deadline_ns, None, ((copy, select.POLLIN),))
         if woken is Woken.TIMEOUT:
             return 0
@@ -314,35 +359,35 @@ def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -
             return (yield from _block(thread, ((descriptor, select.POLLIN),), deadline_ns))
 
 
-def _block(thread: Thread, descriptors: Sequence[tuple[int, int]], deadline_ns: int | None) -> Waiting[int | None]:
-    result = yield from thread.block(descriptors, deadline_ns)
-    return 0 if result == TIMED_OUT else result
+def _block(thread: Thread, descriptors: Sequence[tuple[int, int]], deadline_ns: int | None) -> Waiting[int | Action]:
+    return thread.block(descriptors, deadline_ns, on_timeout=0)
 
 
 @handles("poll", "ppoll")
-def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | None]:
+def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | Action]:
     thread.machine.virtual_files.update()
     if thread.call_name == "poll":
-        timeout_ns, timeout = None if timeout & 1 << 31 else (timeout & 0xFFFF_FFFF) * _MILLISECOND, 0
+        timeout_ms, timeout = as_int(timeout), 0  # it is no pointer, so no remaining time is stored
+        timeout_ns = None if timeout_ms < 0 else timeout_ms * _MILLISECOND
     else:
         timeout_ns = thread.read_time(timeout) if timeout else None
     if timeout_ns == 0:
-        return None
-    entries = struct.iter_unpack("iHH", thread.read(address, 8 * count) if count else b"")
+        return RUN
+    descriptors = [(entry.fd, entry.events) for entry in PollFd.read_array(thread, address, count) if entry.fd >= 0]
     deadline_ns = thread.deadline_after(timeout_ns)
-    result = yield from _block(thread, [(number, events) for number, events, _ in entries if number >= 0], deadline_ns)
+    result = yield from _block(thread, descriptors, deadline_ns)
     _store_time_left(thread, timeout, deadline_ns, 1)
     return result
 
 
 @handles("select", "pselect6")
-def _select(thread: Thread, count: Int, reading: int, writing: int, urgent: int, timeout: int) -> Waiting[int | None]:
+def _select(thread: Thread, count: Int, reading: int, writing: int, urgent: int, timeout: int) -> Waiting[int | Action]:
     thread.machine.virtual_files.update()
     unit_ns = _MICROSECOND if thread.call_name == "select" else 1
     timeout_ns = thread.read_time(timeout, unit_ns) if timeout else None
     if timeout_ns == 0:
-        return None
-    size = (count + 63) // 64 * 8
+        return RUN
+    size = aligned(count, _BITS_PER_WORD) // 8  # a set is an array of words, with one bit for each descriptor
     sets = [
         pair
         for pair in ((reading, select.POLLIN), (writing, select.POLLOUT), (urgent, select.POLLPRI))
@@ -353,17 +398,16 @@ def _select(thread: Thread, count: Int, reading: int, writing: int, urgent: int,
         bits = int.from_bytes(thread.read(address, size), "little")
         descriptors += [(number, event) for number in range(min(bits.bit_length(), count)) if bits >> number & 1]
     deadline_ns = thread.deadline_after(timeout_ns)
-    result = thread.attempt()
+    result: int | Action | None = thread.attempt()
     if result is None:
         # `poll` reports each hangup, but `select` only as readable. Waiting for such a descriptor would end at once, for ever.
         descriptors = [pair for pair in descriptors if pair[1] == select.POLLIN or not _is_ready(thread, *pair)]
-        result = yield from thread.wait_to_restart(descriptors, deadline_ns)
+        result = yield from thread.wait_to_restart(descriptors, deadline_ns, on_timeout=0)
+        if result is not RESTART:  # at the timeout, no descriptor is ready
+            for address, _ in sets:
+                thread.write(address, bytes(size))
     _store_time_left(thread, timeout, deadline_ns, unit_ns)
-    if result != TIMED_OUT:
-        return result
-    for address, _ in sets:
-        thread.write(address, bytes(size))
-    return 0
+    return result
 
 
 def _is_ready(thread: Thread, descriptor: int, event: int) -> bool:
@@ -383,39 +427,37 @@ def _store_time_left(thread: Thread, address: int, deadline_ns: int | None, unit
 
 # --- control ---------------------------------------------------------------------------------------------------------
 
-PLAIN_COMMANDS: Final = (fcntl.F_DUPFD, fcntl.F_GETFD, fcntl.F_SETFD, fcntl.F_GETFL, fcntl.F_SETFL, 1030)
-"""Commands of `fcntl` that run without a stop. The last is F_DUPFD_CLOEXEC."""
-_GET_LOCK, _WAIT_FOR_LOCK = (5, 36), (7, 38)
-_OTHER_COMMANDS: Final = (6, 37, *range(1031, 1039))
-"""Locks without waiting, sizes of pipes, seals and hints."""
-_LOCK_OWNER_AT: Final = 24
-_SOCKET_REQUESTS: Final = range(0x8900, 0x8A00)
-_REQUESTS_OF_TERMINALS: Final = range(0x5400, 0x5500)
+PLAIN_COMMANDS: Final = (F_DUPFD, F_GETFD, F_SETFD, F_GETFL, F_SETFL, F_DUPFD_CLOEXEC)
+"""Commands of `fcntl` that run without a stop."""
+_KERNEL_COMMANDS: Final = (
+    *(F_SETLK, F_OFD_SETLK, F_SETPIPE_SZ, F_GETPIPE_SZ, F_ADD_SEALS, F_GET_SEALS),
+    *(F_GET_RW_HINT, F_SET_RW_HINT, F_GET_FILE_RW_HINT, F_SET_FILE_RW_HINT),
+)
+"""The kernel runs these too, because they neither wait nor return an id."""
 
 
 @handles("fcntl")
 def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Outcome:
-    if command in _WAIT_FOR_LOCK:
+    if command in {F_SETLKW, F_OFD_SETLKW}:
         return thread.retry()
-    if command in _GET_LOCK:
-        if not thread.run() and thread.unpack("h", argument)[0] != fcntl.F_UNLCK:
-            (owner,) = thread.unpack("i", argument + _LOCK_OWNER_AT)
-            thread.pack(
-                "i", argument + _LOCK_OWNER_AT, thread.machine.processes.virtual_id(owner) if owner > 0 else owner
-            )
-        return None
-    if command == fcntl.F_SETOWN:
-        process = thread.machine.processes.thread(argument & 0xFFFF_FFFF).process
+    if command in {F_GETLK, F_OFD_GETLK}:
+        # A lock of an open file description has no owner, and the id -1.
+        if not thread.run() and (lock := Flock.read(thread, argument)).type != F_UNLCK and lock.pid > 0:
+            lock.pid = thread.machine.processes.virtual_id(lock.pid)
+            lock.write(thread, argument)
+        return DONE
+    if command == F_SETOWN:
+        process = thread.machine.processes.thread(as_uint(argument)).process
         thread.machine.sigio_owners[process] = None
         return thread.run(descriptor, command, process.pid)
-    if command not in _OTHER_COMMANDS:
+    if command not in _KERNEL_COMMANDS:
         raise NotSimulatedCallError(f"fcntl command {command}", errno.EINVAL)
-    return None
+    return RUN
 
 
 @handles("flock")
 def _flock(thread: Thread, descriptor: Int, operation: Int) -> Outcome:
-    if operation & fcntl.LOCK_EX:  # on a real file it would stop real processes
+    if operation & LOCK_EX:  # on a real file it would stop real processes
         thread.machine.files.check_change(thread, "", f"/proc/{thread.tid}/fd/{descriptor}", Change.CONTENT)
     return thread.retry()
 
@@ -424,14 +466,14 @@ def _flock(thread: Thread, descriptor: Int, operation: Int) -> Outcome:
 def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> Outcome:
     link = link_of(thread, descriptor)
     virtual = thread.machine.virtual_files.by_link.get(link)
-    if request in _SOCKET_REQUESTS and link.startswith("socket:"):
+    if is_socket_request(request) and link.startswith("socket:"):
         return thread.machine.interfaces.control(thread, request, argument)
-    if virtual is not None and request in {termios.FIONREAD, termios.TIOCOUTQ}:
-        thread.pack("i", argument, virtual.file.unread() if request == termios.FIONREAD else virtual.file.unsent())
+    if virtual is not None and request in {FIONREAD, TIOCOUTQ}:
+        INT.store(thread, argument, virtual.file.unread() if request == FIONREAD else virtual.file.unsent())
         return 0
-    if request not in _REQUESTS_OF_TERMINALS:  # the others belong to devices and file systems, which may lack any
+    if not is_terminal_request(request):  # the others belong to devices and file systems, which may lack any
         raise failure(errno.ENOTTY)
-    return FREE
+    return RUN_FREE
 
 
 @handles("getrandom")

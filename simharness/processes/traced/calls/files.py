@@ -1,12 +1,10 @@
 """The calls that take a path, and those that describe or sync a file."""
 
 import errno
-import mmap
 import os
 import posixpath
 import re
 import stat
-import struct
 from pathlib import Path
 from typing import Final
 
@@ -14,35 +12,47 @@ from simharness.processes.host.system_calls import WRITE_FLAGS, PathArgument, ne
 from simharness.processes.host.write_access import DEVICES, Change
 from simharness.processes.net.errors import failure
 from simharness.processes.traced import bytecode, site_hook
-from simharness.processes.traced.abi.x86_64 import NUMBER, SCRATCH_ADDRESS, STAT
+from simharness.processes.traced.abi.c_types import LONG, POINTER, Int, aligned, as_int, as_uint
+from simharness.processes.traced.abi.dirent import Dirent64, entry_type
+from simharness.processes.traced.abi.fcntl import AT_EMPTY_PATH, AT_FDCWD, AT_SYMLINK_FOLLOW, AT_SYMLINK_NOFOLLOW
+from simharness.processes.traced.abi.inotify import IN_DONT_FOLLOW
+from simharness.processes.traced.abi.limits import BINPRM_BUF_SIZE, NAME_MAX
+from simharness.processes.traced.abi.mman import MAP_ANONYMOUS, MS_SYNC, PROT_WRITE
+from simharness.processes.traced.abi.stat import S_BLKSIZE, UTIME_NOW, UTIME_OMIT, UtimBuf
+from simharness.processes.traced.abi.statfs import EXT4_SUPER_MAGIC, ST_VALID, StatFs
+from simharness.processes.traced.abi.time import Timespec
+from simharness.processes.traced.abi.x86_64 import NUMBER, SCRATCH_ADDRESS, Stat
 from simharness.processes.traced.calls import processes
-from simharness.processes.traced.calls.handler import FREE, Int, NotSimulatedCallError, Outcome, handles
-from simharness.processes.traced.calls.identity import keep_user
-from simharness.processes.traced.file_system import CHANGING_CALLS, WORKING_DIRECTORY, Location
-from simharness.processes.traced.instructions import SCRATCH_BYTES, USER_ID
+from simharness.processes.traced.calls.action import DONE, DONE_FREE, RESTART, RUN, RUN_FREE
+from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.identity import USER_ID, keep_user
+from simharness.processes.traced.file_system import CHANGING_CALLS, Location
+from simharness.processes.traced.instructions import SCRATCH_BYTES
 from simharness.processes.traced.threads import Thread, Waiting
 from simharness.processes.traced.virtual_files import link_of
 
-_NO_FOLLOW, _FOLLOW, _EMPTY_PATH = 0x100, 0x400, 0x1000
-_IN_DONT_FOLLOW: Final = 0x200_0000
 _EXCLUSIVE: Final = os.O_CREAT | os.O_EXCL
 _BLOCK_BYTES: Final = 4096
 _DISK_BLOCKS: Final = (100 << 30) // _BLOCK_BYTES
-_STATFS: Final = struct.pack(
-    "7q8x3q32x", 0xEF53, _BLOCK_BYTES, _DISK_BLOCKS, *[_DISK_BLOCKS // 2] * 4, 255, _BLOCK_BYTES, 0x20
+_FILE_SYSTEM: Final = StatFs(
+    type=EXT4_SUPER_MAGIC,
+    bsize=_BLOCK_BYTES,
+    blocks=_DISK_BLOCKS,
+    bfree=_DISK_BLOCKS // 2,
+    bavail=_DISK_BLOCKS // 2,
+    files=_DISK_BLOCKS // 2,
+    ffree=_DISK_BLOCKS // 2,
+    namelen=NAME_MAX,
+    frsize=_BLOCK_BYTES,
+    flags=ST_VALID,
 )
 """An ext4 of 100 GiB, half of it free."""
-_TIME_NOW, _TIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
-_ENTRY: Final = struct.Struct("QqHB")
-_MAP_ANONYMOUS: Final = 0x20
 _FLAGS_OF_CREAT: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
-_MAX_SCRIPT_LINE: Final = 256
-_SIZE_AT: Final = 48
 _SLOT_BYTES: Final = SCRATCH_BYTES // 2
-
-
-def _int(value: int) -> int:
-    return (value + 2**31) % 2**32 - 2**31
+"""The scratch memory has two slots, because a call has at most two paths."""
+_NAME_AT: Final = Dirent64.offset("name")
+_OWNER_SHIFT: Final = 6
+"""Moves the owner's permissions in a mode to where R_OK, W_OK and X_OK are."""
 
 
 def _stored(thread: Thread, path: str, slot: int = 0) -> int:
@@ -66,6 +76,10 @@ def _arguments_for(thread: Thread, index: int, location: Location) -> list[int]:
     return arguments
 
 
+def _arguments_of_open(thread: Thread, location: Location) -> list[int]:
+    return _arguments_for(thread, 1 if thread.call_name == "openat" else 0, location)
+
+
 # --- opening and changing --------------------------------------------------------------------------------------------
 
 
@@ -76,14 +90,10 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome
     location = files.locate(thread, path, directory, last)
     if path.endswith(bytecode.SUFFIX) and not location.is_private and not flags & WRITE_FLAGS:
         real = bytecode.replacement_for(location.real, files.bytecode) or location.real
-        thread.run(
-            *_arguments_for(
-                thread, int(thread.call_name == "openat"), Location(real, is_rewritten=True, is_private=False)
-            )
-        )
-        return FREE
+        thread.run(*_arguments_of_open(thread, Location(real, is_rewritten=True, is_private=False)))
+        return DONE_FREE
     if not location.is_rewritten and not flags & WRITE_FLAGS and not files.has_fifos:
-        return None if location.is_private else FREE
+        return RUN if location.is_private else RUN_FREE
     is_new = False
     if flags & WRITE_FLAGS:
         target = files.check_change(thread, path, location.real, last, need_of_open(flags))
@@ -93,10 +103,10 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome
         if is_new or flags & os.O_TRUNC:
             files.before_path_call(thread, [target])
         elif not location.is_rewritten and not files.has_fifos:
-            return None
-    result = thread.attempt(*_arguments_for(thread, int(thread.call_name == "openat"), location))
+            return RUN
+    result = thread.attempt(*_arguments_of_open(thread, location))
     if result is None:
-        return None if thread.has_signal() else _open_fifo(thread, location, flags & os.O_ACCMODE)
+        return RESTART if thread.has_signal() else _open_fifo(thread, location, flags & os.O_ACCMODE)
     if result >= 0 and files.opening_fifos:
         _release_other_ends(thread, os.stat(f"fd/{result}", dir_fd=thread.process.directory), flags & os.O_ACCMODE)
     if result >= 0 and is_new:
@@ -104,7 +114,7 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome
         files.note_changed(posixpath.dirname(target))
     elif result >= 0 and flags & os.O_TRUNC:
         files.note_changed(target)
-    return None
+    return DONE
 
 
 def _open_fifo(thread: Thread, location: Location, mode: int) -> Waiting[int]:
@@ -121,7 +131,7 @@ def _open_fifo(thread: Thread, location: Location, mode: int) -> Waiting[int]:
         yield from thread.suspend(None, lambda: thread not in waiting)
         both = os.open(f"/proc/self/fd/{held}", os.O_RDWR)  # the other end may be closed again
         try:
-            return thread.run(*_arguments_for(thread, int(thread.call_name == "openat"), location))
+            return thread.run(*_arguments_of_open(thread, location))
         finally:
             os.close(both)
     finally:
@@ -137,19 +147,20 @@ def _release_other_ends(thread: Thread, status: os.stat_result, mode: int) -> No
 
 @handles("open", "creat")
 def _open(thread: Thread, address: int, flags: Int) -> Outcome:
-    return _openat(thread, WORKING_DIRECTORY, address, flags if thread.call_name == "open" else _FLAGS_OF_CREAT)
+    return _openat(thread, AT_FDCWD, address, flags if thread.call_name == "open" else _FLAGS_OF_CREAT)
 
 
 def _changed_file(thread: Thread, argument: PathArgument, arguments: list[int], slot: int) -> str:
     """Check one path of a call that changes files, and rewrite it in `arguments`. Return the real path of the file."""
     files = thread.machine.files
-    directory = WORKING_DIRECTORY if argument.directory is None else _int(arguments[argument.directory])
+    directory = AT_FDCWD if argument.directory is None else as_int(arguments[argument.directory])
     path = thread.read_text(arguments[argument.path]) if argument.path is not None and arguments[argument.path] else ""
-    if not path and directory != WORKING_DIRECTORY:
+    if not path and directory != AT_FDCWD:
         return files.check_change(thread, "", f"/proc/{thread.tid}/fd/{directory}", Change.CONTENT, argument.need)
-    is_link = argument.flags is not None and arguments[argument.flags] & _NO_FOLLOW
+    is_link = argument.flags is not None and arguments[argument.flags] & AT_SYMLINK_NOFOLLOW
     if thread.call_name.startswith("link") and not slot:
-        is_link = thread.call_name == "link" or not arguments[4] & _FOLLOW
+        *_, flags, _ = arguments
+        is_link = thread.call_name == "link" or not flags & AT_SYMLINK_FOLLOW
     change = Change.LINK if is_link else argument.change
     location = files.locate(thread, path, directory, change)
     if location.is_rewritten and argument.path is not None:
@@ -170,7 +181,7 @@ def _change(thread: Thread) -> Outcome:
     machine, name, arguments = thread.machine, thread.call_name, thread.arguments
     targets = _changed_files(thread, arguments)
     if name.startswith("mknod"):
-        kind = stat.S_IFMT(arguments[1 + (name == "mknodat")] & 0xFFFF)
+        kind = stat.S_IFMT(as_uint(arguments[2 if name == "mknodat" else 1]))
         if kind in {stat.S_IFCHR, stat.S_IFBLK}:
             raise failure(errno.EPERM)
         machine.disk.has_fifos |= kind == stat.S_IFIFO
@@ -184,14 +195,14 @@ def _change(thread: Thread) -> Outcome:
             machine.disk.note_created(targets[0], machine.wall_ns())
         for target in targets:
             machine.files.note_changed(target if name == "truncate" else posixpath.dirname(target))
-    return None
+    return DONE
 
 
 def _status_of_changed(thread: Thread) -> os.stat_result:
     """Return the status of the file that the current call changes. An open one may have no name."""
     target = _changed_files(thread, thread.arguments)[0]
     if thread.call_name == "fchown" or (thread.call_name == "utimensat" and not thread.arguments[1]):
-        return os.stat(f"fd/{_int(thread.arguments[0])}", dir_fd=thread.process.directory)
+        return os.stat(f"fd/{as_int(thread.arguments[0])}", dir_fd=thread.process.directory)
     return os.lstat(target)
 
 
@@ -199,7 +210,7 @@ def _status_of_changed(thread: Thread) -> os.stat_result:
 def _chown(thread: Thread) -> Outcome:
     arguments, first = thread.arguments, 1 + (thread.call_name == "fchownat")
     _status_of_changed(thread)
-    return keep_user(_int(arguments[first]), _int(arguments[first + 1]))
+    return keep_user(as_int(arguments[first]), as_int(arguments[first + 1]))
 
 
 @handles("utime", "utimes", "futimesat", "utimensat")
@@ -209,12 +220,15 @@ def _set_times(thread: Thread) -> Outcome:
     record = thread.machine.disk.record(_status_of_changed(thread))
     address = arguments[1 if name in {"utime", "utimes"} else 2]
     if not address:
-        seconds, rest = 0, _TIME_NOW
+        seconds, rest = 0, UTIME_NOW
+    elif name == "utime":
+        seconds, rest = UtimBuf.read(thread, address).modtime, 0
     else:
-        seconds, rest = (thread.unpack("8xq", address)[0], 0) if name == "utime" else thread.unpack("16xqq", address)
-    if rest == _TIME_NOW:
+        _accessed, modified = Timespec.read_array(thread, address, 2)  # the older calls have microseconds there
+        seconds, rest = modified.sec, modified.nsec
+    if rest == UTIME_NOW:
         record.modified_ns = thread.machine.wall_ns()
-    elif rest != _TIME_OMIT:
+    elif rest != UTIME_OMIT:
         record.modified_ns = seconds * 1_000_000_000 + rest * (1 if name == "utimensat" else 1_000)
     return 0
 
@@ -226,7 +240,7 @@ def _change_open_file(thread: Thread, descriptor: Int) -> Outcome:
 
 @handles("sync", "syncfs", "msync")
 def _sync(thread: Thread, _address: int, _length: int, flags: Int) -> Outcome:
-    if thread.call_name == "msync" and not flags & 4:  # without MS_SYNC it promises nothing
+    if thread.call_name == "msync" and not flags & MS_SYNC:  # without MS_SYNC it promises nothing
         return 0
     return thread.machine.files.before_descriptor_call(thread, str(thread.machine.disk.files))
 
@@ -234,18 +248,16 @@ def _sync(thread: Thread, _address: int, _length: int, flags: Int) -> Outcome:
 @handles("mmap")
 def _map_shared(thread: Thread, _address: int, _length: int, _rights: Int, flags: Int, descriptor: Int) -> Outcome:
     thread.process.shared_maps = None
-    return (
-        None
-        if flags & _MAP_ANONYMOUS
-        else thread.machine.files.before_descriptor_call(thread, link_of(thread, descriptor))
-    )
+    if flags & MAP_ANONYMOUS:
+        return RUN
+    return thread.machine.files.before_descriptor_call(thread, link_of(thread, descriptor))
 
 
 @handles("mprotect")
 def _protect(thread: Thread, address: int, length: int, rights: Int) -> Outcome:
-    if rights & mmap.PROT_WRITE and thread.machine.files.has_shared_map:
+    if rights & PROT_WRITE and thread.machine.files.has_shared_map:
         thread.machine.disk.calls.before_writable(thread.tid, address, address + length)
-    return FREE
+    return RUN_FREE
 
 
 # --- programs and directories ----------------------------------------------------------------------------------------
@@ -254,7 +266,7 @@ def _protect(thread: Thread, address: int, length: int, rights: Int) -> Outcome:
 @handles("execve", "execveat")
 def _execute(thread: Thread, first: int, second: int) -> Outcome:
     index = int(thread.call_name == "execveat")
-    directory, path = (_int(first), thread.read_text(second)) if index else (WORKING_DIRECTORY, thread.read_text(first))
+    directory, path = (as_int(first), thread.read_text(second)) if index else (AT_FDCWD, thread.read_text(first))
     if not path and index:
         processes.execute(thread, posixpath.basename(link_of(thread, directory)), thread.arguments)
     else:
@@ -262,9 +274,10 @@ def _execute(thread: Thread, first: int, second: int) -> Outcome:
         arguments = _arguments_for(thread, index, location)
         if location.is_rewritten and (interpreter := _interpreter_of(location.real)):
             arguments[index] = _stored(thread, thread.machine.files.locate(thread, os.fsdecode(interpreter[0])).real)
-            arguments[index + 1] = _stored_words(thread, [*interpreter, os.fsencode(path)], arguments[index + 1] + 8)
+            rest_at = arguments[index + 1] + POINTER.size  # as in the kernel, the path replaces the first word
+            arguments[index + 1] = _stored_words(thread, [*interpreter, os.fsencode(path)], rest_at)
         processes.execute(thread, posixpath.basename(path), arguments)
-    return None
+    return DONE
 
 
 def _interpreter_of(real: str) -> list[bytes]:
@@ -273,7 +286,7 @@ def _interpreter_of(real: str) -> list[bytes]:
     if not (stat.S_ISREG(status.st_mode) and status.st_mode & stat.S_IXUSR):
         return []
     with Path(real).open("rb") as file:
-        line = file.readline(_MAX_SCRIPT_LINE)
+        line = file.readline(BINPRM_BUF_SIZE)
     return line[2:].strip().split(None, 1) if line.startswith(b"#!") else []
 
 
@@ -281,10 +294,11 @@ def _stored_words(thread: Thread, first: list[bytes], rest_at: int) -> int:
     """Put the arguments of a program into the guest's memory: some words, then those of an array. Return their address."""
     address, texts, pointers = SCRATCH_ADDRESS + _SLOT_BYTES, b"", b""
     for word in first:
-        pointers += struct.pack("Q", address + len(texts))
+        pointers += POINTER.pack(address + len(texts))
         texts += word + b"\0"
-    while any(pointers[-8:]):
-        pointers += thread.read(rest_at + len(pointers) - 8 * len(first), 8)
+    while any(pointers[-POINTER.size :]):  # a null pointer ends the array
+        pointers += thread.read(rest_at, POINTER.size)
+        rest_at += POINTER.size
     if len(texts + pointers) > _SLOT_BYTES:
         raise NotSimulatedCallError("a script with very many arguments", errno.E2BIG)
     thread.write(address, texts + pointers)
@@ -294,9 +308,7 @@ def _stored_words(thread: Thread, first: list[bytes], rest_at: int) -> int:
 @handles("chdir", "inotify_add_watch")
 def _with_path(thread: Thread) -> Outcome:
     index = int(thread.call_name != "chdir")
-    location = _locate(
-        thread, WORKING_DIRECTORY, thread.arguments[index], index and thread.arguments[2] & _IN_DONT_FOLLOW
-    )
+    location = _locate(thread, AT_FDCWD, thread.arguments[index], index and thread.arguments[2] & IN_DONT_FOLLOW)
     return thread.run(*_arguments_for(thread, index, location))
 
 
@@ -329,19 +341,21 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
             if name == bytecode.CACHE_DIRECTORY and not is_private:  # it may appear between two runs
                 continue
             encoded = os.fsencode(name)
-            length = (_ENTRY.size + len(encoded) + 8) & ~7
+            length = aligned(_NAME_AT + len(encoded) + 1, LONG.size)  # with the zero that ends the name
             if len(data) + length > size:
                 break
             status = os.lstat(hook if name in added else name, dir_fd=copy)
-            kind, number = status.st_mode >> 12, machine.disk.record(status).number if is_private else 1
+            # Real inode numbers differ between machines. The C library would skip an entry with the number 0.
+            number = machine.disk.record(status).number if is_private else 1
             offset = cookies.setdefault(name, len(cookies))
-            data += (_ENTRY.pack(number, offset, length, kind) + encoded).ljust(length, b"\0")
+            entry = Dirent64(ino=number, off=offset, reclen=length, type=entry_type(status.st_mode), name=encoded)
+            data += bytes(entry)[:length].ljust(length, b"\0")
         os.lseek(copy, offset, os.SEEK_SET)
     finally:
         os.close(copy)
     thread.write(address, data)
     thread.finish(len(data))
-    return None if is_private else FREE
+    return DONE if is_private else DONE_FREE
 
 
 # --- describing ------------------------------------------------------------------------------------------------------
@@ -350,58 +364,75 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
 @handles("newfstatat")
 def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: Int) -> Outcome:
     path = thread.read_text(path_at) if path_at else ""
-    if not path and flags & _EMPTY_PATH and directory != WORKING_DIRECTORY:
+    if not path and flags & AT_EMPTY_PATH and directory != AT_FDCWD:
         return _fstat(thread, directory, address)
     location = thread.machine.files.locate(
-        thread, path or ("." if flags & _EMPTY_PATH else ""), directory, _last(flags & _NO_FOLLOW)
+        thread, path or ("." if flags & AT_EMPTY_PATH else ""), directory, _last(flags & AT_SYMLINK_NOFOLLOW)
     )
     if not location.is_private and not location.is_rewritten:
-        return FREE
-    status = os.stat(location.real, follow_symlinks=not flags & _NO_FOLLOW)  # noqa: PTH116  # faster
-    _store_status(thread, address, status)
+        return RUN_FREE
+    status = os.stat(location.real, follow_symlinks=not flags & AT_SYMLINK_NOFOLLOW)  # noqa: PTH116  # faster
+    simulated = _simulated_status(thread, status)
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
-        thread.pack("q", address + _SIZE_AT, len(os.fsencode(_link_text(thread, location.real))))
+        simulated.size = len(os.fsencode(_link_text(thread, location.real)))
+    simulated.write(thread, address)
     return 0
 
 
 @handles("stat", "lstat")
 def _stat(thread: Thread, path_at: int, address: int) -> Outcome:
-    return _fstatat(thread, WORKING_DIRECTORY, path_at, address, _NO_FOLLOW if thread.call_name == "lstat" else 0)
+    return _fstatat(thread, AT_FDCWD, path_at, address, AT_SYMLINK_NOFOLLOW if thread.call_name == "lstat" else 0)
 
 
 @handles("fstat")
 def _fstat(thread: Thread, descriptor: Int, address: int) -> Outcome:
     link = link_of(thread, descriptor)
     if link.startswith("/") and not link.startswith(("/dev/", "/proc/")) and not thread.machine.files.is_private(link):
-        return FREE
-    return _store_status(thread, address, os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory))  # as above
+        return RUN_FREE
+    _simulated_status(thread, os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory)).write(thread, address)
+    return 0
 
 
-def _store_status(thread: Thread, address: int, status: os.stat_result) -> int:
-    """Store a `struct stat` without the values that depend on the real file system."""
+def _simulated_status(thread: Thread, status: os.stat_result) -> Stat:
+    """Return a status without the values that depend on the real file system."""
     record, is_directory = thread.machine.disk.record(status), stat.S_ISDIR(status.st_mode)
     size, links = (_BLOCK_BYTES, min(status.st_nlink, 1)) if is_directory else (status.st_size, status.st_nlink)
-    time = divmod(record.modified_ns, 1_000_000_000)
-    head = 1, record.number, links, status.st_mode, USER_ID, USER_ID, 0, status.st_rdev
-    thread.write(address, STAT.pack(*head, size, _BLOCK_BYTES, -(-size // _BLOCK_BYTES) * 8, *time * 3))
-    return 0
+    seconds, rest_ns = divmod(record.modified_ns, 1_000_000_000)
+    return Stat(
+        dev=1,
+        ino=record.number,
+        nlink=links,
+        mode=status.st_mode,
+        uid=USER_ID,
+        gid=USER_ID,
+        rdev=status.st_rdev,
+        size=size,
+        blksize=_BLOCK_BYTES,
+        blocks=aligned(size, _BLOCK_BYTES) // S_BLKSIZE,
+        atime=seconds,
+        atime_nsec=rest_ns,
+        mtime=seconds,
+        mtime_nsec=rest_ns,
+        ctime=seconds,
+        ctime_nsec=rest_ns,
+    )
 
 
 @handles("statfs", "fstatfs")
 def _statfs(thread: Thread, file: int, address: int) -> Outcome:
     if thread.call_name == "statfs":
-        os.stat(_locate(thread, WORKING_DIRECTORY, file).real)  # noqa: PTH116  # as above
-    thread.write(address, _STATFS)
+        os.stat(_locate(thread, AT_FDCWD, file).real)  # noqa: PTH116  # as above
+    _FILE_SYSTEM.write(thread, address)
     return 0
 
 
 @handles("faccessat", "faccessat2")
 def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: Int) -> Outcome:
-    follows = not (thread.call_name == "faccessat2" and flags & _NO_FOLLOW)
+    follows = not (thread.call_name == "faccessat2" and flags & AT_SYMLINK_NOFOLLOW)
     location = _locate(thread, directory, address, not follows)
     if not location.is_private and not location.is_rewritten and not mode & os.W_OK:
-        return FREE
-    rights = os.stat(location.real, follow_symlinks=follows).st_mode >> 6  # noqa: PTH116  # as above
+        return RUN_FREE
+    rights = os.stat(location.real, follow_symlinks=follows).st_mode >> _OWNER_SHIFT  # noqa: PTH116  # as above
     writable = (*DEVICES, *thread.machine.start.template.writable)
     if mode & os.W_OK and not location.is_private and not location.real.startswith(writable):
         return -errno.EACCES
@@ -410,7 +441,7 @@ def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: I
 
 @handles("access")
 def _access(thread: Thread, address: int, mode: Int) -> Outcome:
-    return _faccessat(thread, WORKING_DIRECTORY, address, mode, 0)
+    return _faccessat(thread, AT_FDCWD, address, mode, 0)
 
 
 def _link_text(thread: Thread, real: str) -> str:
@@ -429,7 +460,7 @@ def _readlinkat(thread: Thread, directory: Int, path_at: int, address: int, size
     machine, path = thread.machine, thread.read_text(path_at)
     location = machine.files.locate(thread, path, directory, Change.LINK)
     if not location.is_private and not location.is_rewritten:
-        return FREE
+        return RUN_FREE
     own_id = machine.processes.virtual_id(thread.process.pid)
     target = str(own_id) if path == "/proc/self" else _link_text(thread, location.real)
     data = os.fsencode(target)[:size]
@@ -439,4 +470,4 @@ def _readlinkat(thread: Thread, directory: Int, path_at: int, address: int, size
 
 @handles("readlink")
 def _readlink(thread: Thread, path_at: int, address: int, size: Int) -> Outcome:
-    return _readlinkat(thread, WORKING_DIRECTORY, path_at, address, size)
+    return _readlinkat(thread, AT_FDCWD, path_at, address, size)

@@ -8,7 +8,35 @@ from functools import partial
 from typing import Any, Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.abi.c_types import INT, INT_MAX, UINT, Int, as_uint
+from simharness.processes.traced.abi.futex import (
+    FUTEX_BITSET_MATCH_ANY,
+    FUTEX_CLOCK_REALTIME,
+    FUTEX_CMP_REQUEUE,
+    FUTEX_OP_ADD,
+    FUTEX_OP_ANDN,
+    FUTEX_OP_CMP_EQ,
+    FUTEX_OP_CMP_GE,
+    FUTEX_OP_CMP_GT,
+    FUTEX_OP_CMP_LE,
+    FUTEX_OP_CMP_LT,
+    FUTEX_OP_CMP_NE,
+    FUTEX_OP_OPARG_SHIFT,
+    FUTEX_OP_OR,
+    FUTEX_OP_SET,
+    FUTEX_OP_XOR,
+    FUTEX_OWNER_DIED,
+    FUTEX_PRIVATE_FLAG,
+    FUTEX_REQUEUE,
+    FUTEX_WAIT,
+    FUTEX_WAIT_BITSET,
+    FUTEX_WAITERS,
+    FUTEX_WAKE,
+    FUTEX_WAKE_BITSET,
+    FUTEX_WAKE_OP,
+    decode_wake_operation,
+)
+from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.threads import Process, Thread, Waiting
 
 Key = tuple[Any, int]
@@ -16,17 +44,25 @@ Key = tuple[Any, int]
 Queues = dict[Key, dict[Thread, int]]
 """The waiting threads of each futex, oldest first, with their bit sets."""
 
-_WAIT, _WAKE, _REQUEUE, _COMPARE_REQUEUE, _WAKE_OPERATION, _WAIT_BITS, _WAKE_BITS = 0, 1, 3, 4, 5, 9, 10
-_PRIVATE, _WALL_CLOCK = 128, 256
-_ALL: Final = (1 << 31) - 1
-_HAS_WAITERS, _OWNER_DIED = 1 << 31, 1 << 30
-"""Bits of a robust mutex. The others are the id of its owner."""
-_CHANGES: Final = (lambda _, new: new, operator.add, operator.or_, lambda old, new: old & ~new, operator.xor)
-_COMPARISONS: Final = (operator.eq, operator.ne, operator.lt, operator.le, operator.gt, operator.ge)
+_CHANGES: Final[dict[int, Callable[[int, int], int]]] = {
+    FUTEX_OP_SET: lambda _, new: new,
+    FUTEX_OP_ADD: operator.add,
+    FUTEX_OP_OR: operator.or_,
+    FUTEX_OP_ANDN: lambda old, new: old & ~new,
+    FUTEX_OP_XOR: operator.xor,
+}
+_COMPARISONS: Final = {
+    FUTEX_OP_CMP_EQ: operator.eq,
+    FUTEX_OP_CMP_NE: operator.ne,
+    FUTEX_OP_CMP_LT: operator.lt,
+    FUTEX_OP_CMP_LE: operator.le,
+    FUTEX_OP_CMP_GT: operator.gt,
+    FUTEX_OP_CMP_GE: operator.ge,
+}
 
 
 def _key(process: Process, address: int, operation: int) -> Key:
-    if not operation & _PRIVATE:
+    if not operation & FUTEX_PRIVATE_FLAG:
         is_cached = process.shared_maps is not None
         if process.shared_maps is None:
             process.shared_maps = []
@@ -48,13 +84,12 @@ def _is_mapped(process: Process, start: int, end: int) -> bool:
     return os.access(f"map_files/{start:x}-{end:x}", os.F_OK, dir_fd=process.directory, follow_symlinks=False)
 
 
-def _wake(thread: Thread, key: Key, count: int, bits: int = -1) -> int:
+def _wake(thread: Thread, key: Key, count: int, bits: int = FUTEX_BITSET_MATCH_ANY) -> int:
     queue = thread.machine.futexes.get(key)
     if not queue:
         return 0
-    woken = [waiter for waiter, its_bits in queue.items() if its_bits & bits and waiter.wait is not None][
-        : max(count, 1)
-    ]
+    waiters = [waiter for waiter, its_bits in queue.items() if its_bits & bits and waiter.wait is not None]
+    woken = waiters[: max(count, 1)]  # Linux looks at the count only after it has woken one
     for waiter in woken:
         thread.machine.scheduler.wake(waiter)
     return len(woken)
@@ -67,46 +102,54 @@ def wake_joiner(thread: Thread) -> None:
 
 @handles("futex")
 def _futex(thread: Thread, address: int, operation: Int, value: Int, timeout: int, other: int, extra: Int) -> Outcome:
-    command, key = operation & ~(_PRIVATE | _WALL_CLOCK), _key(thread.process, address, operation)
-    if command in {_WAKE, _WAKE_BITS}:
-        return _wake(thread, key, value, extra if command == _WAKE_BITS else -1)
-    if command in {_WAIT, _WAIT_BITS}:
-        if thread.unpack("i", address)[0] != value:
+    command, key = operation & ~(FUTEX_PRIVATE_FLAG | FUTEX_CLOCK_REALTIME), _key(thread.process, address, operation)
+    if command in {FUTEX_WAKE, FUTEX_WAKE_BITSET}:
+        return _wake(thread, key, value, extra if command == FUTEX_WAKE_BITSET else FUTEX_BITSET_MATCH_ANY)
+    if command in {FUTEX_WAIT, FUTEX_WAIT_BITSET}:
+        if INT.read(thread, address) != value:
             return -errno.EAGAIN
         timeout_ns = thread.read_time(timeout) if timeout else None
-        if timeout_ns is not None and command == _WAIT_BITS:  # an absolute time
-            timeout_ns -= thread.machine.wall_ns() if operation & _WALL_CLOCK else thread.machine.scheduler.now_ns
-        bits, deadline_ns = extra if command == _WAIT_BITS else -1, thread.deadline_after(timeout_ns)
-        if value < 0 and not operation & _PRIVATE:
+        if timeout_ns is not None and command == FUTEX_WAIT_BITSET:  # an absolute time
+            timeout_ns -= (
+                thread.machine.wall_ns() if operation & FUTEX_CLOCK_REALTIME else thread.machine.scheduler.now_ns
+            )
+        bits, deadline_ns = (
+            extra if command == FUTEX_WAIT_BITSET else FUTEX_BITSET_MATCH_ANY,
+            thread.deadline_after(timeout_ns),
+        )
+        if value & FUTEX_WAITERS and not operation & FUTEX_PRIVATE_FLAG:
             return _wait_for_owner(thread, address, value, bits, deadline_ns)
         return _wait(thread, key, bits, deadline_ns)
-    if command in {_REQUEUE, _COMPARE_REQUEUE}:
-        if command == _COMPARE_REQUEUE and thread.unpack("i", address)[0] != extra:
+    if command in {FUTEX_REQUEUE, FUTEX_CMP_REQUEUE}:
+        if command == FUTEX_CMP_REQUEUE and INT.read(thread, address) != extra:
             return -errno.EAGAIN
-        return _wake(thread, key, _ALL)  # a waiter must expect spurious wake-ups anyway
-    if command == _WAKE_OPERATION:
+        return _wake(thread, key, INT_MAX)  # a waiter must expect spurious wake-ups anyway
+    if command == FUTEX_WAKE_OP:
         woken = _wake(thread, key, value)
         if _change_and_compare(thread, other, extra):
-            woken += _wake(thread, _key(thread.process, other, operation), timeout & _ALL)
+            # In this operation, the argument for the timeout holds the second count.
+            woken += _wake(thread, _key(thread.process, other, operation), timeout & INT_MAX)
         return woken
     raise NotSimulatedCallError("futex with priority inheritance")
 
 
 def _change_and_compare(thread: Thread, address: int, code: int) -> bool:
-    change, comparison, operand, reference = code >> 28 & 15, code >> 24 & 15, code >> 12 & 0xFFF, code & 0xFFF
-    if change & 7 >= len(_CHANGES) or comparison >= len(_COMPARISONS):
+    change, operand, comparison, reference = decode_wake_operation(code)
+    if change & FUTEX_OP_OPARG_SHIFT:
+        change, operand = change & ~FUTEX_OP_OPARG_SHIFT, 1 << operand
+    if change not in _CHANGES or comparison not in _COMPARISONS:
         raise failure(errno.ENOSYS)
-    (old,) = thread.unpack("i", address)
-    thread.pack("I", address, _CHANGES[change & 7](old, 1 << operand if change & 8 else operand) & 0xFFFF_FFFF)
+    old = INT.read(thread, address)
+    UINT.store(thread, address, as_uint(_CHANGES[change](old, operand)))
     return bool(_COMPARISONS[comparison](old, reference))
 
 
 def _wait_for_owner(thread: Thread, address: int, value: int, bits: int, deadline_ns: int | None) -> Waiting[int]:
     """Wait for what may be a robust mutex. Linux would release it at the end of its owner, but does not know that id."""
-    has_ended = partial(thread.machine.processes.has_ended, value + _HAS_WAITERS)
+    has_ended = partial(thread.machine.processes.has_ended, as_uint(value) & ~FUTEX_WAITERS)
     result = yield from _wait(thread, _key(thread.process, address, 0), bits, deadline_ns, has_ended)
-    if has_ended() and thread.unpack("i", address)[0] == value:
-        thread.pack("I", address, _HAS_WAITERS | _OWNER_DIED)
+    if has_ended() and INT.read(thread, address) == value:
+        UINT.store(thread, address, FUTEX_WAITERS | FUTEX_OWNER_DIED)
     return result
 
 

@@ -2,29 +2,67 @@
 
 import errno
 import resource
-import struct
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
-from simharness.processes.traced.instructions import USER_ID
+from simharness.processes.traced.abi.c_types import INT, UINT, ULONG, Int
+from simharness.processes.traced.abi.capability import (
+    LINUX_CAPABILITY_U32S_3,
+    LINUX_CAPABILITY_VERSION_3,
+    CapabilityData,
+)
+from simharness.processes.traced.abi.prctl import (
+    PR_CAP_AMBIENT,
+    PR_CAPBSET_READ,
+    PR_GET_DUMPABLE,
+    PR_GET_KEEPCAPS,
+    PR_GET_NAME,
+    PR_GET_NO_NEW_PRIVS,
+    PR_GET_PDEATHSIG,
+    PR_GET_THP_DISABLE,
+    PR_GET_TIMERSLACK,
+    PR_SET_CHILD_SUBREAPER,
+    PR_SET_DUMPABLE,
+    PR_SET_KEEPCAPS,
+    PR_SET_NAME,
+    PR_SET_NO_NEW_PRIVS,
+    PR_SET_PDEATHSIG,
+    PR_SET_PTRACER,
+    PR_SET_THP_DISABLE,
+    PR_SET_TIMERSLACK,
+    PR_SET_VMA,
+)
+from simharness.processes.traced.abi.resource import RLIM_INFINITY, Rlimit
+from simharness.processes.traced.abi.sysinfo import SysInfo
+from simharness.processes.traced.abi.utsname import NEW_UTS_LEN, UtsName
+from simharness.processes.traced.abi.x86_64 import ARCHITECTURE
+from simharness.processes.traced.calls.action import RUN
+from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.threads import Thread
 
+USER_ID: Final = 1_000
+"""The id of the user and the group of a machine."""
 MEMORY_BYTES: Final = 8 << 30
 STACK_BYTES: Final = 8 << 20
 OPEN_FILES: Final = 65_536
 KERNEL_RELEASE: Final = "6.0.0"
-_UNLIMITED: Final = 2**64 - 1
 _LIMITS: Final = {
     resource.RLIMIT_NOFILE: (OPEN_FILES, OPEN_FILES),
-    resource.RLIMIT_STACK: (STACK_BYTES, _UNLIMITED),
-    resource.RLIMIT_CORE: (0, _UNLIMITED),
+    resource.RLIMIT_STACK: (STACK_BYTES, RLIM_INFINITY),
+    resource.RLIMIT_CORE: (0, RLIM_INFINITY),
 }
-_SET_DEATH_SIGNAL, _GET_DEATH_SIGNAL, _GET_DUMPABLE, _SET_DUMPABLE, _SET_NAME, _GET_NAME = 1, 2, 3, 4, 15, 16
-_SUBREAPER: Final = 36
-_HARMLESS_OPTIONS: Final = (7, 8, 23, 29, 30, 38, 39, 41, 42, 47, 0x53564D41)
-"""Options of `prctl` about capabilities, timer slack, privileges, huge pages and names of mappings."""
-_SET_PTRACER: Final = 0x59616D61
+_KERNEL_OPTIONS: Final = frozenset(
+    {
+        *(PR_SET_NAME, PR_GET_NAME, PR_SET_VMA),
+        *(PR_GET_KEEPCAPS, PR_SET_KEEPCAPS, PR_CAPBSET_READ, PR_CAP_AMBIENT, PR_SET_NO_NEW_PRIVS, PR_GET_NO_NEW_PRIVS),
+        *(PR_SET_TIMERSLACK, PR_GET_TIMERSLACK, PR_SET_THP_DISABLE, PR_GET_THP_DISABLE),
+    }
+)
+"""The options of `prctl` that the kernel may run. They concern only the caller, and nothing that the tracer simulates."""
+_UNCHANGED: Final = -1
+"""In place of a user or a group, this keeps the present one."""
+_NICENESS_ZERO: Final = 20
+"""The kernel returns 20 minus the niceness, because a negative result would be an error."""
 
 
 @handles("getuid", "geteuid", "getgid", "getegid", "setfsuid", "setfsgid")
@@ -35,13 +73,13 @@ def _user(_thread: Thread) -> Outcome:
 @handles("getresuid", "getresgid")
 def _all_users(thread: Thread, real: int, effective: int, saved: int) -> Outcome:
     for address in (real, effective, saved):
-        thread.pack("I", address, USER_ID)
+        UINT.store(thread, address, USER_ID)
     return 0
 
 
 def keep_user(*ids: int) -> int:
     """Allow a change of owner or user that changes nothing."""
-    if any(number not in {-1, USER_ID} for number in ids):
+    if any(number not in {_UNCHANGED, USER_ID} for number in ids):
         raise failure(errno.EPERM)
     return 0
 
@@ -54,28 +92,35 @@ def _set_user(thread: Thread, first: Int, second: Int, third: Int) -> Outcome:
 
 @handles("getgroups")
 def _getgroups(thread: Thread, size: Int, address: int) -> Outcome:
-    thread.pack("I", size and address, USER_ID)
+    UINT.store(thread, size and address, USER_ID)
     return 1
 
 
 @handles("capget")
 def _capget(thread: Thread, header: int, data: int) -> Outcome:
-    thread.pack("I", header, 0x20080522)
-    thread.pack("6I", data, *[0] * 6)
+    UINT.store(thread, header, LINUX_CAPABILITY_VERSION_3)
+    if data:
+        thread.write(data, bytes(CapabilityData()) * LINUX_CAPABILITY_U32S_3)
     return 0
 
 
 @handles("uname")
 def _uname(thread: Thread, address: int) -> Outcome:
-    names = ("Linux", thread.machine.start.peer, KERNEL_RELEASE, "#1", "x86_64", "(none)")
-    thread.write(address, b"".join([name.encode()[:64].ljust(65, b"\0") for name in names]))
+    UtsName(
+        sysname=b"Linux",
+        nodename=thread.machine.start.peer.encode()[:NEW_UTS_LEN],
+        release=KERNEL_RELEASE.encode(),
+        version=b"#1",
+        machine=ARCHITECTURE.encode(),
+        domainname=b"(none)",
+    ).write(thread, address)
     return 0
 
 
 @handles("sysinfo")
 def _sysinfo(thread: Thread, address: int) -> Outcome:
     uptime = thread.machine.scheduler.now_ns // 1_000_000_000
-    thread.write(address, struct.pack("q24xQQ32xH22xI4x", uptime, MEMORY_BYTES, MEMORY_BYTES // 2, 1, 1))
+    SysInfo(uptime=uptime, totalram=MEMORY_BYTES, freeram=MEMORY_BYTES // 2, procs=1, mem_unit=1).write(thread, address)
     return 0
 
 
@@ -83,13 +128,13 @@ def _sysinfo(thread: Thread, address: int) -> Outcome:
 def _prlimit(thread: Thread, pid: Int, kind: Int, new: int, old: int) -> Outcome:
     """Limits are remembered and not enforced, as for programs."""
     limits = (thread.machine.processes.thread(pid) if pid else thread).process.limits
-    before = limits.get(kind) or _LIMITS.get(kind, (_UNLIMITED, _UNLIMITED))
+    soft, hard = limits.get(kind) or _LIMITS.get(kind, (RLIM_INFINITY, RLIM_INFINITY))
     if new:
-        soft, hard = thread.unpack("QQ", new)
-        if soft > hard or hard > before[1]:
-            raise failure(errno.EINVAL if soft > hard else errno.EPERM)
-        limits[kind] = soft, hard
-    thread.pack("QQ", old, *before)
+        wanted = Rlimit.read(thread, new)
+        if wanted.cur > wanted.max or wanted.max > hard:
+            raise failure(errno.EINVAL if wanted.cur > wanted.max else errno.EPERM)
+        limits[kind] = wanted.cur, wanted.max
+    Rlimit(cur=soft, max=hard).store(thread, old)
     return 0
 
 
@@ -101,20 +146,20 @@ def _rlimit(thread: Thread, kind: Int, address: int) -> Outcome:
 @handles("sched_getaffinity")
 def _sched_getaffinity(thread: Thread, _pid: Int, _size: Int, address: int) -> Outcome:
     """There is one processor. With more, runtimes spin while they wait for a thread that cannot run."""
-    thread.pack("Q", address, 1)
-    return 8
+    ULONG.store(thread, address, 1)  # a mask with the bit of processor 0
+    return ULONG.size
 
 
 @handles("getcpu")
 def _getcpu(thread: Thread, processor: int, node: int) -> Outcome:
-    thread.pack("I", processor, 0)
-    thread.pack("I", node, 0)
+    UINT.store(thread, processor, 0)
+    UINT.store(thread, node, 0)
     return 0
 
 
 @handles("sched_getparam")
 def _sched_getparam(thread: Thread, _pid: Int, address: int) -> Outcome:
-    thread.pack("i", address, 0)
+    INT.store(thread, address, 0)
     return 0
 
 
@@ -129,7 +174,7 @@ def _ignore_priority(_thread: Thread) -> Outcome:
 
 @handles("getpriority")
 def _getpriority(_thread: Thread) -> Outcome:
-    return 20  # the kernel's form of niceness 0
+    return _NICENESS_ZERO
 
 
 @handles("personality")
@@ -139,16 +184,16 @@ def _personality(_thread: Thread) -> Outcome:
 
 @handles("prctl")
 def _prctl(thread: Thread, option: Int, argument: int) -> Outcome:
-    if option == _SET_DEATH_SIGNAL:  # the kernel would send it in real time
+    if option == PR_SET_PDEATHSIG:  # the kernel would send it in real time
         thread.process.parent_death_signal = argument
-    elif option == _GET_DEATH_SIGNAL:
-        thread.pack("i", argument, thread.process.parent_death_signal)
-    elif option == _GET_DUMPABLE:
+    elif option == PR_GET_PDEATHSIG:
+        INT.store(thread, argument, thread.process.parent_death_signal)
+    elif option == PR_GET_DUMPABLE:
         return 1
-    elif option in {_SET_NAME, _GET_NAME, *_HARMLESS_OPTIONS}:
-        return None
-    elif option == _SUBREAPER:
+    elif option in _KERNEL_OPTIONS:
+        return RUN
+    elif option == PR_SET_CHILD_SUBREAPER:
         raise NotSimulatedCallError("prctl with PR_SET_CHILD_SUBREAPER", errno.EINVAL)
-    elif option not in {_SET_DUMPABLE, _SET_PTRACER}:  # the tracer must stay able to read the process
+    elif option not in {PR_SET_DUMPABLE, PR_SET_PTRACER}:  # the tracer must stay able to read the process
         raise failure(errno.EINVAL)
     return 0

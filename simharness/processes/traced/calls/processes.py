@@ -7,22 +7,44 @@ from typing import TYPE_CHECKING, Final
 
 from simharness.processes.net.errors import failure
 from simharness.processes.traced import instructions
-from simharness.processes.traced.abi.x86_64 import ARGUMENTS, RESULT
+from simharness.processes.traced.abi.c_types import INT, Int
+from simharness.processes.traced.abi.resource import Rusage
+from simharness.processes.traced.abi.sched import (
+    CLONE_CHILD_CLEARTID,
+    CLONE_CHILD_SETTID,
+    CLONE_NEWCGROUP,
+    CLONE_NEWIPC,
+    CLONE_NEWNET,
+    CLONE_NEWNS,
+    CLONE_NEWPID,
+    CLONE_NEWUSER,
+    CLONE_NEWUTS,
+    CLONE_PARENT,
+    CLONE_PARENT_SETTID,
+    CLONE_PIDFD,
+    CLONE_THREAD,
+    CLONE_UNTRACED,
+    CLONE_VFORK,
+    CLONE_VM,
+)
+from simharness.processes.traced.abi.x86_64 import ARGUMENTS, CLONE_CHILD_TID, CLONE_PARENT_TID, RESULT
 from simharness.processes.traced.calls import futexes, signals
-from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.action import DONE, RESTART, Action
+from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.calls.signals import INIT_ID
-from simharness.processes.traced.ptrace import EXEC_STOP, EXIT_STOP, SIGNAL_INFO_BYTES, system_call
-from simharness.processes.traced.threads import Process, Thread, Wait, Waiting
+from simharness.processes.traced.ptrace import EXEC_STOP, EXIT_STOP, system_call
+from simharness.processes.traced.threads import Blocking, Process, Thread, Wait, Waiting
 
 if TYPE_CHECKING:
     from simharness.processes.traced.machine import Machine
 
 FIRST_ID: Final = 4_200_000
 """Linux has no id above 4,194,304. So an id that a handler forgets to translate finds no real process."""
-_VM, _PIDFD, _VFORK, _PARENT, _THREAD = 0x100, 0x1000, 0x4000, 0x8000, 0x10000
-_PARENT_SET_TID, _CHILD_CLEAR_TID, _UNTRACED, _CHILD_SET_TID = 0x100000, 0x200000, 0x800000, 0x1000000
-_NAMESPACES: Final = 0x7E020000
-_USAGE_BYTES: Final = 144
+_NAMESPACES: Final = (
+    CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWUSER | CLONE_NEWPID | CLONE_NEWNET
+)
+_OWN_GROUP, _ANY_CHILD = 0, -1
+"""What `wait4` takes in place of an id. Any other negative id is that of a group."""
 
 
 class Processes:
@@ -41,15 +63,15 @@ class Processes:
     def add(self, tid: int, creator: Thread | None = None, flags: int = 0) -> Thread:
         """Add a new thread, with the flags of the `clone` by which `creator` has made it."""
         self._machine.tracees.wait_for_new(tid)
-        if creator is not None and flags & _THREAD:
+        if creator is not None and flags & CLONE_THREAD:
             process = creator.process
         else:
             process = Process(tid, creator.process if creator else None)
             process.start_ns = self._machine.scheduler.now_ns
             self.alive.append(process)
-            if creator is not None and flags & _PARENT:
+            if creator is not None and flags & CLONE_PARENT:
                 process.parent = creator.process.parent
-            if creator is not None and flags & _VM:
+            if creator is not None and flags & CLONE_VM:
                 process.address_space = creator.process.address_space
         self._last_id += 1
         self._real.pop(self._virtual.get(tid, 0), None)  # Linux has reused the id
@@ -180,16 +202,16 @@ def release_vfork_parent(process: Process) -> None:
 
 def clone_into(thread: Thread, machine: "Machine", flags: int) -> Thread | None:
     """Run the `clone` or `fork` before which a thread has stopped, up to where the child exists. None if the call has failed."""
-    _, _, parent_word, child_word, *_ = thread.arguments
+    parent_word, child_word = thread.registers[CLONE_PARENT_TID], thread.registers[CLONE_CHILD_TID]
     if (thread.enter(flags) if thread.call_name == "clone" else thread.enter()) == EXIT_STOP:
         return None
     child = machine.processes.add(thread.event_message(), thread, flags)
     virtual = machine.processes.virtual_id(child.tid)
-    if flags & _PARENT_SET_TID:
-        thread.pack("i", parent_word, virtual)
-    if flags & _CHILD_SET_TID:
-        child.pack("i", child_word, virtual)
-    if flags & _CHILD_CLEAR_TID:
+    if flags & CLONE_PARENT_SETTID:
+        INT.store(thread, parent_word, virtual)
+    if flags & CLONE_CHILD_SETTID:
+        INT.store(child, child_word, virtual)
+    if flags & CLONE_CHILD_CLEARTID:
         child.clear_tid_address = child_word
     return child
 
@@ -197,7 +219,7 @@ def clone_into(thread: Thread, machine: "Machine", flags: int) -> Thread | None:
 def fork_template(thread: Thread, machine: "Machine") -> Thread:
     """Copy a template into a machine, and leave it before the same `clone` again. So all copies have the same memory."""
     saved: list[int] = thread.registers[:]
-    child = clone_into(thread, machine, saved[ARGUMENTS[0]] | _PARENT)
+    child = clone_into(thread, machine, saved[ARGUMENTS[0]] | CLONE_PARENT)
     if child is None:
         raise failure(-thread.registers[RESULT])
     thread.enter()
@@ -206,19 +228,19 @@ def fork_template(thread: Thread, machine: "Machine") -> Thread:
 
 
 @handles("clone", "fork", "vfork")
-def _clone(thread: Thread, flags: int) -> Waiting[int | None]:
-    flags = {"fork": 0, "vfork": _VM | _VFORK}.get(thread.call_name, flags)
+def _clone(thread: Thread, flags: int) -> Waiting[int | Action]:
+    flags = {"fork": 0, "vfork": CLONE_VM | CLONE_VFORK}.get(thread.call_name, flags)
     if flags & _NAMESPACES:
         raise failure(errno.EPERM)
-    if flags & (_PIDFD | _UNTRACED):
+    if flags & (CLONE_PIDFD | CLONE_UNTRACED):
         raise NotSimulatedCallError("clone with CLONE_PIDFD or CLONE_UNTRACED", errno.EINVAL)
     if thread is thread.machine.ready_template:
         yield Wait(is_interruptible=False)
     child = clone_into(thread, thread.machine, flags)
     if child is None:
-        return None
+        return DONE
     virtual = thread.machine.processes.virtual_id(child.tid)
-    if flags & _VFORK:
+    if flags & CLONE_VFORK:
         child.process.vfork_parent = thread
         yield Wait(is_interruptible=False)
     thread.enter()
@@ -244,53 +266,52 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> None:
 
 
 @handles("exit")
-def _exit(thread: Thread) -> Waiting[None]:
+def _exit(thread: Thread) -> Waiting[Action]:
     process = thread.process
     if thread.tid == process.pid and len(process.threads) > 1:
         # Linux would report the end of the main thread only after the others, so it stays.
-        thread.pack("i", thread.clear_tid_address, 0)
+        INT.store(thread, thread.clear_tid_address, 0)
         futexes.wake_joiner(thread)
         yield Wait(is_ready=lambda: len(process.threads) == 1, is_interruptible=False)
-    thread.resume()
+    return _exit_now(thread)
 
 
 @handles("exit_group")
-def _exit_group(thread: Thread) -> Outcome:
-    return thread.resume()
+def _exit_now(thread: Thread) -> Action:
+    thread.resume()  # it raises ThreadEndedError
+    return DONE
 
 
-def _wait_for_child(thread: Thread, *arguments: int) -> Waiting[int | None]:
+def _wait_for_child(thread: Thread, *arguments: int) -> Blocking:
     processes = thread.machine.processes
     ends = processes.ends
     return thread.block((), None, *arguments, is_ready=lambda: processes.ends != ends)
 
 
 @handles("wait4")
-def _wait4(thread: Thread, pid: Int, _status: int, _options: Int, usage: int) -> Waiting[int | None]:
+def _wait4(thread: Thread, pid: Int, _status: int, _options: Int, usage: int) -> Blocking:
     processes = thread.machine.processes
-    real = pid if pid in {0, -1} else processes.child_id(pid) if pid > 0 else -processes.child_id(-pid)
+    real = pid if pid in {_OWN_GROUP, _ANY_CHILD} else processes.child_id(pid) if pid > 0 else -processes.child_id(-pid)
     result = yield from _wait_for_child(thread, real)
-    if result is None or result <= 0:
+    if result is RESTART or result <= 0:
         return result
-    if usage:
-        thread.write(usage, bytes(_USAGE_BYTES))
+    Rusage().store(thread, usage)
     return processes.virtual_id(result)
 
 
 @handles("waitid")
-def _waitid(thread: Thread, kind: Int, pid: Int, info: int, _options: Int, usage: int) -> Waiting[int | None]:
+def _waitid(thread: Thread, kind: Int, pid: Int, info: int, _options: Int, usage: int) -> Blocking:
     real = thread.machine.processes.child_id(pid) if kind in {os.P_PID, os.P_PGID} and pid else pid
     result = yield from _wait_for_child(thread, kind, real)
-    if result == 0 and info:
-        thread.write(info, signals.translated_info(thread, thread.read(info, SIGNAL_INFO_BYTES)))
-    if result == 0 and usage:
-        thread.write(usage, bytes(_USAGE_BYTES))
+    if result == 0:
+        signals.translate_stored_info(thread, info)
+        Rusage().store(thread, usage)
     return result
 
 
 @handles("getrusage")
 def _getrusage(thread: Thread, _who: Int, usage: int) -> Outcome:
-    thread.write(usage, bytes(_USAGE_BYTES))
+    Rusage().write(thread, usage)
     return 0
 
 

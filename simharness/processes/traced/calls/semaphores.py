@@ -1,22 +1,40 @@
 """Semaphores of System V (`sysvipc(7)`). The tracer holds them, because a real one would outlive its machine."""
 
 import errno
-import struct
 from collections import Counter
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
-from simharness.processes.traced.instructions import USER_ID
+from simharness.processes.traced.abi.c_types import USHORT, Int, as_uint
+from simharness.processes.traced.abi.ipc import (
+    IPC_64,
+    IPC_CREAT,
+    IPC_EXCL,
+    IPC_NOWAIT,
+    IPC_PRIVATE,
+    IPC_RMID,
+    IPC_SET,
+    IPC_STAT,
+    IpcPerm,
+)
+from simharness.processes.traced.abi.sem import (
+    GETALL,
+    GETPID,
+    GETVAL,
+    SEM_UNDO,
+    SEMMSL,
+    SEMOPM,
+    SEMVMX,
+    SETALL,
+    SETVAL,
+    SemBuf,
+)
+from simharness.processes.traced.abi.x86_64 import SemidDs
+from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.shared_memory import owned_by_user
 from simharness.processes.traced.threads import Process, Thread, Waiting
 
-_CREATE, _EXCLUSIVE, _NO_WAIT, _UNDO = 0o1000, 0o2000, 0o4000, 0x1000
-_REMOVE, _SET_RIGHTS, _STATUS, _GET_PID, _GET_VALUE, _GET_ALL, _SET_VALUE, _SET_ALL = 0, 1, 2, 11, 12, 13, 16, 17
-_MAX_VALUE, _MAX_SEMAPHORES, _MAX_OPERATIONS = 32_767, 32_000, 500
-_STATUS_LAYOUT: Final = struct.Struct("=i5I24xq24xQ16x")
-"""`struct semid_ds`: the key, four owners, the mode, the time of the last operation, and the number of semaphores."""
-_Operations = list[tuple[int, int, int]]
-"""The index of a semaphore, what is added to it, and flags."""
+_PERMISSIONS: Final = 0o777
 
 
 class SemaphoreSet:
@@ -29,18 +47,18 @@ class SemaphoreSet:
         """What the end of a process adds to a semaphore."""
         self.is_removed = False
 
-    def blocking_flags(self, operations: _Operations) -> int | None:
+    def blocking_flags(self, operations: list[SemBuf]) -> int | None:
         """Return the flags of the first operation that has to wait, or None."""
-        values = {index: self.values[index] for index, _, _ in operations}
-        for index, change, flags in operations:
-            values[index] += change
-            if values[index] < 0 or (values[index] and not change):
-                return flags
+        values = {operation.num: self.values[operation.num] for operation in operations}
+        for operation in operations:
+            value = values[operation.num] = values[operation.num] + operation.op
+            if value < 0 or (value and not operation.op):  # adding 0 means to wait for the value 0
+                return operation.flg
         return None
 
     def assign(self, thread: Thread, values: dict[int, int]) -> None:
         """Store values by index, or raise ERANGE."""
-        if not all(0 <= value <= _MAX_VALUE for value in values.values()):
+        if not all(0 <= value <= SEMVMX for value in values.values()):
             raise failure(errno.ERANGE)
         for index, value in values.items():
             self.values[index], self.last_users[index] = value, thread.machine.processes.virtual_id(thread.process.pid)
@@ -63,37 +81,37 @@ class Semaphores:
         """Take back the operations of a process that have SEM_UNDO."""
         for group in self.sets.values():
             for index in [index for owner, index in group.undo if owner is process]:
-                group.values[index] = min(max(group.values[index] + group.undo.pop((process, index)), 0), _MAX_VALUE)
+                group.values[index] = min(max(group.values[index] + group.undo.pop((process, index)), 0), SEMVMX)
 
 
 @handles("semget")
 def _semget(thread: Thread, key: Int, count: Int, flags: Int) -> Outcome:
     semaphores = thread.machine.semaphores
     for number, group in semaphores.sets.items():
-        if key and group.key == key:
-            is_refused = flags & _CREATE and flags & _EXCLUSIVE
+        if key != IPC_PRIVATE and group.key == key:
+            is_refused = flags & IPC_CREAT and flags & IPC_EXCL
             return -errno.EEXIST if is_refused else -errno.EINVAL if count > len(group.values) else number
-    if key and not flags & _CREATE:
+    if key != IPC_PRIVATE and not flags & IPC_CREAT:
         return -errno.ENOENT
-    if not 0 < count <= _MAX_SEMAPHORES:
+    if not 0 < count <= SEMMSL:
         return -errno.EINVAL
     semaphores.last_id += 1
-    semaphores.sets[semaphores.last_id] = SemaphoreSet(key, count, flags & 0o777)
+    semaphores.sets[semaphores.last_id] = SemaphoreSet(key, count, flags & _PERMISSIONS)
     return semaphores.last_id
 
 
 @handles("semop", "semtimedop")
 def _semop(thread: Thread, number: Int, address: int, count: Int, timeout: int) -> Waiting[int]:
     group = thread.machine.semaphores.find(number)
-    if not 0 < count <= _MAX_OPERATIONS:
+    if not 0 < count <= SEMOPM:
         return -errno.E2BIG if count else -errno.EINVAL
-    operations: _Operations = list(struct.iter_unpack("Hhh", thread.read(address, 6 * count)))
-    if any(index >= len(group.values) for index, _, _ in operations):
+    operations = SemBuf.read_array(thread, address, count)
+    if any(operation.num >= len(group.values) for operation in operations):
         return -errno.EFBIG
     has_timeout = timeout and thread.call_name == "semtimedop"
     deadline_ns = thread.deadline_after(thread.read_time(timeout) if has_timeout else None)
     while (flags := group.blocking_flags(operations)) is not None:
-        if flags & _NO_WAIT or not (
+        if flags & IPC_NOWAIT or not (
             yield from thread.suspend(
                 deadline_ns, lambda: group.is_removed or group.blocking_flags(operations) is None, may_restart=False
             )
@@ -101,37 +119,37 @@ def _semop(thread: Thread, number: Int, address: int, count: Int, timeout: int) 
             return -errno.EAGAIN
         if group.is_removed:
             return -errno.EIDRM
-    values = {index: group.values[index] for index, _, _ in operations}
-    for index, change, _ in operations:
-        values[index] += change
+    values = {operation.num: group.values[operation.num] for operation in operations}
+    for operation in operations:
+        values[operation.num] += operation.op
     group.assign(thread, values)
-    for index, change, flags in operations:
-        if flags & _UNDO:
-            group.undo[thread.process, index] -= change
+    for operation in operations:
+        if operation.flg & SEM_UNDO:
+            group.undo[thread.process, operation.num] -= operation.op
     group.used_s = thread.machine.wall_ns() // 1_000_000_000
     return 0
 
 
 @handles("semctl")
 def _semctl(thread: Thread, number: Int, index: Int, command: Int, argument: int) -> Outcome:
-    group, command = thread.machine.semaphores.find(number), command & 0xFF
+    group, command = thread.machine.semaphores.find(number), command & ~IPC_64
     count = len(group.values)
-    if command in {_GET_PID, _GET_VALUE, _SET_VALUE} and not 0 <= index < count:
+    if command in {GETPID, GETVAL, SETVAL} and not 0 <= index < count:
         return -errno.EINVAL
-    if command in {_GET_PID, _GET_VALUE}:
-        return (group.values if command == _GET_VALUE else group.last_users)[index]
-    if command in {_SET_VALUE, _SET_ALL}:
-        is_one = command == _SET_VALUE
-        values = {index: argument & 0xFFFF_FFFF} if is_one else dict(enumerate(thread.unpack(f"{count}H", argument)))
+    if command in {GETPID, GETVAL}:
+        return (group.values if command == GETVAL else group.last_users)[index]
+    if command in {SETVAL, SETALL}:
+        is_one = command == SETVAL
+        values = {index: as_uint(argument)} if is_one else dict(enumerate(USHORT.read_array(thread, argument, count)))
         group.assign(thread, values)
         group.undo = Counter({owner: change for owner, change in group.undo.items() if owner[1] not in values})
-    elif command == _GET_ALL:
-        thread.pack(f"{count}H", argument, *group.values)
-    elif command == _STATUS:
-        thread.write(argument, _STATUS_LAYOUT.pack(group.key, *[USER_ID] * 4, group.mode, group.used_s, count))
-    elif command == _SET_RIGHTS:
-        group.mode = thread.unpack("20xH", argument)[0] & 0o777
-    elif command == _REMOVE:
+    elif command == GETALL:
+        USHORT.store_array(thread, argument, group.values)
+    elif command == IPC_STAT:
+        SemidDs(perm=owned_by_user(group.key, group.mode), otime=group.used_s, nsems=count).write(thread, argument)
+    elif command == IPC_SET:
+        group.mode = IpcPerm.read(thread, argument).mode & _PERMISSIONS
+    elif command == IPC_RMID:
         thread.machine.semaphores.sets.pop(number).is_removed = True
     else:
         raise NotSimulatedCallError(f"semctl command {command}", errno.EINVAL)

@@ -1,19 +1,24 @@
 """Shared memory of System V (`sysvipc(7)`). Its keys belong to one machine, and no segment can outlive the tracer."""
 
 import errno
-import struct
 from typing import Final, NamedTuple
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.calls.handler import Int, Outcome, handles
-from simharness.processes.traced.instructions import USER_ID
+from simharness.processes.traced.abi.c_types import Int
+from simharness.processes.traced.abi.ipc import IPC_64, IPC_CREAT, IPC_EXCL, IPC_PRIVATE, IPC_RMID, IPC_STAT, IpcPerm
+from simharness.processes.traced.abi.shm import SHM_HUGETLB, ShmidDs
+from simharness.processes.traced.calls.handler import Outcome, handles
+from simharness.processes.traced.calls.identity import USER_ID
 from simharness.processes.traced.ptrace import system_call
 from simharness.processes.traced.threads import Thread
 
-_CREATE, _EXCLUSIVE, _HUGE_PAGES = 0o1000, 0o2000, 0o4000
-_REMOVE, _STATUS = 0, 2
-_STATUS_LAYOUT: Final = struct.Struct("=i5I24xQ32xQ16x")
-"""`struct shmid_ds`: the key, four owners, the mode, the size, and the number of attachments."""
+_MODE: Final = 0o600
+"""A machine has one user, so other permissions would make no difference."""
+
+
+def owned_by_user(key: int, mode: int) -> IpcPerm:
+    """Return the permissions of an object that the user of the machine has created."""
+    return IpcPerm(key=key, uid=USER_ID, gid=USER_ID, cuid=USER_ID, cgid=USER_ID, mode=mode)
 
 
 class Segment(NamedTuple):
@@ -34,12 +39,12 @@ class SharedMemory:
 
     def create(self, key: int, size: int) -> int:
         """Return the id of a new segment."""
-        real_id = system_call("shmget", 0, size, _CREATE | 0o600)
+        real_id = system_call("shmget", IPC_PRIVATE, size, IPC_CREAT | _MODE)
         try:
             address = system_call("shmat", real_id)
         finally:
             # Linux lets guests attach a removed segment, and frees it with its last user, even after a crash.
-            system_call("shmctl", real_id, _REMOVE)
+            system_call("shmctl", real_id, IPC_RMID)
         self._last_id += 1
         self.segments[self._last_id] = Segment(key, size, real_id, address)
         return self._last_id
@@ -64,12 +69,12 @@ class SharedMemory:
 def _shmget(thread: Thread, key: Int, size: int, flags: Int) -> Outcome:
     memory = thread.machine.shared_memory
     for number, segment in memory.segments.items():
-        if key and segment.key == key:
-            is_refused = flags & _CREATE and flags & _EXCLUSIVE
+        if key != IPC_PRIVATE and segment.key == key:
+            is_refused = flags & IPC_CREAT and flags & IPC_EXCL
             return -errno.EEXIST if is_refused else -errno.EINVAL if size > segment.size else number
-    if key and not flags & _CREATE:
+    if key != IPC_PRIVATE and not flags & IPC_CREAT:
         return -errno.ENOENT
-    return -errno.ENOMEM if flags & _HUGE_PAGES else memory.create(key, size)
+    return -errno.ENOMEM if flags & SHM_HUGETLB else memory.create(key, size)
 
 
 @handles("shmat")
@@ -82,13 +87,13 @@ def _shmat(thread: Thread, number: Int) -> Outcome:
 def _shmctl(thread: Thread, number: Int, command: Int, address: int) -> Outcome:
     memory = thread.machine.shared_memory
     segment = memory.segment(number)
-    if command == _REMOVE:
+    if command == IPC_RMID:
         memory.remove(number)
-    elif command & 0xFF != _STATUS:
+    elif command & ~IPC_64 != IPC_STAT:
         raise failure(errno.EPERM)
     elif result := thread.run(segment.real_id):
         return result
     else:
-        attached = _STATUS_LAYOUT.unpack(thread.read(address, _STATUS_LAYOUT.size))[-1] - 1  # without the tracer
-        thread.write(address, _STATUS_LAYOUT.pack(segment.key, *[USER_ID] * 4, 0o600, segment.size, attached))
+        attached = ShmidDs.read(thread, address).nattch - 1  # without the tracer
+        ShmidDs(perm=owned_by_user(segment.key, _MODE), segsz=segment.size, nattch=attached).write(thread, address)
     return 0

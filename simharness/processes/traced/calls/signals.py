@@ -4,31 +4,29 @@ import ctypes
 import errno
 import os
 import signal
-import struct
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
-from simharness.processes.traced.instructions import USER_ID
-from simharness.processes.traced.ptrace import SIGNAL_INFO_BYTES, ThreadEndedError, system_call
-from simharness.processes.traced.threads import TIMED_OUT, Process, Thread, Wait, Waiting, Woken
+from simharness.processes.traced.abi.c_types import Int
+from simharness.processes.traced.abi.siginfo import SI_QUEUE, SI_TKILL, SI_USER, SigInfo
+from simharness.processes.traced.calls.action import RESTART, RUN
+from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.identity import USER_ID
+from simharness.processes.traced.ptrace import ThreadEndedError, system_call
+from simharness.processes.traced.threads import Blocking, Process, Thread, Wait, Waiting, Woken, signal_bit
 
 INIT_ID: Final = 1
 """The parent of the first process and of orphans. It belongs to root."""
 _STOPS: Final = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
-_HEAD: Final = struct.Struct("iii4xiI")
-"""The signal, an errno and the code of a `siginfo_t`, then the process and the user if it has a sender."""
-_FROM_USER: Final = (0, -1, -6)
-"""SI_USER, SI_QUEUE and SI_TKILL."""
-_CHILD_TIMES: Final = slice(32, 48)
+_FROM_PROCESS: Final = (SI_USER, SI_QUEUE, SI_TKILL)
+"""The codes of signals that name their sender."""
+_ALL_PROCESSES: Final = -1
 
 
 def send(thread: Thread, number: int, info: bytes = b"", *, to_process: bool = True) -> None:
     """Send a signal from the machine's kernel to the process of a thread, or to that thread. `info` is a `siginfo_t`."""
-    buffer, pid = (
-        ctypes.create_string_buffer(info),
-        thread.process.pid,
-    )  # the id stays its own until the tracer reaps it
+    buffer = ctypes.create_string_buffer(info)
+    pid = thread.process.pid  # the id stays its own until the tracer reaps it
     if to_process:
         system_call("rt_sigqueueinfo" if info else "kill", pid, number, ctypes.addressof(buffer))
     else:
@@ -62,33 +60,37 @@ def notify(process: Process, number: int = 0) -> None:
 def deliver(thread: Thread, number: int) -> None:
     """Let a thread that has stopped for a signal receive it."""
     if number in _STOPS or thread.restart is not None:
-        masks, bit = thread.signal_masks(), 1 << number - 1
+        masks, bit = thread.signal_masks(), signal_bit(number)
         if masks.caught & bit:
             thread.restart = None  # its call fails with EINTR
         elif number in _STOPS and not masks.ignored & bit:
             thread.machine.report_not_simulated(thread, f"signal {signal.Signals(number).name}")
             return
-    thread.set_signal_info(translated_info(thread, thread.signal_info()))
+    thread.set_signal_info(_translated(thread, thread.signal_info()))
     thread.signal = number
 
 
-def translated_info(thread: Thread, info: bytes) -> bytes:
-    """Return a `siginfo_t` with the ids of the machine, and without processor times."""
-    number, error, code, pid, _ = _HEAD.unpack_from(info)
-    if (number != signal.SIGCHLD and code not in _FROM_USER) or not number:
-        return info
-    changed = bytearray(info)
-    _HEAD.pack_into(changed, 0, number, error, code, thread.machine.processes.virtual_id(pid), USER_ID)
-    if number == signal.SIGCHLD:
-        changed[_CHILD_TIMES] = bytes(16)
-    return bytes(changed)
+def _translated(thread: Thread, info: SigInfo) -> SigInfo:
+    """Give a `siginfo_t` the ids of the machine, and remove real processor times."""
+    if info.signo == signal.SIGCHLD:
+        info.utime = info.stime = 0
+    # `waitid` with WNOHANG leaves the signal 0 if no child has ended.
+    if info.signo == signal.SIGCHLD or (info.signo and info.code in _FROM_PROCESS):
+        info.pid, info.uid = thread.machine.processes.virtual_id(info.pid), USER_ID
+    return info
+
+
+def translate_stored_info(thread: Thread, address: int) -> None:
+    """Translate a `siginfo_t` that the kernel has stored in the guest, unless the pointer is null."""
+    if address:
+        _translated(thread, SigInfo.read(thread, address)).write(thread, address)
 
 
 @handles("kill", "rt_sigqueueinfo")
 def _kill(thread: Thread, pid: Int, number: Int) -> Outcome:
     """Only a process that the tracer has not reaped can be a target: the real id of any other may belong to a stranger."""
     processes = thread.machine.processes
-    if pid == -1:
+    if pid == _ALL_PROCESSES:
         raise NotSimulatedCallError("a signal to all processes", errno.EPERM)
     if pid == INIT_ID:
         raise failure(errno.EPERM)
@@ -136,7 +138,7 @@ def _signal(thread: Thread, targets: list[Process], number: int, *ids: int) -> W
 @handles("signalfd", "signalfd4")
 def _signalfd(thread: Thread) -> Outcome:
     thread.process.has_signalfd = True
-    return None
+    return RUN
 
 
 @handles("pause", "rt_sigsuspend")
@@ -146,8 +148,8 @@ def _pause(thread: Thread) -> Outcome:
 
 
 @handles("rt_sigtimedwait")
-def _sigtimedwait(thread: Thread, _signals: int, info: int, timeout: int) -> Waiting[int | None]:
+def _sigtimedwait(thread: Thread, _signals: int, info: int, timeout: int) -> Blocking:
     result = yield from thread.block((), thread.deadline_after(thread.read_time(timeout) if timeout else None))
-    if result is not None and result > 0 and info:
-        thread.write(info, translated_info(thread, thread.read(info, SIGNAL_INFO_BYTES)))
-    return -errno.EAGAIN if result == TIMED_OUT else result
+    if result is not RESTART and result > 0:
+        translate_stored_info(thread, info)
+    return result

@@ -6,7 +6,6 @@ import os
 import select
 import signal
 import socket
-import struct
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -17,29 +16,79 @@ from simharness.processes.net.names import MAPPED_PREFIX, as_ipv6
 from simharness.processes.net.open_file import FAILED, HUNG_UP, READABLE, WRITABLE, OpenFile
 from simharness.processes.net.socket_files import DatagramSocket, InternetSocket, StreamSocket
 from simharness.processes.net.stream import Endpoint
+from simharness.processes.traced.abi.c_types import INT, LONG, USHORT, Int, aligned
+from simharness.processes.traced.abi.inet import (
+    IP_PKTINFO,
+    IP_TOS,
+    IP_TTL,
+    IPV6_HOPLIMIT,
+    IPV6_PKTINFO,
+    IPV6_TCLASS,
+    In6PktInfo,
+    SockAddrIn,
+    SockAddrIn6,
+)
+from simharness.processes.traced.abi.netlink import SockAddrNl
+from simharness.processes.traced.abi.socket import (
+    MSG_DONTWAIT,
+    MSG_ERRQUEUE,
+    MSG_FASTOPEN,
+    MSG_NOSIGNAL,
+    MSG_OOB,
+    MSG_PEEK,
+    MSG_TRUNC,
+    MSG_WAITALL,
+    SO_COOKIE,
+    SO_NETNS_COOKIE,
+    SO_PASSCRED,
+    SO_PASSPIDFD,
+    SO_PASSSEC,
+    SO_PEERGROUPS,
+    SO_PEERPIDFD,
+    SO_PEERSEC,
+    SO_TIMESTAMP_NEW,
+    SO_TIMESTAMP_OLD,
+    SO_TIMESTAMPING_NEW,
+    SO_TIMESTAMPING_OLD,
+    SO_TIMESTAMPNS_NEW,
+    SO_TIMESTAMPNS_OLD,
+    SOCK_TYPE_MASK,
+    CMsgHdr,
+    MsgHdr,
+    SockAddr,
+    SockAddrStorage,
+    SockAddrUn,
+    Ucred,
+)
+from simharness.processes.traced.abi.time import Timeval
 from simharness.processes.traced.abi.x86_64 import SCRATCH_ADDRESS
 from simharness.processes.traced.calls import signals
-from simharness.processes.traced.calls.handler import Int, NotSimulatedCallError, Outcome, handles
-from simharness.processes.traced.instructions import USER_ID
+from simharness.processes.traced.calls.action import DONE, RESTART, RUN
+from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.traced.calls.identity import USER_ID
 from simharness.processes.traced.interfaces import NetlinkSocket
-from simharness.processes.traced.threads import TIMED_OUT, Thread, Wait, Waiting, Woken
+from simharness.processes.traced.threads import Blocking, Thread, Wait, Waiting, Woken
 from simharness.processes.traced.virtual_files import VirtualFile, guest_socket
 
-_TYPE_MASK: Final = 15
-_MAX_ADDRESS_BYTES: Final = 128
-_MAX_UNIX_BYTES: Final = 110
-_UNIX: Final = struct.pack("H", socket.AF_UNIX)
-_KERNEL_ADDRESS: Final = struct.pack("HHII", socket.AF_NETLINK, 0, 0, 0)
-_MSG_FASTOPEN: Final = 0x20000000
+_UNIX: Final = USHORT.pack(socket.AF_UNIX)
+_PATH_AT: Final = SockAddrUn.offset("path")
+_KERNEL_ADDRESS: Final = bytes(SockAddrNl(family=socket.AF_NETLINK, pid=0))
 _ENDS_WAITING: Final = FAILED | HUNG_UP
-_CONTROL_HEADER: Final = struct.Struct("Qii")
-_PACKET_INFO: Final = (socket.IPPROTO_IPV6, 50)
-_UNOBSERVABLE_CONTROL: Final = (*[(0, kind) for kind in (1, 2, 8)], *[(41, kind) for kind in (50, 52, 67)])
+_UNOBSERVABLE_CONTROL: Final = (
+    *[(socket.IPPROTO_IP, kind) for kind in (IP_TOS, IP_TTL, IP_PKTINFO)],
+    *[(socket.IPPROTO_IPV6, kind) for kind in (IPV6_TCLASS, IPV6_HOPLIMIT, IPV6_PKTINFO)],
+)
 """The priority, hop limit and source of a datagram, for IPv4 and IPv6. A machine has one address, and there are no routers."""
-_REAL_CONTROL_OPTIONS: Final = (16, 29, 34, 35, 37, 63, 64, 65, 76)
+_REAL_CONTROL_OPTIONS: Final = (
+    *(SO_PASSCRED, SO_PASSSEC, SO_PASSPIDFD),
+    *(SO_TIMESTAMP_OLD, SO_TIMESTAMPNS_OLD, SO_TIMESTAMPING_OLD),
+    *(SO_TIMESTAMP_NEW, SO_TIMESTAMPNS_NEW, SO_TIMESTAMPING_NEW),
+)
 """With these options, Linux adds real ids, labels or times to the messages of a Unix socket."""
-_REAL_VALUE_OPTIONS: Final = (31, 57, 59, 71, 77)
+_REAL_VALUE_OPTIONS: Final = (SO_PEERSEC, SO_PEERGROUPS, SO_PEERPIDFD, SO_COOKIE, SO_NETNS_COOKIE)
 """These describe the real machine: the label, the groups and the pidfd of the other end, and cookies."""
+_MAX_OPTION_BYTES: Final = 128
+"""No simulated option has a longer value."""
 
 
 class Sender(NamedTuple):
@@ -63,18 +112,19 @@ def timeout_ns_of(thread: Thread, descriptor: int, event: int) -> int | None:
     """Return how long a blocking call on a Unix socket waits for an event of `poll`."""
     with guest_socket(thread, descriptor) as theirs:
         option = socket.SO_RCVTIMEO if event == select.POLLIN else socket.SO_SNDTIMEO
-        seconds, microseconds = struct.unpack("qq", theirs.getsockopt(socket.SOL_SOCKET, option, 16))
-    return int(seconds * 1_000_000_000 + microseconds * 1_000) or None
+        timeout = Timeval.unpack(theirs.getsockopt(socket.SOL_SOCKET, option, Timeval.SIZE))
+    return timeout.sec * 1_000_000_000 + timeout.usec * 1_000 or None
 
 
 def check_control_data(thread: Thread, descriptor: int, data: bytes) -> None:
     """Refuse control messages of `sendmsg` that would have no effect, or that hold ids."""
     is_real = thread.machine.virtual_files.find(thread, descriptor) is None
-    while len(data) >= _CONTROL_HEADER.size:
-        length, level, kind = _CONTROL_HEADER.unpack_from(data)
-        if (level, kind) not in (((socket.SOL_SOCKET, socket.SCM_RIGHTS),) if is_real else _UNOBSERVABLE_CONTROL):
-            raise NotSimulatedCallError(f"control message {kind} of level {level}", errno.EINVAL)
-        data = data[max(length + 7 & ~7, _CONTROL_HEADER.size) :]
+    allowed = ((socket.SOL_SOCKET, socket.SCM_RIGHTS),) if is_real else _UNOBSERVABLE_CONTROL
+    while len(data) >= CMsgHdr.SIZE:
+        header = CMsgHdr.unpack(data)
+        if (header.level, header.type) not in allowed:
+            raise NotSimulatedCallError(f"control message {header.type} of level {header.level}", errno.EINVAL)
+        data = data[max(aligned(header.len, LONG.size), CMsgHdr.SIZE) :]
 
 
 def _wait(thread: Thread, descriptor: int, virtual: VirtualFile, event: int, flags: int = 0) -> Waiting[None]:
@@ -85,13 +135,12 @@ def _wait(thread: Thread, descriptor: int, virtual: VirtualFile, event: int, fla
     """
     file = virtual.file
     while not file.readiness() & (event | _ENDS_WAITING):
-        if flags & socket.MSG_DONTWAIT or not is_blocking(thread, descriptor):
+        if flags & MSG_DONTWAIT or not is_blocking(thread, descriptor):
             virtual.show(thread, descriptor)
             raise failure(errno.EAGAIN)
         deadline_ns = thread.deadline_after(file.timeouts_ns.get(event) or None)
-        with guest_socket(
-            thread, descriptor
-        ):  # a call keeps its file open, even if another thread closes the descriptor
+        # A call keeps its file open, even if another thread closes the descriptor.
+        with guest_socket(thread, descriptor):
             if not (yield from thread.suspend(deadline_ns, lambda: file.readiness() & (event | _ENDS_WAITING))):
                 raise failure(errno.EAGAIN)
 
@@ -109,7 +158,7 @@ def _wait_for_more(thread: Thread, descriptor: int, virtual: VirtualFile, event:
 
 
 def _refuse_flags(flags: int) -> None:
-    if flags & (socket.MSG_OOB | _MSG_FASTOPEN):
+    if flags & (MSG_OOB | MSG_FASTOPEN):
         raise NotSimulatedCallError("MSG_OOB or MSG_FASTOPEN", errno.EOPNOTSUPP)
 
 
@@ -123,9 +172,9 @@ def receive(
     store: Callable[[bytes], int],
 ) -> Waiting[int]:
     """Read a virtual file. `store` puts the data into the guest, and returns how much has fitted."""
-    file, keep, name = virtual.file, bool(flags & socket.MSG_PEEK), b""
+    file, keep, name = virtual.file, bool(flags & MSG_PEEK), b""
     _refuse_flags(flags)
-    if flags & socket.MSG_ERRQUEUE:  # it is always empty
+    if flags & MSG_ERRQUEUE:  # it is always empty
         raise failure(errno.EAGAIN)
     if not size and sender is None:
         return 0
@@ -133,7 +182,7 @@ def receive(
     try:
         if isinstance(file, StreamSocket):
             data = file.read(size, keep=keep)
-            while flags & socket.MSG_WAITALL and 0 < len(data) < size and not keep and is_blocking(thread, descriptor):
+            while flags & MSG_WAITALL and 0 < len(data) < size and not keep and is_blocking(thread, descriptor):
                 if not (yield from _wait_for_more(thread, descriptor, virtual, READABLE)) or not file.unread():
                     break
                 data += file.read(size - len(data))
@@ -151,21 +200,22 @@ def receive(
     if sender is not None:
         _store_address(thread, sender.name, sender.length, name)
         _describe_message(thread, sender.message, file, is_cut=count < len(data))
-    return len(data) if flags & socket.MSG_TRUNC else count
+    return len(data) if flags & MSG_TRUNC else count
 
 
 def _describe_message(thread: Thread, message: int, file: OpenFile, *, is_cut: bool) -> None:
     """Store the flags of `recvmsg`, and the only control message: the address that a datagram was sent to (RFC 3542)."""
     if not message:
         return
-    control = b""
+    header, control = MsgHdr.read(thread, message), b""
     if isinstance(file, DatagramSocket) and file.options.get("IPV6_RECVPKTINFO"):
-        target = socket.inet_pton(socket.AF_INET6, as_ipv6(file.stack.address)) + bytes(4)
-        control = _CONTROL_HEADER.pack(_CONTROL_HEADER.size + len(target), *_PACKET_INFO) + target
-        address, capacity = thread.unpack("QQ", message + 32)
-        control = control if len(control) <= capacity else b""
-        thread.write(address, control)
-    thread.pack("Qi", message + 40, len(control), socket.MSG_TRUNC if is_cut else 0)
+        target = In6PktInfo(addr=tuple(socket.inet_pton(socket.AF_INET6, as_ipv6(file.stack.address))))
+        start = CMsgHdr(len=CMsgHdr.SIZE + target.SIZE, level=socket.IPPROTO_IPV6, type=IPV6_PKTINFO)
+        if start.len <= header.controllen:
+            control = bytes(start) + bytes(target)
+            thread.write(header.control, control)
+    header.controllen, header.flags = len(control), MSG_TRUNC if is_cut else 0
+    header.write(thread, message)
 
 
 def send(thread: Thread, descriptor: int, virtual: VirtualFile, data: bytes, flags: int, target: bytes) -> Waiting[int]:
@@ -180,12 +230,12 @@ def send(thread: Thread, descriptor: int, virtual: VirtualFile, data: bytes, fla
     view = memoryview(data)
     try:
         count = file.write(view)
-        while count < len(data) and not flags & socket.MSG_DONTWAIT and is_blocking(thread, descriptor):
+        while count < len(data) and not flags & MSG_DONTWAIT and is_blocking(thread, descriptor):
             if not (yield from _wait_for_more(thread, descriptor, virtual, WRITABLE)) or file.readiness() & HUNG_UP:
                 break
             count += file.write(view[count:])
     except BrokenPipeError:
-        if not flags & socket.MSG_NOSIGNAL:
+        if not flags & MSG_NOSIGNAL:
             signals.send(thread, signal.SIGPIPE, to_process=False)
         raise
     finally:
@@ -198,39 +248,42 @@ def send(thread: Thread, descriptor: int, virtual: VirtualFile, data: bytes, fla
 
 
 def _unpack_address(data: bytes) -> Endpoint:
-    family, port = int.from_bytes(data[:2], "little"), int.from_bytes(data[2:4], "big")
-    if family == socket.AF_INET and len(data) >= 8:  # noqa: PLR2004  # up to the end of the address
-        return Endpoint(socket.inet_ntoa(data[4:8]), port)
-    if family == socket.AF_INET6 and len(data) >= 24:  # noqa: PLR2004  # as above
-        return Endpoint(socket.inet_ntop(family, data[8:24]).removeprefix(MAPPED_PREFIX), port)
+    """Return the endpoint of a `struct sockaddr`. The fields behind the address may be missing."""
+    ipv4 = SockAddrIn.unpack(data)
+    if ipv4.family == socket.AF_INET and len(data) >= SockAddrIn.offset("zero"):
+        return Endpoint(socket.inet_ntoa(bytes(ipv4.addr)), ipv4.port)
+    ipv6 = SockAddrIn6.unpack(data)
+    if ipv6.family == socket.AF_INET6 and len(data) >= SockAddrIn6.offset("scope_id"):
+        return Endpoint(socket.inet_ntop(ipv6.family, bytes(ipv6.addr)).removeprefix(MAPPED_PREFIX), ipv6.port)
     raise failure(errno.EAFNOSUPPORT)
 
 
 def _pack_address(family: int, endpoint: Endpoint) -> bytes:
-    head = struct.pack("H", family) + endpoint.port.to_bytes(2, "big")
     if family == socket.AF_INET6:
-        return head + bytes(4) + socket.inet_pton(family, as_ipv6(endpoint.address)) + bytes(4)
-    return head + socket.inet_aton("127.0.0.1" if ":" in endpoint.address else endpoint.address) + bytes(8)
+        address = socket.inet_pton(family, as_ipv6(endpoint.address))
+        return bytes(SockAddrIn6(family=family, port=endpoint.port, addr=tuple(address)))
+    address = socket.inet_aton("127.0.0.1" if ":" in endpoint.address else endpoint.address)
+    return bytes(SockAddrIn(family=family, port=endpoint.port, addr=tuple(address)))
 
 
 def _store_address(thread: Thread, address: int, length_at: int, data: bytes) -> int:
     """Store a value as the calls of sockets do: cut to the length that the guest gives, which becomes the full length."""
     if address:
-        thread.write(address, data[: max(thread.unpack("i", length_at)[0], 0)])
-        thread.pack("i", length_at, len(data))
+        thread.write(address, data[: max(INT.read(thread, length_at), 0)])
+        INT.store(thread, length_at, len(data))
     return 0
 
 
 def _real_unix_name(thread: Thread, name: bytes, *, creates: bool = False) -> bytes:
     """Return the `struct sockaddr_un` for the kernel. No socket outside the machine can be named."""
-    files, path = thread.machine.files, name[2:]
+    files, path = thread.machine.files, name[_PATH_AT:]
     if path.startswith(b"\0"):
         real = _UNIX + files.abstract_prefix + path
-    elif not path:  # Linux would choose a random name
+    elif not path:  # Linux would choose an abstract name of five random hexadecimal digits
         real = _UNIX + files.abstract_prefix + b"\0%05x" % thread.machine.random.getrandbits(20)
     else:
         real = _UNIX + os.fsencode(files.socket_path(thread, os.fsdecode(path.partition(b"\0")[0]), creates=creates))
-    if len(real) > _MAX_UNIX_BYTES:
+    if len(real) > SockAddrUn.SIZE:
         raise NotSimulatedCallError("a long name of a Unix socket", errno.ENAMETOOLONG)
     return real
 
@@ -244,16 +297,16 @@ def _guest_unix_name(thread: Thread, path: str | bytes) -> bytes:
 
 def capacity_of(thread: Thread, address: int, length_at: int) -> int:
     """Return the size of a buffer for an address. The call replaces it by the length of the address, which may be larger."""
-    return thread.unpack("i", length_at)[0] if address else 0
+    return INT.read(thread, length_at) if address else 0
 
 
 def translate_unix_name(thread: Thread, address: int, length_at: int, capacity: int) -> None:
     """Translate the name of a Unix socket that the kernel has stored. One that it has cut becomes empty."""
-    if address and (length := thread.unpack("i", length_at)[0]) > len(_UNIX):
-        path = thread.read(address, length)[2:] if length <= capacity else b""
+    if address and (length := INT.read(thread, length_at)) > _PATH_AT:
+        path = thread.read(address, length)[_PATH_AT:] if length <= capacity else b""
         name = _guest_unix_name(thread, path if path.startswith(b"\0") else os.fsdecode(path.partition(b"\0")[0]))
         thread.write(address, name.ljust(length, b"\0")[:capacity])
-        thread.pack("i", length_at, len(name))
+        INT.store(thread, length_at, len(name))
 
 
 # --- calls -----------------------------------------------------------------------------------------------------------
@@ -263,25 +316,25 @@ def translate_unix_name(thread: Thread, address: int, length_at: int, capacity: 
 def _socket(thread: Thread, family: Int, kind: Int, protocol: Int) -> Outcome:
     machine = thread.machine
     if family == socket.AF_UNIX:
-        return None
+        return RUN
     if family == socket.AF_NETLINK and protocol == socket.NETLINK_ROUTE:
         pid = machine.processes.virtual_id(thread.process.pid)
         return machine.virtual_files.open(thread, NetlinkSocket(machine.interfaces, pid), kind)
     if family not in {socket.AF_INET, socket.AF_INET6}:
         raise failure(errno.EPROTONOSUPPORT if family == socket.AF_NETLINK else errno.EAFNOSUPPORT)
     file: InternetSocket
-    if kind & _TYPE_MASK == socket.SOCK_STREAM and protocol in {0, socket.IPPROTO_TCP}:
+    if kind & SOCK_TYPE_MASK == socket.SOCK_STREAM and protocol in {0, socket.IPPROTO_TCP}:
         file = StreamSocket(machine.stack)
-    elif kind & _TYPE_MASK == socket.SOCK_DGRAM and protocol in {0, socket.IPPROTO_UDP}:
+    elif kind & SOCK_TYPE_MASK == socket.SOCK_DGRAM and protocol in {0, socket.IPPROTO_UDP}:
         file = DatagramSocket(machine.stack)
     else:
-        raise failure(errno.EPERM if kind & _TYPE_MASK == socket.SOCK_RAW else errno.EPROTONOSUPPORT)
+        raise failure(errno.EPERM if kind & SOCK_TYPE_MASK == socket.SOCK_RAW else errno.EPROTONOSUPPORT)
     file.family = family
     return machine.virtual_files.open(thread, file, kind)
 
 
 def _read_address(thread: Thread, address: int, length: int) -> bytes:
-    if not 2 <= length <= _MAX_ADDRESS_BYTES:  # noqa: PLR2004  # the family
+    if not SockAddr.offset("data") <= length <= SockAddrStorage.SIZE:
         raise failure(errno.EINVAL)
     return thread.read(address, length)
 
@@ -312,7 +365,7 @@ def _bind(thread: Thread, descriptor: Int, address: int, length: Int) -> Outcome
 def _listen(thread: Thread, descriptor: Int, backlog: Int) -> Outcome:
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
-        return None
+        return RUN
     _stream(virtual).listen(backlog if backlog >= 0 else socket.SOMAXCONN)
     virtual.show(thread, descriptor)
     return 0
@@ -325,16 +378,16 @@ def _stream(virtual: VirtualFile) -> StreamSocket:
 
 
 @handles("accept", "accept4")
-def _accept(thread: Thread, descriptor: Int, address: int, length_at: int, flags: Int) -> Waiting[int | None]:
+def _accept(thread: Thread, descriptor: Int, address: int, length_at: int, flags: Int) -> Blocking:
     files = thread.machine.virtual_files
     virtual = files.find(thread, descriptor)
     if virtual is None:
         deadline_ns = thread.deadline_after(timeout_ns_of(thread, descriptor, select.POLLIN))
         capacity = capacity_of(thread, address, length_at)
         result = yield from thread.block(((descriptor, select.POLLIN),), deadline_ns)
-        if result is not None and result >= 0:
+        if result is not RESTART and result >= 0:
             translate_unix_name(thread, address, length_at, capacity)
-        return -errno.EAGAIN if result == TIMED_OUT else result
+        return result
     yield from _wait(thread, descriptor, virtual, READABLE)
     accepted = _stream(virtual).accept()
     virtual.show(thread, descriptor)
@@ -344,14 +397,14 @@ def _accept(thread: Thread, descriptor: Int, address: int, length_at: int, flags
 
 
 @handles("connect")
-def _connect(thread: Thread, descriptor: Int, address: int, length: Int) -> Waiting[int | None]:
+def _connect(thread: Thread, descriptor: Int, address: int, length: Int) -> Blocking:
     files, name = thread.machine.virtual_files, _read_address(thread, address, length)
     files.update()  # a closed listener refuses
     virtual = files.find(thread, descriptor)
     if virtual is None:
         return (yield from thread.retry(None, descriptor, *store_real_name(thread, name)))
     if isinstance(virtual.file, DatagramSocket):
-        virtual.file.connect(None if name[:2] == bytes(2) else _unpack_address(name))
+        virtual.file.connect(None if SockAddr.unpack(name).family == socket.AF_UNSPEC else _unpack_address(name))
     if not isinstance(file := virtual.file, StreamSocket):
         return 0
     was_pending = file.is_connect_pending
@@ -381,7 +434,7 @@ def _wait_until_connected(thread: Thread, descriptor: int, virtual: VirtualFile,
 def _shutdown(thread: Thread, descriptor: Int, how: Int) -> Outcome:
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
-        return None
+        return RUN
     if not isinstance(virtual.file, StreamSocket):
         raise failure(errno.ENOTCONN)
     virtual.file.shut_down(reading=how != socket.SHUT_WR, writing=how != socket.SHUT_RD)
@@ -397,7 +450,7 @@ def _get_name(thread: Thread, descriptor: Int, address: int, length_at: int) -> 
     elif isinstance(file := virtual.file, InternetSocket):
         name = _pack_address(file.family, file.local if is_own else file.remote)
     elif isinstance(file, NetlinkSocket):
-        name = struct.pack("HHII", socket.AF_NETLINK, 0, file.port, 0)
+        name = bytes(SockAddrNl(family=socket.AF_NETLINK, pid=file.port))
     else:
         raise failure(errno.ENOTSOCK)
     return _store_address(thread, address, length_at, name)
@@ -418,8 +471,8 @@ def _setsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, addres
     if virtual is None:
         if level == socket.SOL_SOCKET and option in _REAL_CONTROL_OPTIONS:
             raise failure(errno.ENOPROTOOPT)
-        return None
-    value = thread.read(address, min(length, _MAX_ADDRESS_BYTES)) if length > 0 else b""
+        return RUN
+    value = thread.read(address, min(length, _MAX_OPTION_BYTES)) if length > 0 else b""
     virtual.file.set_option(_option_name(thread, level, option), value, thread.machine.stack.groups)
     return 0
 
@@ -431,10 +484,10 @@ def _getsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, addres
         if level == socket.SOL_SOCKET and option in _REAL_VALUE_OPTIONS:
             raise failure(errno.ENOPROTOOPT)
         if not thread.run() and (level, option) == (socket.SOL_SOCKET, socket.SO_PEERCRED):
-            pid = thread.machine.processes.virtual_id(thread.unpack("i", address)[0])
-            thread.pack("iII", address, pid, USER_ID, USER_ID)
-        return None
+            pid = thread.machine.processes.virtual_id(Ucred.read(thread, address).pid)
+            Ucred(pid=pid, uid=USER_ID, gid=USER_ID).write(thread, address)
+        return DONE
     value = virtual.file.option(_option_name(thread, level, option))
     virtual.show(thread, descriptor)
-    data = struct.pack("i", value) if isinstance(value, int) else value
-    return _store_address(thread, address, length_at, data[: thread.unpack("i", length_at)[0]])
+    data = INT.pack(value) if isinstance(value, int) else value
+    return _store_address(thread, address, length_at, data[: INT.read(thread, length_at)])

@@ -1,0 +1,29 @@
+"""Requests of `ioctl(2)`."""
+
+from typing import Final
+
+HEADERS: Final = ("asm/ioctls.h", "linux/sockios.h")
+
+TIOCOUTQ: Final = 0x5411
+FIONREAD: Final = 0x541B
+
+SOCK_IOC_TYPE: Final = 0x89
+SIOCGIFNAME: Final = 0x8910
+SIOCGIFCONF: Final = 0x8912
+SIOCGIFFLAGS: Final = 0x8913
+SIOCGIFADDR: Final = 0x8915
+SIOCGIFBRDADDR: Final = 0x8919
+SIOCGIFNETMASK: Final = 0x891B
+SIOCGIFMTU: Final = 0x8921
+SIOCGIFHWADDR: Final = 0x8927
+SIOCGIFINDEX: Final = 0x8933
+
+
+def is_socket_request(request: int) -> bool:
+    """Tell whether a request is about a socket or an interface. The byte above the lowest is the type of a request."""
+    return request >> 8 == SOCK_IOC_TYPE
+
+
+def is_terminal_request(request: int) -> bool:
+    """Tell whether a request has the type of terminals. So have those that apply to any descriptor, such as FIONBIO."""
+    return request >> 8 == ord("T")

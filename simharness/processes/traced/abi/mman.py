@@ -1,0 +1,15 @@
+"""Mappings of memory (`mmap(2)`)."""
+
+from typing import Final
+
+HEADERS: Final = ("linux/mman.h",)
+
+PROT_READ: Final = 1
+PROT_WRITE: Final = 2
+
+MAP_SHARED: Final = 1
+MAP_PRIVATE: Final = 2
+MAP_ANONYMOUS: Final = 0x20
+MAP_FIXED_NOREPLACE: Final = 0x10_0000
+
+MS_SYNC: Final = 4

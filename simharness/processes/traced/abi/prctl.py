@@ -1,0 +1,28 @@
+"""Options of `prctl(2)`."""
+
+from typing import Final
+
+HEADERS: Final = ("linux/prctl.h",)
+
+PR_SET_PDEATHSIG: Final = 1
+PR_GET_PDEATHSIG: Final = 2
+PR_GET_DUMPABLE: Final = 3
+PR_SET_DUMPABLE: Final = 4
+PR_GET_KEEPCAPS: Final = 7
+PR_SET_KEEPCAPS: Final = 8
+PR_SET_NAME: Final = 15
+PR_GET_NAME: Final = 16
+PR_CAPBSET_READ: Final = 23
+PR_SET_TSC: Final = 26
+PR_SET_TIMERSLACK: Final = 29
+PR_GET_TIMERSLACK: Final = 30
+PR_SET_CHILD_SUBREAPER: Final = 36
+PR_SET_NO_NEW_PRIVS: Final = 38
+PR_GET_NO_NEW_PRIVS: Final = 39
+PR_SET_THP_DISABLE: Final = 41
+PR_GET_THP_DISABLE: Final = 42
+PR_CAP_AMBIENT: Final = 47
+PR_SET_VMA: Final = 0x53564D41
+PR_SET_PTRACER: Final = 0x59616D61
+
+PR_TSC_SIGSEGV: Final = 2
