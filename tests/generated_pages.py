@@ -1,19 +1,24 @@
-"""Writes the parts of the reference that come from the argument parsers. Run `python -m tests.generated_pages`.
+"""Writes the parts of the reference that come from the argument parsers and the table of system calls.
+
+Run `python -m tests.generated_pages`.
 
 Such a part stands between the lines `<!-- generated: NAME -->` and `<!-- end -->`. The result is committed, so
 that the pages are complete on GitHub too.
 """
 
 import argparse
+import errno
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from simharness.cli.main import COMMANDS, build_parser
+from simharness.processes.traced.abi.x86_64 import CALL_NUMBERS
+from simharness.processes.traced.calls.table import CALLS, Support
 from simharness.pytest_plugin.session_state import OPTIONS
 from simharness.registry import names
 from tests.documents import ROOT
 
-PAGES = ("docs/reference/command_line.md", "docs/reference/pytest.md")
+PAGES = ("docs/reference/command_line.md", "docs/reference/pytest.md", "docs/reference/system_calls.md")
 PART = re.compile(r"(?<=<!-- generated: )(?P<name>[^\n]+) -->\n.*?(?=<!-- end -->)", re.DOTALL)
 _CODE = re.compile(r"`[^`]+`|(--[a-z-]*|\B\.[a-z][\w/.]*\w)")
 """Text in backticks, or else an option, a path or a suffix that needs them."""
@@ -74,6 +79,20 @@ def _command(parser: argparse.ArgumentParser) -> str:
     return "\n\n".join([f"`{usage}`", summary, _arguments("argument", parser), exit_codes])
 
 
+def _names(calls: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in sorted(calls))
+
+
+def _calls_with_notes(support: Support) -> str:
+    """Return a table with one row for all calls that have the same note."""
+    errors = {**errno.errorcode, errno.EOPNOTSUPP: "EOPNOTSUPP"}  # on Linux, and only there, ENOTSUP has its number too
+    groups: dict[str, list[str]] = {}
+    for name, call in CALLS.items():
+        if call.support is support:
+            groups.setdefault(f"`{errors[call.error]}`. {call.note}" if call.error else call.note, []).append(name)
+    return _table("calls", {_names(names): note for note, names in groups.items()})
+
+
 def parts() -> dict[str, str]:
     """Return the Markdown of each generated part, by its name."""
     parsers = commands()
@@ -82,6 +101,10 @@ def parts() -> dict[str, str]:
         "commands": _table("command", overview),
         **{name: f"## {name}\n\n{_command(parser)}" for name, parser in parsers.items()},
         "pytest": _arguments("option", pytest_options()),
+        "supported calls": _names(name for name, call in CALLS.items() if call.support is Support.SUPPORTED),
+        "partly supported calls": _calls_with_notes(Support.PARTLY),
+        "refused calls": _calls_with_notes(Support.REFUSED),
+        "other calls": _names(CALL_NUMBERS.keys() - CALLS.keys()),
     }
 
 

@@ -1,4 +1,4 @@
-"""The headers of the system are the oracle for each number and layout of `abi/`. The C compiler checks them as static assertions."""
+"""The headers of the system are the oracle for each number and layout of `abi/`. A C compiler checks them as static assertions."""
 
 import ctypes
 import errno

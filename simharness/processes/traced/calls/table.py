@@ -304,7 +304,9 @@ CALLS: Final = {
     "semtimedop": _HANDLER,
     "sendfile": _HANDLER,
     "sendmmsg": _ONE_MESSAGE,
-    "sendmsg": _partly("Like `sendto`. Control messages fail the run, except `SCM_RIGHTS` and those for routing."),
+    "sendmsg": _partly(
+        "Like `sendto`. Control messages fail the run, except `SCM_RIGHTS`, and the priority, hop limit and source of a datagram."
+    ),
     "sendto": _NO_URGENT_DATA,
     "set_mempolicy": _OLD_KERNEL,
     "set_robust_list": Call(Runner.KERNEL, "Only a thread that waits notices that the owner of a mutex has died."),
@@ -338,7 +340,7 @@ CALLS: Final = {
     "sigaltstack": _KERNEL,
     "signalfd": _HANDLER,
     "signalfd4": _HANDLER,
-    "socket": _partly("Only TCP, UDP, Unix sockets and `NETLINK_ROUTE`. Others fail as if the kernel lacked them."),
+    "socket": _partly("Only TCP, UDP, Unix sockets and `NETLINK_ROUTE`. Raw sockets fail with `EPERM`."),
     "socketpair": _KERNEL,
     "splice": _NO_SPLICE,
     "stat": _HANDLER,
