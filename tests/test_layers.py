@@ -97,6 +97,13 @@ def test_every_import_is_in_the_table() -> None:
     assert broken(package_files()) == []
 
 
+def test_the_code_that_watches_python_knows_no_runtime() -> None:
+    """Both runtimes use `processes/python`, so it may not depend on either."""
+    shared = [edge for edge in edges(package_files()) if edge.file.startswith("simharness/processes/python/")]
+    assert shared
+    assert [edge for edge in shared if edge.target.startswith((TRACER, "simharness.processes.patched."))] == []
+
+
 def test_the_table_has_no_cycle_and_closes_over_what_it_names() -> None:
     """The parts of the harness have an order, and both halves of the table name the same parts."""
     order = list(TopologicalSorter(HARNESS).static_order())

@@ -75,6 +75,8 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     """The limits that its run has exceeded, which a replay needs too."""
     known_from: str = ""
     """The file in which an earlier session has stored it; empty if this session found it."""
+    runtime: str = ""
+    """For a service test: the runtime that was chosen for it, and why."""
     can_shrink_more: bool = False
     """Whether shrinking stopped at its limit."""
     differs: tuple[str, ...] = ()
@@ -154,6 +156,7 @@ def describe(failure: Failure, session: Session, history: Sequence[str] = ()) ->
         *(("", *_as_python(failure, replayed, file), "") if has_steps else ()),
         *([*(f"  {line}" for line in history), ""] if history else []),
         f"scenario: {file}  ({size}, seed {scenario.seed})",
+        *([f"runtime:  {failure.runtime}"] if failure.runtime else []),
         *([_KNOWN.format(failure.known_from)] if failure.known_from else []),
         *([_CAN_SHRINK_MORE] if failure.can_shrink_more else []),
         *(f"{'' if index else 'warning:':<10}{line}" for index, line in enumerate(failure.differs)),

@@ -37,6 +37,8 @@ class Searchable:
     """The counters that must not stay zero with `--sim-coverage`."""
     class_name: str = ""
     """The class of a property, for the code in the report of a failure."""
+    runtime: str = ""
+    """For reports on a service test: the runtime that was chosen for it, and why."""
 
 
 def search(test: Searchable) -> None:

@@ -134,6 +134,8 @@ class PropertyStats:
         """The most records of one example, and its `Scenario`."""
         self.abandoned = 0
         """The examples that `assume` has ended."""
+        self.runtime = ""
+        """For a service test: the runtime that was chosen for it, and why."""
         self.left_out = ""
         """Why no example was compared between processes, if that is so."""
         self.notes: list[str] = []

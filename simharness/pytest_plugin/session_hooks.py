@@ -189,6 +189,7 @@ class Recorder:
             raise pytest.fail.Exception(without_controls(str(error)), pytrace=False) from None
         stats = session.stats(test.name)
         stats.goals, stats.largest = {}, (0, None)  # a test may search several times under one name
+        stats.runtime = test.runtime
         self._observer.known = known
         failure: Failure | None
         try:
@@ -200,7 +201,7 @@ class Recorder:
             else:
                 failure = self._judge_passed(test) or known.expected
             if failure is not None:
-                stats.failures[failure.kind] = failure
+                stats.failures[failure.kind] = failure = replace(failure, runtime=test.runtime)
                 raise failure_error(failure, session)  # noqa: TRY301  # it is remembered like any other
         except Exception as error:
             if not isinstance(error, SkipTest | UnavailableError):
@@ -358,7 +359,7 @@ class Recorder:
         terminalreporter.write_line("")
         terminalreporter.write(summary.table(totals, width=writer.fullwidth, colour=bool(writer.hasmarkup)))
         terminalreporter.write_line(f"simharness: {' '.join(self._seeded_options(OwnSettings()).words())}")
-        for line in summary.covered(totals, is_timed=bool(self._options.seconds)):
+        for line in (*summary.runtimes(totals), *summary.covered(totals, is_timed=bool(self._options.seconds))):
             terminalreporter.write_line(f"simharness: {without_controls(line)}")
         for line in summary.silent_counters(totals):
             is_error = self._session.options.coverage

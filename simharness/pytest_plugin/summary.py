@@ -41,6 +41,7 @@ class PropertySummary(msgspec.Struct, kw_only=True):
     failed: bool = False
     remarks: dict[str, str] = {}
     """Remarks on event kinds that a Pass has limited and that never occurred (ruling C10)."""
+    runtime: str = ""
     left_out: str = ""
     notes: list[str] = []
     virtual_ns: int = 0
@@ -63,6 +64,7 @@ def summary_of(
         counters={counter: seen for counter, seen in stats.counters.items() if counter not in unused},
         requires=list(requires),
         failed=bool(stats.failures),
+        runtime=stats.runtime,
         left_out=stats.left_out,
         notes=stats.notes,
         remarks=_remarks(stats),
@@ -79,6 +81,12 @@ def _reachable(stats: PropertyStats) -> list[str]:
     # A kind that records other events too declares only those of the harness, such as a failure of a program.
     events = [name for kind in kinds if kind and not kind.records_other_events for name in kind.event_kinds or ()]
     return [*faults, *(f"{_EVENT}{name}" for name in events)]
+
+
+def runtimes(summaries: Sequence[PropertySummary]) -> Iterator[str]:
+    """Yield a line for each runtime of service tests and its reason, with the tests that share them."""
+    for runtime in dict.fromkeys(item.runtime for item in summaries if item.runtime):
+        yield f"runtime of {', '.join(item.name for item in summaries if item.runtime == runtime)}: {runtime}"
 
 
 def covered(summaries: Sequence[PropertySummary], *, is_timed: bool = False) -> Iterator[str]:
@@ -175,6 +183,7 @@ def added_up(reported: Sequence[Any]) -> list[PropertySummary]:
         total.is_green &= item.is_green
         total.virtual_ns += item.virtual_ns
         total.reachable = list(dict.fromkeys((*total.reachable, *item.reachable)))
+        total.runtime = total.runtime or item.runtime
         total.left_out = total.left_out or item.left_out
         total.notes = [*total.notes, *item.notes]
         total.remarks = {**item.remarks, **total.remarks}

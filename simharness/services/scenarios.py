@@ -5,14 +5,13 @@ import re
 import shlex
 import sys
 from collections.abc import Mapping, Sequence
-from importlib.metadata import entry_points
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from hypothesis import strategies as st
 
 from simharness.model.errors import ArgumentError, InputError, Problem, ScenarioError, UnavailableError
-from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
+from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.model.service_test import RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
 from simharness.model.units import NS_PER_S
@@ -22,12 +21,8 @@ from simharness.processes.traced.command import find_program
 from simharness.properties.strategies import declare_peers, ints, links, seeds
 from simharness.services.arguments import argument_text, require_plain_arguments
 from simharness.services.definitions import Service, ServiceTest, as_tuple, words_of
+from simharness.services.runtime import Runtime, as_program, choose_runtime
 
-_NEED_A_KERNEL: Final = (
-    *("aiodns", "confluent_kafka", "gevent", "grpc", "psycopg", "psycopg2", "pycurl", "uvloop", "zmq"),
-    *("celery", "gunicorn", "multiprocessing", "rq", "subprocess"),
-)
-"""Packages that have sockets in C or start processes. A program can do neither."""
 _RUNNER_IMPORTS: Final = ["_pytest.assertion.rewrite", "simharness.properties._hypothesis", "simharness.services.world"]
 """A template does not look into the imports of an installed program."""
 _SCRIPT_IN_SHELL: Final = re.compile(r"(\bpython3? +)([\w.][\w./-]*\.py)\b")
@@ -43,30 +38,14 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
         InputError: If a file or a command is missing, or a setting is wrong.
         UnavailableError: If the server of a preset is not installed.
     """
-    file, system = Path(test.namespace["__file__"]).resolve(), test.system
-    root = next(folder for folder in file.parents if not folder.joinpath("__init__.py").exists())
-    module = ".".join(file.relative_to(root).with_suffix("").parts)
-    shared = {"python_path": _python_path(root), "thread_order": "drawn"}
-    module_search.extend_search_path(shared["python_path"])
-    env = _read_env(system.env_file, file.parent) | dict(system.env)
-    configs: dict[str, dict[str, Any]] = {
-        peer: shared | _config(service, peer, system.peers(name), env, file.parent, root)
-        for name, service in system.services.items()
-        for peer in system.peers(name)
-    }
-    own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), env, file.parent, root)
-    configs[TEST_PEER] = own | {
-        # The runner does not read the name of the module. It tells the template which packages to import ahead.
-        "command": ["python", "-m", RUNNER, module],
-        "preload": [*_RUNNER_IMPORTS, *as_tuple(own.get("preload", ()), "preload")],
-    }
-    programs = {peer: _as_program(config) for peer, config in configs.items()}
-    is_pure = all(programs.values()) and not any(service.executable for service in system.services.values())
-    for peer, service in () if is_pure else system.by_peer.items():
-        _require_command(peer, service, configs[peer])
-    kind = PROGRAM_KIND if is_pure else EXECUTABLE_KIND
-    declared = {peer: (kind, (is_pure and programs[peer]) or config) for peer, config in configs.items()}
-    peers, function = _declare(declared), f"{module}:{test.bound_name()}"
+    system, (module, configs, runtime) = test.system, _resolve(test)
+    if runtime.kind == PROGRAM_KIND:
+        configs = {peer: as_program(config) for peer, config in configs.items()}
+    else:
+        for peer, service in system.by_peer.items():
+            _require_command(peer, service, configs[peer])
+    peers = _declare({peer: (runtime.kind, config) for peer, config in configs.items()})
+    function = f"{module}:{test.bound_name()}"
     services = {
         name: ServiceDecl(replicas=service.replicas, restart=service.restart)
         for name, service in system.services.items()
@@ -88,6 +67,41 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
         )
 
     return scenarios()
+
+
+def runtime_of(test: ServiceTest) -> Runtime:
+    """Return the runtime of a test's scenarios, with the reason for it."""
+    return _resolve(test).runtime
+
+
+class _Resolved(NamedTuple):
+    """The name of a test's module, the settings of its peers as executables, and its runtime."""
+
+    module: str
+    configs: dict[str, dict[str, Any]]
+    runtime: Runtime
+
+
+def _resolve(test: ServiceTest) -> _Resolved:
+    file, system = Path(test.namespace["__file__"]).resolve(), test.system
+    root = next(folder for folder in file.parents if not folder.joinpath("__init__.py").exists())
+    module = ".".join(file.relative_to(root).with_suffix("").parts)
+    shared = {"python_path": _python_path(root), "thread_order": "drawn"}
+    module_search.extend_search_path(shared["python_path"])
+    env = _read_env(system.env_file, file.parent) | dict(system.env)
+    configs: dict[str, dict[str, Any]] = {
+        peer: shared | _config(service, peer, system.peers(name), env, file.parent, root)
+        for name, service in system.services.items()
+        for peer in system.peers(name)
+    }
+    own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), env, file.parent, root)
+    configs[TEST_PEER] = own | {
+        # The runner does not read the name of the module. It tells the template which packages to import ahead.
+        "command": ["python", "-m", RUNNER, module],
+        "preload": [*_RUNNER_IMPORTS, *as_tuple(own.get("preload", ()), "preload")],
+    }
+    forced = [name for name, service in system.services.items() if service.executable]
+    return _Resolved(module, configs, choose_runtime(configs, forced, root))
 
 
 def _declare(peers: Mapping[str, tuple[str, Mapping[str, Any]]]) -> tuple[PeerDecl, ...]:
@@ -171,33 +185,6 @@ def _read_env(file: str | None, folder: Path) -> dict[str, str]:
     except (OSError, ValueError) as error:
         rule = f"must be a file with lines NAME=value: {getattr(error, 'strerror', error)}"
         raise InputError(file=file, field="env_file", rule=rule) from None
-
-
-def _as_program(config: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Return the settings of a peer as a program; None if it must be an executable."""
-    match config["command"]:
-        case ["python" | "python3", "-m", entry, *args]:
-            pass
-        case ["python" | "python3", script, *args] if _is_module(path := Path(script)):
-            entry, config = path.stem, {**config, "python_path": [str(path.parent), *config["python_path"]]}
-            module_search.extend_search_path([str(path.parent)])
-        case [script, *args] if found := entry_points(group="console_scripts", name=script):
-            entry = found[script].value
-        case _:
-            return None
-    module = entry.partition(":")[0]
-    packages = (module, *module_search.with_arguments(module_search.imports_of(module), args).packages)
-    has_workers = any(argument.startswith(("--workers", "--reload")) for argument in args)
-    if has_workers or any(name.partition(".")[0] in _NEED_A_KERNEL for name in packages):
-        return None
-    if any(key in config for key in ("files", "setup", "stop_signal")):
-        return None
-    return {key: value for key, value in config.items() if key != "command"} | {"entry": entry, "args": args}
-
-
-def _is_module(script: Path) -> bool:
-    """Tell whether a script can run as a module of its directory."""
-    return script.suffix == ".py" and script.is_file() and script.stem.isidentifier()
 
 
 def _require_command(peer: str, service: Service, config: Mapping[str, Any]) -> None:

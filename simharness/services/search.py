@@ -31,7 +31,7 @@ from simharness.properties.vacuity import EFFECT, FAULT, Goals, goals_of_reads
 from simharness.run import Run
 from simharness.services.definitions import ServiceTest
 from simharness.services.fault_plan import SERVICE_FAULTS, FaultsAfterMessages
-from simharness.services.scenarios import scenarios_of
+from simharness.services.scenarios import runtime_of, scenarios_of
 
 _LIMITS: Final = Limits(dispatches=500_000, pending=10_000)
 """The same as the defaults of a property. An example with more work fails."""
@@ -54,15 +54,15 @@ def run_test(test: ServiceTest, fixed: Mapping[str, Any]) -> None:
     count = min(own.values.get("max_examples", DEFAULT_MAX_EXAMPLES), _EXPLICIT_EXAMPLES)
     few = replace(own, values={**own.values, "max_examples": count})
     for number, values in enumerate(_explicit_arguments(test), 1):
-        search(_searchable(f"{name}_example_{number}", few, _scenarios(test, {**fixed, **values}), is_explicit=True))
-    search(_searchable(name, own, _scenarios(test, fixed)))
+        search(_searchable(f"{name}_example_{number}", few, test, {**fixed, **values}, is_explicit=True))
+    search(_searchable(name, own, test, fixed))
 
 
 def searchable_for_sweep(test: ServiceTest) -> Searchable:
     """Return a test without fixtures. A sweep runs no `@example`, and reports that as a missed goal."""
     name = test.bound_name()
     goals = {f"example:{name}": False} if test.decorators.get(_hypothesis.EXAMPLES) else {}
-    return _searchable(name, _own_settings(test), _scenarios(test, {}), goals=goals)
+    return _searchable(name, _own_settings(test), test, {}, goals=goals)
 
 
 def _own_settings(test: ServiceTest) -> OwnSettings:
@@ -97,12 +97,14 @@ def _scenarios(test: ServiceTest, values: Mapping[str, Any]) -> st.SearchStrateg
 def _searchable(
     name: str,
     own: OwnSettings,
-    scenarios: st.SearchStrategy[Scenario],
+    test: ServiceTest,
+    values: Mapping[str, Any],
     *,
     is_explicit: bool = False,
     goals: Goals | None = None,
 ) -> Searchable:
     """Return one search of a test. `is_explicit` marks that of an `@example`; each example gets the `goals`."""
+    scenarios = _scenarios(test, values)
 
     def draw_and_run(judge: Judge | Keep, _data: st.DataObject) -> None:
         __tracebackhide__ = True
@@ -126,7 +128,13 @@ def _searchable(
         else:
             judge(example, origin)
 
-    return Searchable(name=name, settings=own, limits=_LIMITS, runner=lambda judge, _: partial(draw_and_run, judge))
+    return Searchable(
+        name=name,
+        settings=own,
+        limits=_LIMITS,
+        runner=lambda judge, _: partial(draw_and_run, judge),
+        runtime=str(runtime_of(test)),
+    )
 
 
 def _run(base: Scenario, draws: Draws) -> Example:

@@ -92,12 +92,39 @@ def imports_of_main(module: str) -> ProgramImports:
 
 def with_arguments(imports: ProgramImports, arguments: Iterable[str]) -> ProgramImports:
     """Add the imports of the project's modules that the arguments of a launcher name, as in `uvicorn app:app`."""
-    for match in filter(None, map(_MODULE_ARGUMENT.fullmatch, arguments)):
-        if not imports.changes_environment and _is_of_project(match[1]):  # later imports must see such a change
-            named = imports_of(match[1])
+    for module in filter(None, map(module_in_argument, arguments)):
+        if not imports.changes_environment and _is_of_project(module):  # later imports must see such a change
+            named = imports_of(module)
             packages = tuple(dict.fromkeys((*imports.packages, *named.packages)))
             imports = imports._replace(packages=packages, changes_environment=named.changes_environment)
     return imports
+
+
+def module_in_argument(argument: str) -> str | None:
+    """Return the module that an argument may name, as `shop.api:app` and `--app=shop` do."""
+    match = _MODULE_ARGUMENT.fullmatch(argument)
+    return match[1] if match else None
+
+
+def file_of(module: str, path: list[str]) -> str | None:
+    """Return the file of a module in these directories. None if there is none, also for a namespace package."""
+    spec = _find(module, path) if module else None
+    return None if spec is None else spec.origin
+
+
+def direct_imports(module: str, path: list[str]) -> list[str]:
+    """Return the packages around a module, and the names that it imports outside of functions."""
+    file = file_of(module, path)
+    if file is None or not file.endswith(".py"):
+        return []
+    package = module if file.endswith("__init__.py") else module.rpartition(".")[0]
+    names = (*_parents(module), *_imports(_source_of(Path(file)), package))
+    return [name for name in dict.fromkeys(names) if name != _ENVIRONMENT_CHANGED]
+
+
+def has_distributions(directory: Path) -> bool:
+    """Tell whether an installer has put packages into a directory."""
+    return bool(sorted(directory.glob("*.dist-info")))
 
 
 def _is_of_project(module: str) -> bool:
@@ -108,7 +135,11 @@ def _is_of_project(module: str) -> bool:
 
 def _is_installed(spec: ModuleSpec) -> bool:
     prefixes = (f"{sys.prefix}{os.sep}", f"{sys.base_prefix}{os.sep}", _OWN_PACKAGE)
-    return spec.origin is None or not spec.origin.endswith(".py") or spec.origin.startswith(prefixes)
+    if spec.origin is None or not spec.origin.endswith(".py") or spec.origin.startswith(prefixes):
+        return True
+    # `PYTHONPATH` or a `.pth` file may name the packages of another environment.
+    roots = [root for root in search_path() if spec.origin.startswith(f"{root}{os.sep}")]
+    return bool(roots) and has_distributions(Path(max(roots, key=len)))
 
 
 def _follow(names: list[str], main: bytes, path: list[str]) -> ProgramImports:
