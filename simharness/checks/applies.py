@@ -5,6 +5,7 @@ from functools import partial
 from simharness.checks.checker import Checker, Payload, Subscription
 from simharness.model.assertions import SafetyAssertion
 from simharness.model.fault_ends import is_end
+from simharness.model.interactions import interaction_of
 from simharness.model.mutations import After, Triggered
 from simharness.model.scenario import Scenario
 from simharness.model.service_test import TEST_PEER, TEST_REJECTED
@@ -42,8 +43,10 @@ class _AppliesChecker(Checker):
         triggers = [Subscription(after.event, "", "", partial(self.on_trigger, after)) for after in self._missing]
         return Subscription(TEST_REJECTED, "host_id", TEST_PEER, self.on_rejected), *triggers
 
-    def on_trigger(self, after: After, at_ns: int, host: str | None, _event: Payload, _key: int) -> None:
+    def on_trigger(self, after: After, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
         """Count one event."""
+        if after.site is not None and ((visit := interaction_of(event)) is None or visit.site != after.site):
+            return
         if (after.peers is None or host in after.peers) and (after.until_ns is None or at_ns <= after.until_ns):
             self._missing[after] -= 1
 
@@ -60,5 +63,7 @@ class _AppliesChecker(Checker):
         del cut
         missing = [after for after, count in self._missing.items() if count > 0]
         if missing:
-            self.note = f"the fault after `{missing[0].event}` (number {missing[0].nth}) did not occur. {self._advice}"
+            self.note = (
+                f"the fault after `{missing[0].counted}` (number {missing[0].nth}) did not occur. {self._advice}"
+            )
         self.conclude("Inconclusive" if missing else "Pass")

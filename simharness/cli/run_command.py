@@ -20,13 +20,13 @@ from simharness.model.assertions import Verdict
 from simharness.model.disk import interrupted_call_note
 from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError, UsageError
 from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS, MAX_MESSAGES, Limits, Termination
+from simharness.model.interactions import INTERACTION
 from simharness.model.links import Delay
 from simharness.model.program_events import PROCESS_KINDS, PROGRAM_WAITING, program_output
 from simharness.model.progress import listening
 from simharness.model.records import CALL_INTERRUPTED, ENGINE_EVENTS
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
-from simharness.model.service_test import is_message_event
 from simharness.model.topology import DirectRoute, Topology
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides, bugs_switched_on
@@ -397,7 +397,7 @@ def _print_output(bundle: Bundle) -> None:
             cause = ""
         elif line.event["kind"] == "DiskFault":
             output = f"({_DISK_FAULTS[line.event['reason']]} hits a call: {line.event['change']})"
-        elif is_message_event(line.event["kind"]):
+        elif line.event["kind"] == INTERACTION:
             continue
         elif line.kind_tag in PROCESS_KINDS and line.event["kind"] not in {*ENGINE_EVENTS, PROGRAM_WAITING}:
             output = program_output(line.event)

@@ -242,8 +242,8 @@ class Engine(HostRuntime):
         self._triggered_seq = count(numbers.stop)
         self._triggers.append((triggered, numbers))
         after = triggered.after
-        if after.nth == self.event_counts.number(after.event, after.peers):
-            event_ns, host_id = self.event_counts.latest(after.event, after.peers)
+        if after.nth == self.event_counts.number(after.counted, after.peers):
+            event_ns, host_id = self.event_counts.latest(after.counted, after.peers)
             if event_ns + after.delay_ns < self._reached_ns:
                 self._abort("inject-in-the-past", f"{after} is over")
             self._aim(triggered, numbers, event_ns, host_id)
@@ -254,7 +254,7 @@ class Engine(HostRuntime):
         self._triggers = [
             (triggered, sequences)
             for triggered, sequences in self._triggers
-            if triggered.after.nth <= number(triggered.after.event, triggered.after.peers)
+            if triggered.after.nth <= number(triggered.after.counted, triggered.after.peers)
         ]
         return tuple([triggered for triggered, _ in self._triggers])
 
@@ -270,7 +270,7 @@ class Engine(HostRuntime):
         """Return a sentence for each mutation that was to follow an event and was not applied."""
         reasons = [(triggered, "the peers on its two sides are the same") for triggered in self._without_target]
         for triggered, _ in self._triggers:
-            number = self.event_counts.number(triggered.after.event, triggered.after.peers)
+            number = self.event_counts.number(triggered.after.counted, triggered.after.peers)
             if number < triggered.after.nth:
                 reasons.append((triggered, f"the event occurred {'once' if number == 1 else f'{number} times'}"))
             elif triggered not in self._without_target and all(triggered is not other for other, _ in self._aimed):
@@ -283,7 +283,7 @@ class Engine(HostRuntime):
         ]
         return tuple(
             [
-                f"{kind_of(triggered.mutation)} after event {triggered.after.nth} of kind {triggered.after.event} "
+                f"{kind_of(triggered.mutation)} after event {triggered.after.nth} of kind {triggered.after.counted} "
                 f"was not applied: {reason}"
                 for triggered, reason in reasons
             ]

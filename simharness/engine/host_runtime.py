@@ -46,6 +46,7 @@ from simharness.model.host import (
     TimerFired,
     Wire,
 )
+from simharness.model.interactions import INTERACTION, Site, interaction_of
 from simharness.model.kind import Kind
 from simharness.model.mutations import GiveCommand, Mutation, PeerResurrect, Triggered, from_file, resolve_targets
 from simharness.model.network import Arrive, Drop, Notice, SendOutcome
@@ -67,13 +68,13 @@ class _PeerCount:
 
 
 class EventCounts:
-    """How often each peer has recorded each kind of event, and when last."""
+    """How often each peer has recorded each kind of event and visited each site, and when last."""
 
     def __init__(self) -> None:
         self._events = 0
-        self._by_kind: dict[str, dict[str, _PeerCount]] = {}
+        self._by_kind: dict[str | Site, dict[str, _PeerCount]] = {}
 
-    def add(self, kind: str, peer: str, at_ns: int) -> None:
+    def add(self, kind: str | Site, peer: str, at_ns: int) -> None:
         """Count one event."""
         by_peer = self._by_kind.get(kind)
         count = None if by_peer is None else by_peer.get(peer)
@@ -85,18 +86,18 @@ class EventCounts:
 
     def kinds(self) -> tuple[str, ...]:
         """Return the kinds of events that have occurred."""
-        return tuple(self._by_kind)
+        return tuple([kind for kind in self._by_kind if isinstance(kind, str)])
 
-    def number(self, kind: str, peers: Container[str] | None = None) -> int:
+    def number(self, kind: str | Site, peers: Container[str] | None = None) -> int:
         """Return how many events of a kind these peers have recorded, or all."""
         return sum(count.number for _, count in self._counts(kind, peers))
 
-    def latest(self, kind: str, peers: Container[str] | None = None) -> tuple[int, str]:
+    def latest(self, kind: str | Site, peers: Container[str] | None = None) -> tuple[int, str]:
         """Return time and peer of the latest event of a kind that these peers have recorded, or any."""
         peer, count = max(self._counts(kind, peers), key=lambda pair: pair[1].latest_index)
         return count.latest_ns, peer
 
-    def _counts(self, kind: str, peers: Container[str] | None) -> list[tuple[str, _PeerCount]]:
+    def _counts(self, kind: str | Site, peers: Container[str] | None) -> list[tuple[str, _PeerCount]]:
         return [pair for pair in self._by_kind.get(kind, {}).items() if peers is None or pair[0] in peers]
 
 
@@ -361,7 +362,7 @@ class HostRuntime:
 
     # --- actions (§4.6) --------------------------------------------------------------------------------------------
 
-    def _perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: C901, FBT001, FBT002  # calls and keywords are slow
+    def _perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: C901, PLR0912, FBT001, FBT002  # calls and keywords are slow
         """Process a host's actions in returned order."""
         rest = iter(actions)
         for action in rest:
@@ -383,6 +384,8 @@ class HostRuntime:
                     self.event_counts.add(name, peer.id, self._now_ns)
                     if self._triggers:
                         self._enqueue_triggered(peer.id, name)
+                    if name == INTERACTION:
+                        self._count_visit(peer.id, event)
             elif kind is ScheduleTimer:
                 self._schedule(peer, action)  # type: ignore[arg-type]  # as above
             elif kind is Halt:
@@ -432,13 +435,19 @@ class HostRuntime:
             peer.restarts_at_halt = False
             self._mutate_later(PeerResurrect(at_ns=self._now_ns, peer=peer.id))
 
-    def _enqueue_triggered(self, host_id: str, kind: str) -> None:
+    def _count_visit(self, host_id: str, event: dict[str, Any]) -> None:
+        """Count an interaction for its site too, because a fault can wait for a visit of that site."""
+        if (interaction := interaction_of(event)) is not None:
+            self.event_counts.add(interaction.site, host_id, self._now_ns)
+            self._enqueue_triggered(host_id, interaction.site)
+
+    def _enqueue_triggered(self, host_id: str, kind: str | Site) -> None:
         """Enqueue the mutations that wait for the event which a host has just recorded."""
         counts = self.event_counts
         for triggered, numbers in self._triggers:
             after = triggered.after
             if (
-                after.event == kind
+                after.counted == kind
                 and (after.peers is None or host_id in after.peers)
                 and after.nth == counts.number(kind, after.peers)
                 and (after.until_ns is None or self._now_ns <= after.until_ns)

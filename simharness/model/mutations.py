@@ -14,6 +14,7 @@ from typing import Any, Final, get_args
 
 import msgspec
 
+from simharness.model.interactions import Site
 from simharness.model.links import LinkPolicy, LinkRef
 
 
@@ -676,6 +677,13 @@ class After(msgspec.Struct, frozen=True, kw_only=True):
     """Only the events of these peers count. None for those of all peers."""
     until_ns: int | None = None
     """If the event comes later than this, nothing follows it. None for no limit."""
+    site: Site | None = None
+    """With the event `ProgramInteraction` of a service test: only the visits of this site count."""
+
+    @property
+    def counted(self) -> str | Site:
+        """What `nth` counts: the visits of a site, or else the events of a kind."""
+        return self.event if self.site is None else self.site
 
 
 class Triggered(msgspec.Struct, frozen=True, kw_only=True):

@@ -4,6 +4,8 @@ from typing import Final, Literal
 
 import msgspec
 
+from simharness.model.interactions import INTERACTION
+
 TEST_PEER: Final = "test"
 """The peer that runs the test function."""
 RUNNER: Final = "simharness.services.runner"
@@ -21,19 +23,12 @@ FAULTS_BEGAN: Final = "FaultsBegan"
 FAULTS_ENDED: Final = "FaultsEnded"
 EVENTS_READ: Final = "EventsRead"
 """The event of the first call of `world.events` for the kind `of`. That kind must occur in some example."""
-SENDS: Final = " sends "
-"""Inside such a block each message is an event, of a kind such as `api sends db: COMMIT`. Faults follow these events."""
 
 MISTAKES: Final = (
     *(AssertionError, AttributeError, IndexError, KeyError, NameError, NotImplementedError),
     *(RecursionError, TypeError, UnboundLocalError, ValueError, ZeroDivisionError),
 )
 """Errors that show a bug, whatever they are raised from. Their subclasses do not count: clients derive their errors from them."""
-
-
-def is_message_event(kind: str) -> bool:
-    """Tell whether an event only repeats a message, so that faults can follow it."""
-    return SENDS in kind
 
 
 def is_test_event(kind: str) -> bool:
@@ -45,7 +40,8 @@ def is_test_event(kind: str) -> bool:
         FAULTS_BEGAN,
         FAULTS_ENDED,
         EVENTS_READ,
-    ) or is_message_event(kind)
+        INTERACTION,
+    )
 
 
 RestartPolicy = Literal["on-failure", "always", "no"]

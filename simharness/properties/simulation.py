@@ -14,6 +14,7 @@ from simharness.model.errors import EngineAbort
 from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.fault_ends import end_of, ends, is_end, over_ns
 from simharness.model.host import Answer, Host
+from simharness.model.interactions import Site
 from simharness.model.kind import KindRegistry
 from simharness.model.mutations import Mutation, Triggered, resolve_targets
 from simharness.model.program_events import PROGRAM_STALLED
@@ -156,6 +157,10 @@ class Simulation:
     def clients(self) -> tuple[str, ...]:
         """The peers that have recorded an `Operation`."""
         return tuple([peer for peer in self.fault_state.peers if self._engine.event_counts.number(OPERATION, (peer,))])
+
+    def visits(self, site: Site) -> int:
+        """Return how many interactions a site of a service test has had."""
+        return self._engine.event_counts.number(site)
 
     def since(self, event: str) -> int:
         """Return the nanoseconds since the latest event of a kind, at the peers that faults may hit."""

@@ -9,6 +9,7 @@ import msgspec
 
 from simharness.model.assertions import Assertion
 from simharness.model.errors import InputError
+from simharness.model.interactions import INTERACTION
 from simharness.model.kind import Kind, KindRegistry, PeerFacts, accepted_mutations
 from simharness.model.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.model.mutations import (
@@ -301,6 +302,8 @@ def _after(entry: dict[str, Any], names: DeclaredIds, complain: Complain) -> tup
 
     values, valid = read(spec_of(After), table, complain_after)
     valid &= names.check_references(values, complain_after)
+    if valid and "site" in values and values["event"] != INTERACTION:
+        complain_after("site", f'needs event = "{INTERACTION}"; other events have no site')
     return (After(**values), True) if valid else (unknown_event, False)
 
 

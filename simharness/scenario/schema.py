@@ -13,6 +13,7 @@ import msgspec
 
 from simharness.model.assertions import Assertion
 from simharness.model.canonical_json import unwritable
+from simharness.model.interactions import Site
 from simharness.model.links import LinkOverrides, LinkRef
 from simharness.model.mutations import MUTATION_TYPES, in_file
 from simharness.model.scenario import LinkDecl, MeshDecl
@@ -136,12 +137,18 @@ def _json_value(value: Any) -> _Mistakes | None:
     return None if reason is None else [("", reason)]
 
 
-def _link_ref(value: Any) -> _Mistakes | None:
-    if type(value) is not dict:
-        return [("", f"must be a table {{ from, to }}, not {type_word(value)}")]
-    errors: list[tuple[str, str]] = []
-    read(spec_of(LinkRef), value, lambda field, rule: errors.append((f".{field}", rule)))
-    return errors or None
+def _table(kind: type[msgspec.Struct]) -> Check:
+    """Check a table inside another one."""
+
+    def check(value: Any) -> _Mistakes | None:
+        spec = spec_of(kind)
+        if type(value) is not dict:
+            return [("", f"must be a table {{ {', '.join(spec.fields)} }}, not {type_word(value)}")]
+        errors: list[tuple[str, str]] = []
+        read(spec, value, lambda field, rule: errors.append((f".{field}", rule)))
+        return errors or None
+
+    return check
 
 
 def _link_refs(value: Iterable[Any]) -> tuple[LinkRef, ...]:
@@ -151,7 +158,7 @@ def _link_refs(value: Iterable[Any]) -> tuple[LinkRef, ...]:
 # --- tables --------------------------------------------------------------------------------------------------------
 
 
-def _field(name: str, annotation: Any) -> Field:
+def _field(name: str, annotation: Any) -> Field:  # noqa: C901  # one case for each type
     if get_origin(annotation) in (Union, UnionType):
         first, *others = (part for part in get_args(annotation) if part is not type(None))
         annotation = annotation if others else first
@@ -163,6 +170,8 @@ def _field(name: str, annotation: Any) -> Field:
         return Field(name, _text if name == "name" else _string)
     if annotation is bool:
         return Field(name, of_type(bool))
+    if annotation is Site:
+        return Field(name, _table(Site), lambda value: Site(**value))
     match get_origin(annotation), get_args(annotation):
         case origin, options if origin is Literal:
             also = _ALSO_SPELLED.get(name, {})
@@ -172,7 +181,7 @@ def _field(name: str, annotation: Any) -> Field:
         case origin, (item, _) if origin is tuple and item is str:
             return Field(name, array(_string), tuple)
         case origin, (item, _) if origin is tuple and item is LinkRef:
-            return Field(name, array(_link_ref), _link_refs)
+            return Field(name, array(_table(LinkRef)), _link_refs)
     raise TypeError(f"no TOML form for {name}: {annotation}")
 
 

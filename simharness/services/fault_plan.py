@@ -7,13 +7,13 @@ from hypothesis import strategies as st
 
 from simharness.model.errors import ArgumentError
 from simharness.model.fault_ends import end_of
+from simharness.model.interactions import interaction_of
 from simharness.model.kind import KindRegistry
 from simharness.model.links import LinkRef
 from simharness.model.mutations import RECORDER, After, Mutation, OneWayCut, Partition, Restart, Triggered
 from simharness.model.records import EventRecord
-from simharness.model.service_test import FAULTS_BEGAN, SENDS, TEST_PEER
+from simharness.model.service_test import FAULTS_BEGAN, TEST_PEER
 from simharness.model.units import NS_PER_MS
-from simharness.processes.net.names import service_of
 from simharness.properties._hypothesis import Draws
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.faults.kinds import FAULTS
@@ -94,9 +94,8 @@ class FaultsAfterMessages(FaultPlan):
         if sender == TEST_PEER and event["kind"] == FAULTS_BEGAN:
             self._kinds, self._exposed, self._schedules = event["faults"], event["peers"], {}
             client, weight = TEST_PEER, FULL_WEIGHT
-        elif SENDS in event["kind"] and (sender in self._exposed or event.get("to") in self._exposed):
-            weight = self._weights.weigh(sender, str(event.get("to")), event["kind"])
-            client = service_of(self._weights.client_of(sender, str(event.get("to"))))
+        elif (visit := interaction_of(event)) and (visit.peer in self._exposed or visit.other_peer in self._exposed):
+            client, weight = visit.client, self._weights.weigh(visit)
         else:
             return False
         if client not in self._schedules:
@@ -106,7 +105,8 @@ class FaultsAfterMessages(FaultPlan):
     def _draw_fault(self, record: EventRecord) -> list[Triggered]:
         """Return a fault at one end of a message, and its end. At the start of a block it hits any service."""
         draws, exposed, kind = self._draws, self._exposed, self._draws.pick(self._kinds)
-        sender, receiver = str(record.host_id), record.event.get("to") or draws.pick(exposed)
+        visit = interaction_of(record.event)
+        sender, receiver = str(record.host_id), visit.other_peer if visit else draws.pick(exposed)
         hits_sender = sender in exposed and (receiver not in exposed or draws.pick((True, False)))
         # `RECORDER` is whichever replica sends the message, so the fault stays in place while the arguments shrink.
         peer, other = (RECORDER, receiver) if hits_sender else (receiver, RECORDER)
@@ -115,8 +115,9 @@ class FaultsAfterMessages(FaultPlan):
         if not FAULTS[kind].possible(state):
             raise ArgumentError("world.faults", f"{kind} is not possible on this system")
         fault = _between(draws(FAULTS[kind].draws(SERVICE_FAULTS, state, self._run.now_ns)), peer, other)
-        event = record.event["kind"]
-        after = After(event=event, nth=self._run.event_counts[event], delay_ns=draws(_DELAYS_NS))
+        event, site = record.event["kind"], visit.site if visit else None
+        nth = self._run.event_counts[event] if site is None else self._run.visits(site)
+        after = After(event=event, site=site, nth=nth, delay_ns=draws(_DELAYS_NS))
         later = msgspec.structs.replace(after, delay_ns=after.delay_ns + draws(SERVICE_FAULTS.duration_ms) * NS_PER_MS)
         ends = [Triggered(after=later, mutation=end) for end in end_of(fault, 0, base)]
         return [Triggered(after=after, mutation=fault), *ends]

@@ -140,7 +140,7 @@ def without_series(scenario: Scenario) -> Iterator[Scenario]:
     series: dict[object, list[FaultIndices]] = {}
     for fault in faults:
         if isinstance(entry := injected[fault[0]], Triggered):
-            series.setdefault((entry.mutation, entry.after.event, entry.after.delay_ns), []).append(fault)
+            series.setdefault((entry.mutation, entry.after.counted, entry.after.delay_ns), []).append(fault)
     long = [members for members in series.values() if len(members) > 1]
     others = [[fault for fault in faults if fault not in members] for members in long]
     for gone in (*others, *long, *[members[1:] for members in long]):

@@ -57,7 +57,7 @@ def _time_text(cause: Cause) -> str:
         return ""
     if isinstance(cause, Triggered):
         counted = f" of {', '.join(cause.after.peers)}" if cause.after.peers else ""
-        return f", {seconds(cause.after.delay_ns)} after {cause.after.event} {cause.after.nth}{counted}"
+        return f", {seconds(cause.after.delay_ns)} after {cause.after.counted} {cause.after.nth}{counted}"
     return f", at {seconds(cause.at_ns)}"
 
 

@@ -7,9 +7,10 @@ from typing import Final, NamedTuple
 
 from simharness.model.call_trace import Message
 from simharness.model.checks import Event
+from simharness.model.interactions import INTERACTION
 from simharness.model.program_events import is_routine
 from simharness.model.records import ENGINE_EVENTS
-from simharness.model.service_test import is_message_event, is_test_event
+from simharness.model.service_test import is_test_event
 from simharness.model.units import NS_PER_MS
 from simharness.view.requests import requests_of
 from simharness.view.run_view import (
@@ -182,7 +183,7 @@ class Timeline:
             for event in run.trace.events
             if event.host is not None
             and event.kind not in ENGINE_EVENTS
-            and not is_message_event(event.kind)
+            and event.kind != INTERACTION
             and (not only or event.host in only)
         ]
         self.members = [peer.id for peer in run.trace.scenario.peers]

@@ -4,9 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.model.interactions import INTERACTION, Site
 from simharness.model.mutations import After, PeerPause, Triggered
 from simharness.properties._hypothesis import draw_from
 from simharness.scenario.emit import emit
+from simharness.scenario.resolved import read_resolved
 from simharness.services.scenarios import scenarios_of
 from tests.services.apps import cases
 
@@ -64,18 +66,23 @@ def test_the_file_of_a_function_that_gives_up_is_no_pass(test, note: str, tmp_pa
 
 
 @pytest.mark.parametrize(
-    ("event", "nth", "outcome"),
+    ("summary", "nth", "outcome"),
     [
-        ("test sends api: GET HTTP", 1, "Pass"),
-        ("test sends api: GET HTTP", 2, "Inconclusive"),
-        ("test sends api: PUT HTTP", 1, "Inconclusive"),
+        ("GET /", 1, "Pass"),
+        ("GET /", 2, "Inconclusive"),
+        ("PUT /", 1, "Inconclusive"),
     ],
 )
-def test_a_fault_whose_message_is_not_sent_is_no_pass(event: str, nth: int, outcome: str) -> None:
-    """SV8."""
-    pause = Triggered(after=After(event=event, nth=nth), mutation=PeerPause(at_ns=0, peer="api", duration_ns=1_000))
-    run = sim.simulate(replace(scenario_of(cases.sends_one_request), triggered=(pause,)))
-    assert [verdict.outcome for verdict in run.verdicts] == ["Pass", outcome]
+def test_a_fault_whose_message_is_not_sent_is_no_pass(summary: str, nth: int, outcome: str, tmp_path) -> None:
+    """SV8. The file names the site by its fields, and the visits of other sites do not count."""
+    after = After(event=INTERACTION, nth=nth, site=Site(service="test", type="request", other="api", summary=summary))
+    pause = Triggered(after=after, mutation=PeerPause(at_ns=0, peer="api", duration_ns=1_000))
+    text = emit(replace(scenario_of(cases.sends_one_request), triggered=(pause,)))
+    tmp_path.joinpath("test.toml").write_text(text, "utf-8")
+    run = sim.simulate(tmp_path / "test.toml")
+    assert read_resolved(text).triggered == run.scenario.triggered == (pause,)
+    assert [verdict.outcome for verdict in run.verdicts][-2:] == ["Pass", outcome]
+    assert len(run.trace.of_kind("Mutation")) == (outcome == "Pass")
 
 
 def test_a_timeout_shows_where_each_peer_waits() -> None:

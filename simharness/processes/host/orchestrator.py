@@ -5,7 +5,6 @@ record, and gets the reply as datagrams.
 """
 
 import json
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from copy import copy
 from typing import Any, Final, Protocol
@@ -37,7 +36,6 @@ from simharness.model.scenario import Scenario
 from simharness.model.service_test import (
     FAULTS_BEGAN,
     FAULTS_ENDED,
-    SENDS,
     SERVICE_READY,
     TEST_PEER,
     TEST_REJECTED,
@@ -62,8 +60,8 @@ from simharness.model.world_requests import (
 )
 from simharness.processes.host.outages import Outages
 from simharness.processes.net import segments
-from simharness.processes.net.names import ADDRESS_LENGTH, service_of
 from simharness.processes.net.packets import Addresses, Packet
+from simharness.processes.protocols.interactions import InteractionReader
 
 _RESTART_DELAY_NS: Final = NS_PER_S
 _START_POLL_NS: Final = 5 * NS_PER_MS
@@ -72,9 +70,6 @@ _REPLY_DELAY_NS: Final = 100_000
 _REPLY_BYTES: Final = 30_000
 _START_TOKEN: Final = -1
 """Hosts use positive tokens for their timers. The reply to a port has the token `_START_TOKEN - port`."""
-_WORDS: Final = re.compile(rb"(?<![A-Za-z0-9])[A-Za-z_]{3,}(?![A-Za-z0-9])")
-"""Words of a protocol, such as `COMMIT` or `POST`. Those next to a digit are parts of ids."""
-_HEAD_BYTES, _HEAD_WORDS = 64, 3
 _OUTPUT: Final = (PROGRAM_PRINTED, "ProgramLogged", PROGRAM_FAILED, PROGRAM_ERROR_TOLERATED)
 
 
@@ -123,7 +118,7 @@ class Orchestrator:
         self._outages = Outages(scenario)
         self._events: dict[str, list[dict[str, Any]]] = {}
         self._replies: dict[int, bytes] = {}
-        self._last_heads: dict[tuple[str, str], str] = {}
+        self._reader = InteractionReader(test.service_by_peer())
         self._allows_faults = self._is_over = False
 
     def wrap(self, kind: Kind) -> Kind:
@@ -135,27 +130,21 @@ class Orchestrator:
         return wrapped  # type: ignore[no-any-return]  # a copy of `kind`
 
     def observe(self, peer: str, actions: Sequence[Action], now_ns: int) -> Iterator[Action]:
-        """Yield the actions of a host, with its requests served and its messages as events."""
-        described: list[str] = []
+        """Yield the actions of a host, with its requests served. Inside a block of faults, its interactions follow as events."""
+        sends: list[Send] = []
         for action in actions:  # after a loss of power, this raises behind the last action
-            if isinstance(action, RecordEvent):
-                yield self._on_event(peer, action.event, now_ns)
-                continue
-            yield action
             if isinstance(action, Send):
+                sends.append(action)
                 self._outages.add_contact(peer, action.to)
-            if self._allows_faults and isinstance(action, Send) and action.to not in described:
-                head = _head_of(action)
-                if head is not None:  # later segments of the turn continue this message
-                    described.append(action.to)
-                    yield RecordEvent({"kind": self._message_kind(peer, action.to, head), "to": action.to})
+            elif sends:  # a turn has its packets in one row, and a `Halt` must come last
+                yield from self._interactions_of(peer, sends)
+                sends = []
+            yield self._on_event(peer, action.event, now_ns) if isinstance(action, RecordEvent) else action
+        yield from self._interactions_of(peer, sends)
 
-    def _message_kind(self, sender: str, receiver: str, head: str) -> str:
-        """Return the name of a message. One without words is named by its request, so a saved fault stays with that request."""
-        self._last_heads[sender, receiver] = head
-        if not head and (request := self._last_heads.get((receiver, sender))):
-            head = f"reply to {request}"
-        return f"{service_of(sender)}{SENDS}{service_of(receiver)}: {head}".removesuffix(": ")
+    def _interactions_of(self, peer: str, sends: Sequence[Send]) -> list[Action]:
+        interactions = list(self._reader.read_turn(peer, sends))
+        return [RecordEvent(interaction.as_event()) for interaction in interactions] if self._allows_faults else []
 
     def _on_event(self, peer: str, event: Mapping[str, Any], now_ns: int) -> Action:
         kind, service = event["kind"], self._services[peer]
@@ -255,15 +244,6 @@ class Orchestrator:
         if self._services[TEST_PEER].state is not PeerState.RUNNING:
             error = "the test function has ended its process, and has not returned"
         return [RecordEvent({"kind": PROGRAM_FAILED, "error": error, "signature": "no return", "traceback": ""})]
-
-
-def _head_of(send: Send) -> str | None:
-    """Return the first words of a packet; None if it has no data."""
-    assert send.wire is not None
-    data = segments.decode(send.wire.tag.encode() + send.wire.payload[ADDRESS_LENGTH:]).data
-    line = data[:_HEAD_BYTES].partition(b"\r\n")[0]
-    head = line if b"HTTP/1." in line else data[:_HEAD_BYTES]  # else a new header would invalidate saved faults
-    return b" ".join(_WORDS.findall(head)[:_HEAD_WORDS]).decode() if data else None
 
 
 class _Host:

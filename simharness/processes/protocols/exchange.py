@@ -1,9 +1,10 @@
-"""A request and its reply, as places in the two byte streams of a connection."""
+"""What the readers of protocols return: the intent of a request during a run, and the exchange with its reply afterwards."""
 
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Callable, Iterable
+from typing import NamedTuple, Protocol, get_args
 
 from simharness.model.call_trace import Effect
+from simharness.model.interactions import Writes
 from simharness.processes.protocols.payloads import PayloadFrame
 
 Describe = Callable[[bytes], str]
@@ -20,3 +21,29 @@ class Exchange(NamedTuple):
     transaction: int = 0
     """The number of its transaction in this connection, from 1 on; 0 outside of one."""
     expects_reply: bool = True
+
+
+class Intent(NamedTuple):
+    """What a request asks for. It is known as soon as the request is sent. See `Interaction` for the fields."""
+
+    summary: str
+    writes: Writes
+    is_routine: bool = False
+
+
+class RequestReader(Protocol):
+    """Reads what the client of one connection sends, while the run goes on."""
+
+    def take(self, data: bytes) -> tuple[Intent | None, int]:
+        """Return the first message of some data, and its length.
+
+        The length is 0 if the message is incomplete. The intent is None if the message only prepares a later one.
+
+        Raises:
+            ValueError: If the client has left the protocol, as after an upgrade to TLS or WebSocket.
+        """
+
+
+def most_writing(intents: Iterable[Intent]) -> Intent:
+    """Return the intent that stands for several: a write before a read before a routine request, and the last among equals."""
+    return max(reversed([*intents]), key=lambda intent: (get_args(Writes).index(intent.writes), not intent.is_routine))

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from simharness.processes.protocols.exchange import Describe, Exchange
+from simharness.processes.protocols.exchange import Describe, Exchange, Intent
 from simharness.processes.protocols.payloads import PayloadFrame
 
 START: Final = re.compile(rb"([A-Z]+) (\S+) HTTP/1\.[01]\r\n")
@@ -13,6 +13,24 @@ _CHUNK: Final = re.compile(rb"([0-9a-fA-F]{1,8})[^\r\n]*\r\n")
 _SAFE_METHODS: Final = (b"GET", b"HEAD", b"OPTIONS")
 _SHOWN_HEADERS: Final = re.compile(r"idempoten|^if-|^etag$|^location$|^retry-after$|^upgrade$")
 """Headers that decide what a retry or a concurrent request does."""
+_UNFINISHED_LINE: Final = re.compile(rb"[A-Z]+( [ -~]*\r?)?")
+_VALUE: Final = re.compile(r"(?<=/)(?!v\d\w{0,6}(?:/|$))[^/]*[\d%@][^/]*")
+"""A part of a path that looks like an id. A version such as `v1` is none."""
+
+
+class RequestReader:
+    """Reads the requests of a client while the run goes on."""
+
+    def take(self, data: bytes) -> tuple[Intent | None, int]:
+        """Return the first request, once its body is complete: only then can it take effect."""
+        line = START.match(data)
+        if line is None and not _UNFINISHED_LINE.fullmatch(data):
+            raise ValueError("not HTTP")
+        request = line and _message(data, line, lambda _: "")
+        if not line or not request or request.is_last:
+            return None, 0
+        path = _VALUE.sub("*", line[2].decode("latin-1").partition("?")[0])
+        return Intent(f"{line[1].decode()} {path}", "no" if line[1] in _SAFE_METHODS else "yes"), request.frame.end
 
 
 class _Message(NamedTuple):

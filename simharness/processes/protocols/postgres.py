@@ -13,11 +13,14 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from simharness.model.call_trace import Effect
-from simharness.processes.protocols.exchange import Describe, Exchange
+from simharness.processes.protocols.exchange import Describe, Exchange, Intent
 from simharness.processes.protocols.payloads import PayloadFrame
 from simharness.processes.protocols.postgres_values import literal
+from simharness.processes.protocols.sql import BEGINS, ENDS, Transaction, effect_of
 
 _ASKS_FOR_ENCRYPTION: Final = re.compile(rb"\0\0\0\x08\x04\xd2\x16[\x2f\x30]")
+_START_BYTES: Final = 8
+"""The length and the version that begin the first message."""
 _CANCEL: Final = b"\x04\xd2\x16\x2e"
 START: Final = re.compile(rb"\0\0..(\0\x03\0.|\x04\xd2\x16[\x2e-\x30])", re.DOTALL)
 _ANSWERS: Final[Mapping[str, str]] = MappingProxyType(
@@ -30,18 +33,6 @@ _ONE_WAY: Final[Mapping[str, str]] = MappingProxyType(
 _PARAMETER: Final = re.compile(r"'[^']*'|\$(\d{1,5})(?:::\w+(?: WITH(?:OUT)? TIME ZONE)?(?![\w(\[]))?")
 """A parameter with the cast that drivers add to it. A quoted text has no parameters."""
 _SPACE: Final = re.compile(r"('[^']*')|\s+")
-_BEGINS: Final = re.compile(r"(BEGIN|START TRANSACTION)\b", re.IGNORECASE)
-_ENDS: Final = re.compile(r"(COMMIT|END|ROLLBACK|ABORT);?$", re.IGNORECASE)
-_ROUTINE: Final = re.compile(
-    r"(BEGIN|SELECT 1|SELECT current_schema\(\)|;?);?$|(SHOW|SET|RESET|DEALLOCATE|DISCARD|SAVEPOINT|RELEASE)\b"
-    r"|SELECT (pg_catalog\.|set_config|pg_advisory_unlock_all)|.*\bFROM (pg_catalog\.)?pg_type\b",
-    re.IGNORECASE,
-)
-"""Statements that drivers and connection pools send by themselves."""
-_READS: Final = re.compile(
-    r"(SELECT|BEGIN|START|FETCH|DECLARE|CLOSE|LISTEN|ROLLBACK TO|WITH(?!.*\b(INSERT|DELETE|UPDATE \S+ SET)\b))\b",
-    re.IGNORECASE,
-)
 _NO_ROW_CHANGED: Final = ("UPDATE 0", "DELETE 0", "INSERT 0 0")
 _MAX_ROWS: Final = 3
 _MAX_COLUMNS: Final = 8
@@ -87,6 +78,61 @@ class _Portal(NamedTuple):
     sql: str
     formats: Sequence[int] = ()
     """The formats of the columns of its result."""
+
+
+class RequestReader:
+    """Reads the statements of a client while the run goes on."""
+
+    def __init__(self) -> None:
+        self._has_started = False
+        self._statements: dict[str, str] = {}
+        self._portals: dict[str, str | None] = {}
+        self._transaction = Transaction()
+        self._has_run = False
+        """Whether a statement has run since the last Sync or Flush."""
+
+    def take(self, data: bytes) -> tuple[Intent | None, int]:
+        """Return the first message. A prepared statement is a request each time that it runs."""
+        if not self._has_started:
+            return self._take_start(data)
+        message = next(_messages(data, 0), None)
+        return (None, 0) if message is None else (self._intent_of(message), message.end)
+
+    def _take_start(self, data: bytes) -> tuple[Intent | None, int]:
+        if len(data) < _START_BYTES:
+            return None, 0
+        end = int.from_bytes(data[:4])
+        if not START.match(data) or end < _START_BYTES:  # the server has agreed to encrypt
+            raise ValueError("not the start of a session")
+        if end > len(data):
+            return None, 0
+        if _ASKS_FOR_ENCRYPTION.match(data):
+            return Intent("ask for encryption", "no", is_routine=True), end
+        self._has_started = True
+        return Intent("cancel" if data.startswith(_CANCEL, 4) else "start a session", "no", is_routine=True), end
+
+    def _intent_of(self, message: _Message) -> Intent | None:
+        body = _Body(message.body)
+        match message.tag:
+            case "Q":
+                return self._transaction.intent_of(body.text())
+            case "P":
+                name = body.text()
+                self._statements[name] = body.text()
+            case "B":
+                name = body.text()
+                self._portals[name] = self._statements.get(body.text())
+            case "E":
+                self._has_run, sql = True, self._portals.get(body.text())  # SQL's `PREPARE` can define a statement too
+                return Intent("unknown statement", "unknown") if sql is None else self._transaction.intent_of(sql)
+            case "S" | "H":
+                has_run, self._has_run = self._has_run, False
+                return None if has_run else Intent("prepare", "no", is_routine=True)
+            case "p" | "X":
+                return Intent(_ONE_WAY[message.tag], "no", is_routine=True)
+            case "d" | "c" | "f" | "F":
+                return Intent(_ONE_WAY.get(message.tag, "function call"), "unknown")
+        return None
 
 
 def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
@@ -217,7 +263,7 @@ class _Session:
         if answers and answers[-1].tag == "Z":
             self._in_transaction = answers[-1].body != b"I"
         else:
-            self._in_transaction = bool(_BEGINS.match(sql)) or (was_open and not _ENDS.match(sql))
+            self._in_transaction = bool(BEGINS.match(sql)) or (was_open and not ENDS.match(sql))
         self._transactions += self._in_transaction and not was_open
         return self._transactions if was_open or self._in_transaction else 0
 
@@ -287,8 +333,5 @@ def _notification(message: _Message) -> str:
 
 
 def _effect(sql: str, results: str) -> Effect:
-    if _ENDS.match(sql):
-        return "end"
-    if _ROUTINE.match(sql):
-        return "routine"
-    return "read" if _READS.match(sql) or results in _NO_ROW_CHANGED else "write"
+    effect = effect_of(sql)
+    return "read" if effect == "write" and results in _NO_ROW_CHANGED else effect

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from simharness.model.call_trace import Effect
-from simharness.processes.protocols.exchange import Describe, Exchange
+from simharness.processes.protocols.exchange import Describe, Exchange, Intent
 from simharness.processes.protocols.payloads import PayloadFrame
 
 START: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n")
@@ -21,6 +21,8 @@ _SUBSCRIPTION: Final = re.compile(r"[PS]?(UN)?SUBSCRIBE")
 _PUSHED: Final = re.compile(rb"[ps]?(message|(un)?subscribe)")
 _OTHER_PROTOCOL: Final = ("SYNC", "PSYNC", "MONITOR")
 """After these commands, replies no longer belong to requests."""
+_SCRIPTS: Final = ("EVAL", "EVALSHA", "FCALL")
+_NAME: Final = re.compile(rb"[A-Za-z][\w.]{0,40}")
 _NOTHING: Final = ("nil", "[]")
 
 
@@ -30,6 +32,31 @@ class _Value(NamedTuple):
     marker: bytes
     content: Any
     """Bytes, a text that needs no quotes, or a list of these."""
+
+
+class RequestReader:
+    """Reads the commands of a client while the run goes on."""
+
+    def __init__(self) -> None:
+        self._has_left = False
+
+    def take(self, data: bytes) -> tuple[Intent | None, int]:
+        """Return the first command. Its summary is its name, because a key is often a value."""
+        if self._has_left or not data.startswith(b"*"):
+            raise ValueError("not a command of Redis")
+        command = next(_values(data), None)
+        if command is None:
+            return None, 0
+        match command.content:
+            case [bytes(word), *_] if _NAME.fullmatch(word):
+                name = word.decode().upper()
+            case _:
+                raise ValueError("not a command of Redis")
+        self._has_left = name in _OTHER_PROTOCOL
+        if self._has_left or name in _SCRIPTS:
+            return Intent(name, "unknown"), command.end
+        effect = "read" if _SUBSCRIPTION.fullmatch(name) else _effect(name, None)
+        return Intent(name, "yes" if effect == "write" else "no", is_routine=effect == "routine"), command.end
 
 
 def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:

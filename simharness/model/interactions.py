@@ -1,0 +1,64 @@
+"""What a process does to the outside: a connect, a request or a reply (ruling SV3).
+
+An `Operation` is another thing: a call of a client in a history.
+"""
+
+from collections.abc import Mapping
+from typing import Any, Final, Literal
+
+import msgspec
+
+INTERACTION: Final = "ProgramInteraction"
+"""The kind of the event. Its other fields are those of `Interaction`."""
+
+Writes = Literal["no", "unknown", "yes"]
+"""Whether a request changes something. It is unknown for a script, a stored function, and a protocol without a reader."""
+
+
+class Site(msgspec.Struct, frozen=True, kw_only=True):
+    """A class of interactions: who does what to whom. Replicas, connections and values make no difference."""
+
+    service: str
+    type: Literal["connect", "request", "reply"]
+    other: str
+    """The service at the other side."""
+    summary: str
+    """The request without its values, such as `UPDATE orders` or `PUT /orders/*`. A reply has that of its request."""
+
+    def __str__(self) -> str:
+        """Return a text for people, such as `db to worker: reply to COMMIT`."""
+        what = {"connect": "connect to ", "request": "", "reply": "reply to "}[self.type]
+        return f"{self.service} to {self.other}: {what}{self.summary or 'a message'}"
+
+
+class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", tag=INTERACTION):
+    """One visit of a site."""
+
+    site: Site
+    peer: str
+    other_peer: str
+    connection: int
+    """The number of its TCP connection, or of its pair of UDP ports, in the run."""
+    writes: Writes
+    """For a reply: whether its request writes."""
+    is_routine: bool = False
+    """Whether a driver does this by itself, such as a handshake."""
+
+    @property
+    def client(self) -> str:
+        """The service that sends the requests of the connection."""
+        return self.site.other if self.site.type == "reply" else self.site.service
+
+    def as_event(self) -> dict[str, Any]:
+        """Return the event that records it."""
+        return msgspec.to_builtins(self)  # type: ignore[no-any-return]  # a struct becomes a dict
+
+
+def interaction_of(event: Mapping[str, Any]) -> Interaction | None:
+    """Return the interaction that an event records; None for other events."""
+    if event["kind"] != INTERACTION:
+        return None
+    try:
+        return msgspec.convert(event, Interaction)
+    except msgspec.ValidationError:  # a host of the user has chosen the same kind
+        return None

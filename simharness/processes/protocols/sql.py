@@ -1,0 +1,88 @@
+"""Says what a statement of SQL does. It looks at keywords, and does not parse the statement."""
+
+import re
+from typing import Final
+
+from simharness.model.call_trace import Effect
+from simharness.processes.protocols.exchange import Intent, most_writing
+
+BEGINS: Final = re.compile(r"(BEGIN|START TRANSACTION)\b", re.IGNORECASE)
+ENDS: Final = re.compile(r"(COMMIT|END|ROLLBACK|ABORT);?$", re.IGNORECASE)
+_ROUTINE: Final = re.compile(
+    r"(BEGIN|SELECT 1|SELECT current_schema\(\)|;?);?$|(SHOW|SET|RESET|DEALLOCATE|DISCARD|SAVEPOINT|RELEASE)\b"
+    r"|SELECT (pg_catalog\.|set_config|pg_advisory_unlock_all)|.*\bFROM (pg_catalog\.)?pg_type\b",
+    re.IGNORECASE,
+)
+"""Statements that drivers and connection pools send by themselves."""
+_READS: Final = re.compile(
+    r"(SELECT|BEGIN|START|FETCH|DECLARE|CLOSE|LISTEN|ROLLBACK TO|WITH(?!.*\b(INSERT|DELETE|UPDATE \S+ SET)\b))\b",
+    re.IGNORECASE,
+)
+_NOT_CODE: Final = re.compile(r"'[^']*'|--[^\n]*|/\*.*?\*/|(\$(?:[A-Za-z_]\w*)?\$).*?\1", re.DOTALL)
+"""Quoted texts and comments. They may contain keywords and semicolons."""
+_NAME: Final = r'(?:ONLY )?([A-Za-z_"][\w."]*)'
+_CHANGE: Final = re.compile(
+    rf"\b(?:(INSERT|MERGE) INTO|(DELETE) FROM|(UPDATE)(?= (?:\S+ ){{1,4}}SET\b)) {_NAME}", re.IGNORECASE
+)
+_SOURCE: Final = re.compile(rf"\bFROM {_NAME}", re.IGNORECASE)
+_FUNCTION: Final = re.compile(
+    rf"(?:^SELECT|^CALL|\bFROM) (?!(?:count|min|max|sum|avg|exists|coalesce|now|version|unnest) ?\(){_NAME}\(",
+    re.IGNORECASE,
+)
+"""A call of a function as the purpose of a query. Job queues keep their writes in stored functions."""
+_VERB: Final = re.compile(r"(CREATE|ALTER|DROP) [A-Z]+|ROLLBACK TO|[A-Z]+", re.IGNORECASE)
+
+
+def effect_of(sql: str) -> Effect:
+    """Return the effect of one statement whose spaces are single."""
+    if ENDS.match(sql):
+        return "end"
+    if _ROUTINE.match(sql):
+        return "routine"
+    return "read" if _READS.match(sql) else "write"
+
+
+def statements_of(sql: str) -> list[str]:
+    """Return the statements of a query, without comments and quoted texts, and with single spaces."""
+    statements = [" ".join(part.split()) for part in _NOT_CODE.sub(" ", sql).split(";")]
+    return [statement for statement in statements if statement] or [""]
+
+
+class Transaction:
+    """Follows the statements of a session, because a `COMMIT` writes only if its transaction has."""
+
+    def __init__(self) -> None:
+        self._so_far: Intent | None = None
+
+    def intent_of(self, sql: str) -> Intent:
+        """Return the intent of the next query of the session."""
+        return most_writing([self._next(statement) for statement in statements_of(sql)])
+
+    def _next(self, statement: str) -> Intent:
+        intent = _intent_of(statement)
+        if intent.summary in ("COMMIT", "END", "ROLLBACK", "ABORT"):
+            ended, self._so_far = self._so_far, None
+            return Intent(intent.summary, ended.writes if ended and intent.summary in ("COMMIT", "END") else "no")
+        if self._so_far is not None or BEGINS.match(statement):
+            self._so_far = most_writing((self._so_far or intent, intent))
+        return intent
+
+
+def _intent_of(statement: str) -> Intent:
+    first = _VERB.search(statement)
+    verb, effect = first[0].upper() if first else "empty statement", effect_of(statement)
+    if effect == "routine" or BEGINS.match(statement):
+        return Intent(verb, "no", is_routine=True)
+    if verb in ("INSERT", "UPDATE", "DELETE", "MERGE", "WITH") and (change := _CHANGE.search(statement)):
+        return Intent(f"{(change[1] or change[2] or change[3]).upper()} {_unquoted(change[4])}", "yes")
+    if verb in ("SELECT", "WITH", "CALL") and (function := _FUNCTION.search(statement)):
+        return Intent(f"{verb} {_unquoted(function[1])}()", "unknown")
+    if verb in ("SELECT", "WITH") and (source := _SOURCE.search(statement)):
+        return Intent(f"SELECT {_unquoted(source[1])}", "no")
+    if verb in ("DO", "EXECUTE", "COPY"):  # the keyword does not say what they do
+        return Intent(verb, "unknown")
+    return Intent(verb, "yes" if effect == "write" else "no")
+
+
+def _unquoted(name: str) -> str:
+    return name.replace('"', "")

@@ -1,0 +1,154 @@
+"""The interactions that the readers of protocols find in packets, while a run goes on (ruling SV3)."""
+
+import struct
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from simharness.model.host import Send, Wire
+from simharness.model.interactions import Interaction
+from simharness.processes.net import segments
+from simharness.processes.net.names import ADDRESS_LENGTH
+from simharness.processes.net.segments import ACK, SYN, Datagram, Segment
+from simharness.processes.protocols.interactions import InteractionReader
+from simharness.processes.protocols.sql import Transaction
+
+PORTS = {"api-1": 40_000, "db": 80}
+SESSION = struct.pack(">IHH", 9, 3, 0) + b"\0"
+ASK_FOR_TLS = struct.pack(">II", 8, 80877103)
+
+
+class Conversation:
+    """One connection from `api-1` to `db`."""
+
+    def __init__(self) -> None:
+        self.reader = InteractionReader({"api-1": "api"})
+        self.sequences = dict.fromkeys(PORTS, 2**32 - 5)  # they wrap around
+        self.opening = self.send("api-1", b"", SYN) + self.send("db", b"", SYN | ACK)
+
+    def send(self, peer: str, data: bytes, flags: int = ACK) -> list[Interaction]:
+        (other,) = PORTS.keys() - {peer}
+        segment = Segment(PORTS[peer], PORTS[other], self.sequences[peer], 0, flags, 0, data)
+        self.sequences[peer] += len(data) + bool(flags & SYN)
+        return self.turn(peer, other, segment)
+
+    def turn(self, peer: str, other: str, packet: Datagram | Segment) -> list[Interaction]:
+        data = segments.encode(packet)
+        wire = Wire(data[:3].decode(), bytes(ADDRESS_LENGTH) + data[3:])
+        return list(self.reader.read_turn(peer, [Send(other, None, wire)]))
+
+    def requests(self, *turns: bytes) -> list[tuple[str, str]]:
+        return [(visit.site.summary, visit.writes) for data in turns for visit in self.send("api-1", data)]
+
+
+def message(tag: bytes, *fields: bytes) -> bytes:
+    body = b"".join(field + b"\0" for field in fields)
+    return tag + struct.pack(">I", len(body) + 4) + body
+
+
+def command(*words: bytes) -> bytes:
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+
+
+def run_prepared(name: bytes) -> bytes:
+    return message(b"B", b"", name) + message(b"E", b"") + message(b"S")
+
+
+STREAMS = {
+    "http": (
+        b"GET /v1/orders/17?page=2 HTTP/1.1\r\n\r\n",
+        b"PUT /orders/a1b2/items HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}"
+        b"POST /log HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n",
+        [("GET /v1/orders/*", "no"), ("PUT /orders/*/items", "yes"), ("POST /log", "yes")],
+    ),
+    "redis": (
+        command(b"get", b"key"),
+        command(b"LPUSH", b"jobs", b"1") + command(b"EVALSHA", b"abc") + command(b"SUBSCRIBE", b"news"),
+        [("GET", "no"), ("LPUSH", "yes"), ("EVALSHA", "unknown"), ("SUBSCRIBE", "no")],
+    ),
+    "postgres": (
+        ASK_FOR_TLS,
+        SESSION
+        + message(b"P", b"pay", b"UPDATE orders SET paid = $1")
+        + message(b"S")
+        + message(b"Q", b"SELECT id FROM orders")
+        + run_prepared(b"pay")
+        + run_prepared(b"missing"),
+        [
+            *[("ask for encryption", "no"), ("start a session", "no"), ("prepare", "no"), ("SELECT orders", "no")],
+            *[("UPDATE orders", "yes"), ("unknown statement", "unknown")],
+        ],
+    ),
+}
+
+
+@pytest.mark.parametrize("protocol", STREAMS)
+def test_requests_are_found_however_the_stream_is_cut(protocol: str) -> None:
+    first, rest, expected = STREAMS[protocol]
+    assert Conversation().requests(first + rest) == expected
+    assert Conversation().requests(first, *[bytes([byte]) for byte in rest]) == expected
+
+
+@pytest.mark.parametrize(
+    ("sql", "summary", "writes"),
+    [
+        ('/* app=x; */ insert into "public"."orders"(id) values (1)', "INSERT public.orders", "yes"),
+        ("UPDATE ONLY orders AS o\n SET note = 'DELETE FROM x; --'", "UPDATE orders", "yes"),
+        ("WITH due AS (SELECT id FROM jobs FOR UPDATE SKIP LOCKED) DELETE FROM jobs", "DELETE jobs", "yes"),
+        ("SELECT * FROM products WHERE name = 'INSERT INTO x' FOR UPDATE", "SELECT products", "no"),
+        ("SELECT count(*) FROM orders", "SELECT orders", "no"),
+        ("SELECT id FROM fetch_job($1)", "SELECT fetch_job()", "unknown"),
+        ("BEGIN; UPDATE orders SET paid = true; SELECT 1", "UPDATE orders", "yes"),
+        ("CREATE TABLE orders (id int)", "CREATE TABLE", "yes"),
+        ("DO $$ BEGIN DELETE FROM orders; END $$", "DO", "unknown"),
+        ("SET TIME ZONE 'UTC'", "SET", "no"),
+    ],
+)
+def test_a_statement_has_its_verb_and_its_table(sql: str, summary: str, writes: str) -> None:
+    assert Transaction().intent_of(sql)[:2] == (summary, writes)
+
+
+def test_a_commit_writes_if_its_transaction_has() -> None:
+    session, write = Transaction(), "DELETE FROM orders"
+    queries = ["BEGIN", write, "SELECT 1", "COMMIT", write, "BEGIN", "COMMIT", "BEGIN", write, "ROLLBACK"]
+    intents = [session.intent_of(sql) for sql in queries]
+    assert [intent.writes for intent in intents if intent.summary in ("COMMIT", "ROLLBACK")] == ["yes", "no", "no"]
+
+
+def test_a_reply_to_a_pipeline_is_named_by_its_write() -> None:
+    conversation = Conversation()
+    conversation.requests(command(b"INCR", b"a"), command(b"GET", b"a"))
+    (reply,) = conversation.send("db", b":1\r\n")
+    assert (str(reply.site), reply.writes, reply.client) == ("db to api: reply to INCR", "yes", "api")
+    assert (reply.peer, reply.other_peer) == ("db", "api-1")
+    conversation.requests(command(b"GET", b"a"))
+    assert [reply.writes for reply in conversation.send("db", b":1\r\n")] == ["no"]
+
+
+def test_a_repeated_segment_is_no_interaction() -> None:
+    conversation, ping = Conversation(), command(b"PING")
+    assert [str(visit.site) for visit in conversation.opening] == ["api to db: connect to port 80"]
+    assert conversation.turn("api-1", "db", Segment(40_000, 80, 2**32 - 5, 0, SYN, 0)) == []
+    assert conversation.requests(ping) == [("PING", "no")]
+    conversation.sequences["api-1"] -= len(ping)
+    assert conversation.requests(ping + command(b"DEL", b"a")) == [("DEL", "yes")]
+
+
+@pytest.mark.parametrize("start", [ASK_FOR_TLS, b"GET /chat HTTP/1.1\r\nUpgrade: websocket\r\n\r\n"])
+def test_a_connection_that_leaves_its_protocol_still_has_requests(start: bytes) -> None:
+    assert Conversation().requests(start, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc")[1:] == [("", "unknown")]
+
+
+def test_datagrams_are_requests_and_replies() -> None:
+    conversation = Conversation()
+    visits = conversation.turn("db", "api-1", Datagram(1, 2, b"vote term=7"))
+    visits += conversation.turn("api-1", "db", Datagram(2, 1, b"1"))
+    assert [str(visit.site) for visit in visits] == ["db to api: vote term", "api to db: reply to vote term"]
+
+
+@settings(max_examples=100, database=None, derandomize=True, deadline=None)
+@given(st.sampled_from([first + rest for first, rest, _ in STREAMS.values()]), st.data())
+def test_damaged_data_raises_no_error(stream: bytes, data: st.DataObject) -> None:
+    at = data.draw(st.integers(0, len(stream)))
+    Conversation().requests(stream[:at] + data.draw(st.binary(min_size=1, max_size=8)) + stream[at + 1 :])
