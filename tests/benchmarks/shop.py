@@ -82,7 +82,7 @@ class Search:
 def describe(file: Path) -> str:
     """Return the number of orders and the faults of a scenario file."""
     scenario = load(str(file), KINDS).scenario
-    orders = ast.literal_eval(scenario.peers[-1].kind_config["command"][-1].removeprefix("orders="))
+    orders = ast.literal_eval(scenario.test.arguments["orders"])
     faults = [kind_of(mutation_of(faults_of(scenario)[first])) for first, *_ in faults_with_ends(scenario)]
     return f"orders: {len(orders)}, faults: {', '.join(faults) or 'none'}"
 

@@ -58,8 +58,10 @@ def run_prepared(name: bytes) -> bytes:
 STREAMS = {
     "http": (
         b"GET /v1/orders/17?page=2 HTTP/1.1\r\n\r\n",
-        b"PUT /orders/a1b2/items HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}"
-        b"POST /log HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n",
+        (
+            b"PUT /orders/a1b2/items HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}"
+            b"POST /log HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n"
+        ),
         [("GET /v1/orders/*", "no"), ("PUT /orders/*/items", "yes"), ("POST /log", "yes")],
     ),
     "redis": (
