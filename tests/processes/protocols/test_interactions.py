@@ -11,8 +11,12 @@ from simharness.model.interactions import Interaction
 from simharness.processes.net import segments
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, SYN, Datagram, Segment
+from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.interactions import InteractionReader
 from simharness.processes.protocols.sql import Transaction
+from simharness.view.requests import requests_of
+from tests.processes.protocols.support import packets
+from tests.processes.protocols.test_protocols import STREAMS as RECORDED
 
 PORTS = {"api-1": 40_000, "db": 80}
 SESSION = struct.pack(">IHH", 9, 3, 0) + b"\0"
@@ -154,3 +158,15 @@ def test_datagrams_are_requests_and_replies() -> None:
 def test_damaged_data_raises_no_error(stream: bytes, data: st.DataObject) -> None:
     at = data.draw(st.integers(0, len(stream)))
     Conversation().requests(stream[:at] + data.draw(st.binary(min_size=1, max_size=8)) + stream[at + 1 :])
+
+
+@pytest.mark.parametrize("driver", RECORDED)
+def test_the_writes_of_real_drivers_are_found(driver: str) -> None:
+    """The report reads the same bytes afterwards, with the replies. No write that it shows may be missing."""
+    sent, received = RECORDED[driver]
+    messages = packets(sent, received)
+    read_packets(messages, {})
+    shown = [request.text.split()[0].upper() for request in requests_of(messages) if request.effect == "write"]
+    found = iter([summary.split()[0] for summary, writes in Conversation().requests(sent) if writes != "no"])
+    assert shown
+    assert all(verb in found for verb in shown)
