@@ -10,7 +10,7 @@ from simharness.checks.counts import EventCount
 from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Assertion, ReplayingAssertion
 from simharness.model.fault_ends import end_of, is_end, target_of
-from simharness.model.mutations import Mutation, ProcessSignal, Triggered, kind_of, mutation_of
+from simharness.model.mutations import Mutation, ProcessSignal, Triggered, kind_of, mutation_of, resolve_targets
 from simharness.model.rng import Stream
 from simharness.model.scenario import PeerDecl, Scenario, faults_of
 from simharness.shrink.signature import counts_program_failures
@@ -186,6 +186,30 @@ def after_events(scenario: Scenario, numbers: Mapping[int, int]) -> Scenario:
         for entry in scenario.triggered
     ]
     return replace(scenario, triggered=tuple(moved))
+
+
+def after_requests(scenario: Scenario) -> Iterator[Scenario]:
+    """Move a fault and its end from a reply to the request.
+
+    A pause after a reply delays only the next request, so the test needs two. After the request, one is enough.
+    """
+    services = scenario.test.service_by_peer() if scenario.test else {}
+    kinds = {peer.id: peer.kind for peer in scenario.peers}
+    for site, nth in dict.fromkeys((entry.after.site, entry.after.nth) for entry in scenario.triggered):
+        if site is None or site.type != "reply":
+            continue
+        request = replace(site, service=site.other, type="request", other=site.service)
+        # `RECORDER` was the server, and would now be the client. So the fault names a replica of the server.
+        for server in [peer for peer in kinds if services.get(peer, peer) == site.service]:
+            moved: list[Triggered] = []
+            for entry in scenario.triggered:
+                if (entry.after.site, entry.after.nth) == (site, nth):
+                    after = replace(entry.after, site=request)
+                    targets = resolve_targets(entry.mutation, 0, server, kinds)
+                    moved += [Triggered(after=after, mutation=mutation) for mutation in targets]
+                else:
+                    moved.append(entry)
+            yield replace(scenario, triggered=tuple(moved))
 
 
 def chunks(length: Callable[[], int]) -> Iterator[tuple[int, int]]:

@@ -69,6 +69,7 @@ def measure(candidate: Candidate) -> tuple[Any, ...]:
         candidate.origin.rule_steps,
         sum(_size(value) for entry in injected for value in asdict(mutation_of(entry)).values()),
         sum(entry.after.nth for entry in scenario.triggered),
+        sum(entry.after.site.type == "reply" for entry in scenario.triggered if entry.after.site),
         sum(step.at_ns for step in candidate.origin.steps),
         len(scenario.snapshots),
         scenario.duration_ns,
@@ -181,7 +182,8 @@ class Shrinker:
             self._minimise(removals)
         milder = self._edits(lambda scenario: self.best.origin.milder(scenario))  # noqa: PLW0108  # the origin changes
         spare_ends = self._edits(passes.without_spare_ends)
-        every_pass = [*removals, spare_ends, milder, lambda: self.best.origin.with_earlier_steps(self.best.scenario)]
+        earlier = [self._edits(passes.after_requests), lambda: self.best.origin.with_earlier_steps(self.best.scenario)]
+        every_pass = [*removals, spare_ends, milder, *earlier]
         complete = self._minimise(every_pass)
         while complete and self._shrink_values():
             complete = self._minimise(every_pass)

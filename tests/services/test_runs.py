@@ -10,6 +10,7 @@ from simharness.properties._hypothesis import draw_from
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved
 from simharness.services.scenarios import scenarios_of
+from simharness.shrink.passes import after_requests
 from tests.services.apps import cases
 
 
@@ -83,6 +84,19 @@ def test_a_fault_whose_message_is_not_sent_is_no_pass(summary: str, nth: int, ou
     assert read_resolved(text).triggered == run.scenario.triggered == (pause,)
     assert [verdict.outcome for verdict in run.verdicts][-2:] == ["Pass", outcome]
     assert len(run.trace.of_kind("Mutation")) == (outcome == "Pass")
+
+
+def test_shrinking_tries_a_fault_at_the_request_in_place_of_its_reply() -> None:
+    """K11: it still hits the server, which no longer records the event."""
+
+    def pause(peer: str, **site: str) -> tuple[Triggered]:
+        after = After(event=INTERACTION, nth=2, site=Site(**site, summary="GET /"))
+        return (Triggered(after=after, mutation=PeerPause(at_ns=0, peer=peer, duration_ns=1)),)
+
+    at_reply = pause("@recorder", service="api", type="reply", other="test")
+    (moved,) = after_requests(replace(scenario_of(cases.sends_one_request), triggered=at_reply))
+    assert moved.triggered == pause("api", service="test", type="request", other="api")
+    assert not list(after_requests(moved))
 
 
 def test_a_timeout_shows_where_each_peer_waits() -> None:
