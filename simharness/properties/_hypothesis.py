@@ -136,7 +136,7 @@ def aimed_draws(notes: list[str] | None = None) -> Iterator[Draws]:
     data = ConjectureData.for_choices(_PADDING)
     verbosity = Verbosity.quiet if notes is None else Verbosity.normal
     with (
-        local_settings(settings(verbosity=verbosity)),
+        local_settings(settings(verbosity=verbosity, suppress_health_check=[HealthCheck.nested_given])),
         with_reporter(lambda note: None if notes is None else notes.append(str(note))),
         BuildContext(data, is_final=notes is not None, **_CONTEXT),
     ):

@@ -11,24 +11,23 @@ from hypothesis.errors import NoSuchExample, Unsatisfiable
 
 from simharness.model.errors import ArgumentError, InputError
 from simharness.model.plain_values import NotPlainError, encode
+from simharness.properties._hypothesis import current_draws
+from simharness.properties.strategies import seeds
 from simharness.services.definitions import ServiceTest
+from simharness.services.drawn_data import DrawnData
 
 _SAMPLE: Final = settings(max_examples=50, database=None, phases=[Phase.generate], verbosity=Verbosity.quiet)
 """A strategy does not tell what it can draw, so a sample stands for it. 50 values cost less than one run of a system."""
 
 
 def argument_text(test: ServiceTest, name: str, value: object) -> str:
-    """Return the text of an argument.
+    """Return the text of an argument. For `st.data()`, this draws the seed of its values.
 
     Raises:
         InputError: If the value is not plain.
     """
     if isinstance(value, st.DataObject):
-        rule = (
-            "`st.data()` cannot draw in the peer of the test, which is another process. "
-            "Draw the values before the test, with `st.composite` or `flatmap`"
-        )
-        raise ArgumentError(f"{test.function.__name__}({name})", rule)
+        value = DrawnData(current_draws()(seeds()))
     try:
         return encode(value, test.namespace)
     except NotPlainError as error:

@@ -105,15 +105,18 @@ def test_another_fixture_is_refused_by_name(value) -> None:
         cases.takes_a_fixture(value=value)
 
 
-@pytest.mark.parametrize(
-    ("strategy", "message"),
-    [(st.data(), "`st.data()` cannot draw"), (st.lists(st.none() | st.functions()), "cannot be imported")],
-)
-def test_a_strategy_of_other_values_is_refused_before_the_search(strategy, message: str) -> None:
-    test = sim.test(cases.ONE, path=strategy)(cases.takes_a_path)
+def test_a_strategy_of_other_values_is_refused_before_the_search() -> None:
+    test = sim.test(cases.ONE, path=st.lists(st.none() | st.functions()))(cases.takes_a_path)
     with mock.patch.object(cases, "temporary", test, create=True), pytest.raises(sim.InputError) as raised:
         test.searchable()
-    assert message in str(raised.value)
+    assert "cannot be imported" in str(raised.value)
+
+
+@pytest.mark.slow
+def test_the_function_draws_with_data_and_its_file_repeats_the_values() -> None:
+    with pytest.raises(PropertyFailedError, match=r"Draw 2 \(odd\): \d+") as raised:
+        cases.draws_with_data()
+    assert sim.simulate(raised.value.failure.scenario).digest == raised.value.failure.digest
 
 
 @pytest.mark.parametrize(

@@ -254,3 +254,9 @@ def passes_without_repeating_a_refusal(world):
     with pytest.raises(OSError, match="404"):
         world.retry(get, "missing")
     assert str(world.logs("api")).count("GET /missing") == 1
+
+
+@sim.test(ONE, data=st.data())
+def draws_with_data(world, data):
+    first = data.draw(st.integers(0, 9))
+    assert data.draw(st.integers(0, 9).filter(lambda number: number % 2), label="odd") <= first
