@@ -19,7 +19,8 @@ from simharness.processes.traced.calls.handler import HANDLERS
 from simharness.processes.traced.calls.table import CALLS, Runner
 from tests.processes.traced.support import needs
 
-MODULES = [module.name for module in pkgutil.iter_modules(abi.__path__) if module.name != "c_types"]
+MODULES = [module.name for module in pkgutil.iter_modules(abi.__path__) if module.name not in {"c_types", "errno"}]
+"""No installed header has the errors that restart a call."""
 C_NAMES = {
     "LINUX_CAPABILITY_VERSION_3": "_LINUX_CAPABILITY_VERSION_3",
     "LINUX_CAPABILITY_U32S_3": "_LINUX_CAPABILITY_U32S_3",
@@ -28,17 +29,9 @@ C_NAMES = {
 }
 """In Python, an underscore would make these private."""
 IN_NO_HEADER = {
-    *("ERESTARTSYS", "ERESTARTNOINTR", "ERESTARTNOHAND", "ERESTART_RESTARTBLOCK", "SOCK_TYPE_MASK", "ST_VALID"),
-    *(
-        "NUMBER",
-        "RESULT",
-        "INSTRUCTION",
-        "STACK",
-        "THREAD_POINTER",
-        "CLONE_PARENT_TID",
-        "CLONE_CHILD_TID",
-        "SCRATCH_ADDRESS",
-    ),
+    *("SOCK_TYPE_MASK", "ST_VALID"),
+    *("NUMBER", "RESULT", "INSTRUCTION", "STACK", "THREAD_POINTER"),
+    *("CLONE_PARENT_TID", "CLONE_CHILD_TID", "SCRATCH_ADDRESS"),
 }
 """Names inside the kernel, and our own."""
 RECENT = {"PR_SET_VMA", "SO_NETNS_COOKIE", "SO_PASSPIDFD", "SO_PEERPIDFD"}

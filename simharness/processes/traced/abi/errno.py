@@ -2,8 +2,6 @@
 
 from typing import Final
 
-HEADERS: Final = ()
-
 ERESTARTSYS: Final = 512
 """Restart, unless a signal handler without SA_RESTART runs. Then fail with EINTR."""
 ERESTARTNOINTR: Final = 513

@@ -306,10 +306,10 @@ def _stored_words(thread: Thread, first: list[bytes], rest_at: int) -> int:
 
 
 @handles("chdir", "inotify_add_watch")
-def _with_path(thread: Thread) -> Outcome:
-    index = int(thread.call_name != "chdir")
-    location = _locate(thread, AT_FDCWD, thread.arguments[index], index and thread.arguments[2] & IN_DONT_FOLLOW)
-    return thread.run(*_arguments_for(thread, index, location))
+def _with_path(thread: Thread, first: int, second: int, mask: Int) -> Outcome:
+    if thread.call_name == "chdir":
+        return thread.run(*_arguments_for(thread, 0, _locate(thread, AT_FDCWD, first)))
+    return thread.run(*_arguments_for(thread, 1, _locate(thread, AT_FDCWD, second, mask & IN_DONT_FOLLOW)))
 
 
 @handles("getcwd")

@@ -88,7 +88,7 @@ _REAL_CONTROL_OPTIONS: Final = (
 _REAL_VALUE_OPTIONS: Final = (SO_PEERSEC, SO_PEERGROUPS, SO_PEERPIDFD, SO_COOKIE, SO_NETNS_COOKIE)
 """These describe the real machine: the label, the groups and the pidfd of the other end, and cookies."""
 _MAX_OPTION_BYTES: Final = 128
-"""No simulated option has a longer value."""
+"""The tracer reads only so much of the value of an option, whatever length the guest gives."""
 
 
 class Sender(NamedTuple):
