@@ -128,12 +128,20 @@ DAEMON = "trap '' HUP INT TERM; setsid sh -c 'sleep 9999; : {word}' & sleep 1; "
 
 @pytest.mark.parametrize(
     ("script", "report"),
-    [("while :; do :; done", "has not waited for 1 s of real time: sh, after"), ("echo >/no", "was stopped")],
+    [("while :; do :; done", "has not waited for 1 s of real time: sh, after"), ("echo >$D/no", "was stopped")],
     ids=["stuck", "escape"],
 )
 def test_no_process_outlives_an_abort(script: str, report: str, tmp_path: Path) -> None:
     with pytest.raises(EngineAbort, match=report):
-        run({"a": shell(DAEMON.format(word=tmp_path) + script, turn_seconds=1 if "while" in script else 60)})
+        run(
+            {
+                "a": shell(
+                    DAEMON.format(word=tmp_path) + script,
+                    env={"D": str(tmp_path)},
+                    turn_seconds=1 if "while" in script else 60,
+                )
+            }
+        )
     assert eventually(lambda: not processes_with(str(tmp_path)))
 
 
