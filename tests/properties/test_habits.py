@@ -180,9 +180,9 @@ def test_without_pytest_the_database_keeps_the_failure_of_each_property(monkeypa
         return replace(chosen, hypothesis=settings(chosen.hypothesis, database=database))
 
     monkeypatch.setattr(search, "choose_settings", in_memory)
-    assert explore(machine(0, name="fails"), profile=Profile(name="quick", shrinks=False), seed=None)[1] is not None
-    assert explore(machine(name="passes", max_examples=1, max_steps=2), seed=None)[1] is None
-    assert any(database.data.values())
+    for name in ("first", "second"):
+        explore(machine(0, name=name), profile=Profile(name="quick", shrinks=False), seed=None)
+    assert sum(map(bool, database.data.values())) == 2
 
 
 @pytest.mark.slow
