@@ -39,7 +39,7 @@ from simharness.properties.judge import Judge
 from simharness.properties.machine_example import AssertionFailedError, MachineExample, Setup
 from simharness.properties.machine_search import MIN_STEPS, limits_of, search_machine, test_case_of
 from simharness.properties.read_only import Hosts
-from simharness.properties.search import Keep
+from simharness.properties.search import EXAMPLE_DISPATCHES, EXAMPLE_PENDING, Keep
 from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.properties.settings import DEFAULT_MAX_STEPS
 from simharness.properties.simulation import Simulation
@@ -134,9 +134,9 @@ class SimulationMachine(RuleBasedStateMachine):
     """The number of examples, before the profile scales it."""
     max_steps: ClassVar[int] = DEFAULT_MAX_STEPS
     """The maximum number of rules in one example."""
-    max_dispatches: ClassVar[int] = 500_000
+    max_dispatches: ClassVar[int] = EXAMPLE_DISPATCHES
     """The maximum number of dispatches (ticks, deliveries, timers) in one example. An example with more fails."""
-    max_pending: ClassVar[int] = 10_000
+    max_pending: ClassVar[int] = EXAMPLE_PENDING
     """The maximum number of queued entries in one example. An example with more fails."""
     requires: ClassVar[tuple[str, ...] | None] = None
     """Counters that must be non-zero with `--sim-coverage`. None means the faults and events that `faults` names."""

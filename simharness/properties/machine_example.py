@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, ClassVar, Final, NamedTuple, Protocol
+from typing import Any, ClassVar, NamedTuple, Protocol
 
 from hypothesis import strategies as st
 from hypothesis.errors import UnsatisfiedAssumption
@@ -28,7 +28,7 @@ from simharness.properties.faults.policy import Policy
 from simharness.properties.faults.state import FaultState
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example, run_example
-from simharness.properties.search import Keep
+from simharness.properties.search import RUNS_TWICE, Keep, hand_over
 from simharness.properties.shrinking import MachineOrigin
 from simharness.properties.steps.rules_hold import with_rules_hold
 from simharness.properties.steps.runner import StepRunner
@@ -36,8 +36,6 @@ from simharness.properties.steps.step import StepError, is_step_error
 from simharness.properties.timeline import Timeline
 from simharness.properties.vacuity import CLAIM, EFFECT, Goals, goals_of_faults
 from simharness.run import kinds_of
-
-_ONE_IN_TWENTY: Final = st.sampled_from((False,) * 19 + (True,))
 
 
 class AssertionFailedError(AssertionError):
@@ -80,7 +78,7 @@ class MachineExample:
         # Rounds do not ask the rules, so they would ignore the limits that a subclass puts on faults.
         is_limited = setup.has_own_may or setup.has_own_fault_rules
         self._policy = Policy.draw(draws, allowed, self.base, may_have_rounds=not is_limited)
-        self._runs_twice = draws(_ONE_IN_TWENTY)
+        self._runs_twice = draws(RUNS_TWICE)
         steps.draw_rules(draws)
         max_ms = machine.max_duration_ms
         self.last_ns = self.base.duration_ns if max_ms is None else max_ms * NS_PER_MS
@@ -166,10 +164,7 @@ class MachineExample:
 
     def _hand_over(self, example: Example, judge: Judge | Keep) -> None:
         __tracebackhide__ = True
-        if isinstance(judge, Judge):
-            judge.judge(example, self.origin, twice=self._runs_twice)
-        else:
-            judge(example, self.origin)
+        hand_over(judge, example, self.origin, twice=self._runs_twice)
 
     def origin(self) -> MachineOrigin:
         """Return what the property could have drawn in place of this example."""

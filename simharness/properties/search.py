@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 import hypothesis
 from hypothesis import strategies as st
@@ -15,6 +15,12 @@ from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example
 from simharness.properties.settings import OwnSettings, choose_settings
 from simharness.shrink.origin import Origin
+
+EXAMPLE_DISPATCHES: Final = 500_000
+EXAMPLE_PENDING: Final = 10_000
+"""The default limits of one example. With them, a system that floods itself fails, and does not stall the search."""
+RUNS_TWICE: Final = st.sampled_from((False,) * 19 + (True,))
+"""Whether an example runs again, to check determinism. One in twenty does."""
 
 ExampleRunner = Callable[[st.DataObject], object]
 """Draws one example and runs it."""
@@ -39,6 +45,19 @@ class Searchable:
     """The class of a property, for the code in the report of a failure."""
     runtime: str = ""
     """For reports on a service test: the runtime that was chosen for it, and why."""
+
+
+def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin], *, twice: bool) -> None:
+    """Give a finished example to the judge of a search, or to a sweep.
+
+    Raises:
+        PropertyFailedError: If the judge finds that it has failed.
+    """
+    __tracebackhide__ = True
+    if isinstance(judge, Judge):
+        judge.judge(example, origin, twice=twice)
+    else:
+        judge(example, origin)
 
 
 def search(test: Searchable) -> None:

@@ -22,7 +22,15 @@ from simharness.properties._hypothesis import Draws
 from simharness.properties.effects import Effects
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example, run_example
-from simharness.properties.search import Keep, Searchable, search
+from simharness.properties.search import (
+    EXAMPLE_DISPATCHES,
+    EXAMPLE_PENDING,
+    RUNS_TWICE,
+    Keep,
+    Searchable,
+    hand_over,
+    search,
+)
 from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.properties.settings import OwnSettings, changed_settings
 from simharness.properties.shrinking import MachineOrigin
@@ -33,12 +41,9 @@ from simharness.services.definitions import ServiceTest
 from simharness.services.fault_plan import SERVICE_FAULTS, FaultsAfterMessages
 from simharness.services.scenarios import runtime_of, scenarios_of
 
-_LIMITS: Final = Limits(dispatches=500_000, pending=10_000)
-"""The same as the defaults of a property. An example with more work fails."""
+_LIMITS: Final = Limits(EXAMPLE_DISPATCHES, EXAMPLE_PENDING)
 _EXPLICIT_EXAMPLES: Final = 10
 """How often the arguments of an `@example` run, each time with other faults."""
-_RUNS_TWICE: Final = st.sampled_from((False,) * 19 + (True,))
-"""One example in twenty runs again, to check determinism."""
 
 
 def run_test(test: ServiceTest, fixed: Mapping[str, Any]) -> None:
@@ -110,7 +115,7 @@ def _searchable(
         __tracebackhide__ = True
         draws = _hypothesis.current_draws()  # unlike `data`, it tells the choices of the arguments, to shrink them
         base, choices = draws.with_choices(scenarios)
-        twice = draws(_RUNS_TWICE)
+        twice = draws(RUNS_TWICE)
         example = _run(structs.replace(base, name=name), draws)
         _end_if_rejected(example.run, judge)
         example = example._replace(goals=(goals or {}) | _goals(example.run, is_explicit=is_explicit))
@@ -123,10 +128,7 @@ def _searchable(
             faults=SERVICE_FAULTS,
             is_whole=True,
         )
-        if isinstance(judge, Judge):
-            judge.judge(example, origin, twice=twice)
-        else:
-            judge(example, origin)
+        hand_over(judge, example, origin, twice=twice)
 
     return Searchable(
         name=name,
