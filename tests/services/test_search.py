@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.model.errors import RefusedError
+from simharness.model.execution import Limits
 from simharness.model.fault_ends import over_ns
 from simharness.properties import session_options
 from simharness.properties.failures import PropertyFailedError
@@ -75,6 +76,37 @@ def test_an_explicit_example_runs_first() -> None:
 def test_a_sweep_says_that_it_leaves_out_explicit_examples() -> None:
     example = SeededExamples("test", cases.fails_its_example).example(0)
     assert example.ran.goals["example:fails_its_example"] is False
+
+
+def search_of(test, **options):
+    """Return the statistics of a search in a new session, and its failure."""
+    with session_options.using(session_options.Options(seed=0, **options)) as session:
+        try:
+            test()
+        except PropertyFailedError as error:
+            return session.stats(test.__name__), error.failure
+        return session.stats(test.__name__), None
+
+
+@pytest.mark.slow
+def test_a_search_needs_no_state_machine() -> None:
+    code = "from tests.services.apps import cases; cases.takes_a_fixture(value={'size': [1.5]}); import sys; print(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
+    assert [
+        name in done.stdout.split() for name in ("simharness.services.search", "simharness.properties.machine")
+    ] == [True, False]
+
+
+@pytest.mark.slow
+def test_a_rejected_example_is_counted_and_not_judged() -> None:
+    stats, failure = search_of(cases.rejects_zero, examples=1)
+    assert (failure, stats.examples, stats.abandoned > 0, stats.outcomes["Inconclusive"]) == (None, 1, True, 0)
+
+
+def test_an_example_that_exceeds_its_limit_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("simharness.services.search._LIMITS", Limits(dispatches=3, pending=None))
+    _, failure = search_of(cases.sends_one_request, profile=session_options.FIX)
+    assert (failure.kind, failure.limits.dispatches) == ("engine_abort", 3)
 
 
 def test_the_function_may_skip() -> None:

@@ -237,6 +237,11 @@ def rejects(world):
     assume(False)
 
 
+@sim.test(ONE, number=st.integers(0, 9))
+def rejects_zero(world, number):
+    assume(number)
+
+
 @sim.test(ONE)
 def sends_one_request(world):
     with world.faults():
