@@ -199,7 +199,7 @@ def test_the_starter_finds_its_bug_and_passes_without_it(tmp_path) -> None:
         command = [sys.executable, "-m", *words]
         return subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False)
 
-    failed = run("pytest", "-q", "--hypothesis-seed=1", "--sim-examples=500")
+    failed = run("pytest", "-q", "--hypothesis-seed=0", "--sim-examples=500")
     assert failed.returncode == 1, failed.stdout
     assert "assert 2 == 1" in failed.stdout
     (file,) = map(str, project.glob(".simharness/failures/*/scenario.toml"))
