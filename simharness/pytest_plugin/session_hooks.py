@@ -355,7 +355,7 @@ class Recorder:
     def show(self, terminalreporter: Any, summaries: Sequence[Any]) -> None:
         """Print the table of the properties."""
         totals = summary.added_up(summaries)
-        writer = terminalreporter._tw  # noqa: SLF001  # pytest has no public access to its width and colours
+        writer = self._config.get_terminal_writer()
         terminalreporter.write_line("")
         terminalreporter.write(summary.table(totals, width=writer.fullwidth, colour=bool(writer.hasmarkup)))
         terminalreporter.write_line(f"simharness: {' '.join(self._seeded_options(OwnSettings()).words())}")

@@ -87,7 +87,7 @@ def compare_processes(
         return Comparison(lines, shares_state=bool(lines))
     except TimeoutError:
         return Comparison(left_out=f"{_LEFT_OUT}: a new process gave no result within {_TIMEOUT_S} s")
-    except Exception as error:  # noqa: BLE001  # it must not hide the result of the test; a plugin may forbid sockets, for example
+    except Exception as error:  # noqa: BLE001  # it must not hide the result of the test; the machine may lack memory, for example
         return Comparison(left_out=f"{_LEFT_OUT}: {describe_exception(error)}")
 
 

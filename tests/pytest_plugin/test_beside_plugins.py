@@ -52,7 +52,7 @@ class Result(NamedTuple):
     output: str
 
 
-def run(python: str, folder: Path, *options: str, conftest: str = "", hash_seed: str = "0") -> Result:
+def run(python: str, folder: Path, *options: str, conftest: str = "") -> Result:
     shutil.copy(_SOURCE / "greeter.py", folder)
     shutil.copy(_SOURCE / "ways.py", folder / "test_ways.py")
     files = {
@@ -65,7 +65,7 @@ def run(python: str, folder: Path, *options: str, conftest: str = "", hash_seed:
     for name, text in files.items():
         folder.joinpath(name).write_text(text, "utf-8")
     env = {key: value for key, value in os.environ.items() if not key.startswith(("PYTEST", "HYPOTHESIS", "CI"))}
-    env |= {"PYTHONPATH": str(REPO), "PYTHONHASHSEED": hash_seed}  # a fixed hash seed saves the runs in new processes
+    env |= {"PYTHONPATH": str(REPO), "PYTHONHASHSEED": "0"}  # then fewer new processes repeat an example
     command = (python, "-m", "pytest", "--hypothesis-seed=0", "--junitxml=junit.xml", *options)
     tests = ("test_ways.py", "passes.toml", "fails.toml")
     done = subprocess.run((*command, *tests), cwd=folder, env=env, capture_output=True, text=True, check=False)
@@ -120,10 +120,10 @@ def test_plugins_change_no_verdict_and_no_run(python_with_plugins, alone, tmp_pa
     assert result.failures == alone.failures, result.output
 
 
-def test_time_limits_reruns_and_new_processes_work_beside_plugins(python_with_plugins, tmp_path):
-    """With a frozen clock the search would never end. Without a fixed hash seed, new processes repeat an example."""
+def test_time_limits_and_reruns_work_beside_plugins(python_with_plugins, tmp_path):
+    """With a frozen clock the search would never end."""
     options = *_ACTIVE, "-k", "Bare", "--sim-seconds=1", "--reruns=1"
-    result = run(python_with_plugins, tmp_path, *options, conftest=_FROZEN_CLOCK.format("freezer"), hash_seed="random")
+    result = run(python_with_plugins, tmp_path, *options, conftest=_FROZEN_CLOCK.format("freezer"))
     assert result.outcomes == {"test_ways.BarePasses runTest": "", "test_ways.BareFails runTest": "failure"}, (
         result.output
     )

@@ -174,12 +174,17 @@ def test_code_that_a_fixture_replaces_does_not_run(tmp_path, is_wrong, code):
     assert "would run without the fixture no_files" in done.stdout
 
 
-@pytest.mark.parametrize(("is_wrong", "code"), [("False", 0), ("True", 1)])
-def test_forbidden_sockets_change_no_result(tmp_path, is_wrong, code):
-    """A worker needs a pair of sockets. Plugins such as pytest-socket forbid that."""
-    write(tmp_path, SORTED, is_wrong).joinpath("conftest.py").write_text("import socket\nsocket.socketpair = None\n")
+@pytest.mark.parametrize(
+    ("is_wrong", "code", "module"), [("False", 0, "_socket"), ("True", 1, "_socket"), ("False", 0, "socket")]
+)
+def test_forbidden_sockets_change_no_result(tmp_path, is_wrong, code, module):
+    """A worker needs a pair of sockets. Plugins such as pytest-socket forbid only those of Python, so the worker still starts."""
+    write(tmp_path, SORTED, is_wrong).joinpath("conftest.py").write_text(
+        f"import socket, _socket\n{module}.socketpair = None\n"
+    )
     done = run(pytest_command(), tmp_path)
-    assert (done.returncode, "simharness: pick: no example was compared" in done.stdout) == (code, True), done.stdout
+    is_left_out = "simharness: pick: no example was compared" in done.stdout
+    assert (done.returncode, is_left_out) == (code, module == "_socket"), done.stdout
 
 
 @pytest.mark.parametrize("words", [command(*SWEEP), pytest_command()], ids=["sweep", "pytest"])
