@@ -1,28 +1,14 @@
-"""Every use of Hypothesis' private API. A new version of Hypothesis can break this module and no other.
+"""The uses of Hypothesis' internal objects. A new version of Hypothesis may break this module.
 
-| private names | why no public one serves |
-|---|---|
-| `ConjectureData`, `BuildContext`, `local_settings`, `with_reporter` | to run a strategy or a rule with given choices |
-| `StopTest` | to tell a rejected example from a failing one |
-| `current_build_context` | to read the choices of the running example, and its `target` |
-| `ConjectureRunner`, `sort_key` | to shrink a given example; `find` and `@given` shrink only what they have found |
-| `choices_to_bytes`, `choices_from_bytes` | to save a drawn value that is not plain data |
-| `encode_failure` | to print `@reproduce_failure` in our own report |
-| `HypothesisProvider`, `AVAILABLE_PROVIDERS` | to draw examples that are independent of each other |
-| `get_state_machine_test`, `inner_test`, `_to_test_case` | to run the loop of rules under our settings, one example at a time |
-| the markers of rules, `_rules_strategy`, `_initialize_rules_to_run` | to choose rules, and learn the choices of each step |
-| `VarReference`, `MultipleResults`, `bundle`, `names_to_values` | to fill and read bundles in a replay |
-| `SearchStrategy.do_draw` | to draw without validating a new strategy at each step |
-| `RepresentationPrinter`, `verbose_report` | to print values and progress as Hypothesis does |
-| the attributes that decorators set, `_current_profile` | to read `@seed`, `@example`, `@settings` and the loaded profile |
+`tests/private_names.toml` lists each private name with the reason, and `pyproject.toml` allows only tested versions.
 """
 
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial, wraps
+from functools import wraps
 from hashlib import shake_256
-from inspect import getattr_static, signature
+from inspect import getattr_static
 from random import Random
 from typing import Any, Concatenate, Final, NamedTuple, ParamSpec, TypeVar, cast
 
@@ -38,7 +24,7 @@ from hypothesis.internal.conjecture.data import ConjectureData
 from hypothesis.internal.conjecture.engine import ConjectureRunner
 from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS, HypothesisProvider
 from hypothesis.internal.conjecture.shrinker import sort_key
-from hypothesis.reporting import verbose_report, with_reporter
+from hypothesis.reporting import with_reporter
 from hypothesis.stateful import (
     INITIALIZE_RULE_MARKER,
     INVARIANT_MARKER,
@@ -74,8 +60,6 @@ _DECORATED: Final = "_hypothesis_internal_settings_applied"
 """The attribute that `@settings` sets on a machine, to refuse a second one."""
 _PADDING: Final = (0,) * 256
 """Choices for a strategy that asks for more than before. Hypothesis replaces one that does not fit by the simplest."""
-_CONTEXT: Final[dict[str, Any]] = {"wrapped_test": None} if "wrapped_test" in signature(BuildContext).parameters else {}
-"""Only newer versions of Hypothesis have this argument."""
 _BYTES: Final = 1 << 16
 """More than Hypothesis lets one example draw."""
 
@@ -89,6 +73,10 @@ class IndependentExamples(HypothesisProvider):
 
 
 AVAILABLE_PROVIDERS[BACKEND] = f"{__name__}.{IndependentExamples.__name__}"
+
+
+def _no_test() -> None:
+    """Stand for the test function, which a `BuildContext` requires, outside a search."""
 
 
 class Draws:
@@ -138,7 +126,7 @@ def aimed_draws(notes: list[str] | None = None) -> Iterator[Draws]:
     with (
         local_settings(settings(verbosity=verbosity, suppress_health_check=[HealthCheck.nested_given])),
         with_reporter(lambda note: None if notes is None else notes.append(str(note))),
-        BuildContext(data, is_final=notes is not None, **_CONTEXT),
+        BuildContext(data, is_final=notes is not None, wrapped_test=_no_test),
     ):
         yield Draws(data, can_aim=True)
 
@@ -175,7 +163,7 @@ def shrink_choices(first: Choices, test: Callable[[Draws, Callable[[], bool]], b
         def is_simpler() -> bool:
             return not best or sort_key(data.nodes) < best[0]
 
-        with BuildContext(data, **_CONTEXT), suppress(UnsatisfiedAssumption):
+        with BuildContext(data, wrapped_test=_no_test), suppress(UnsatisfiedAssumption):
             if test(Draws(data), is_simpler):
                 best[:] = [sort_key(data.nodes)]
 
@@ -311,18 +299,19 @@ def plain_test_case(machine: type[RuleBasedStateMachine]) -> Any:
     for base in reversed(machine.__mro__[1:]):
         if hasattr(base, _DECORATED):
             delattr(base, _DECORATED)
-    return machine._to_test_case()  # noqa: SLF001  # private API
+    return getattr_static(RuleBasedStateMachine, "TestCase").__get__(None, machine)
 
 
 def loaded_profile() -> tuple[str, settings]:
     """Return the name and the settings of the loaded profile. Inside a test, `settings()` has those of the test."""
-    name = str(settings._current_profile)  # noqa: SLF001  # private API
+    name = settings.get_current_profile_name()
     return name, settings.get_profile(name)
 
 
 def report_if_verbose(line: str) -> None:
     """Print a line if the verbosity of the running test is `verbose` or higher."""
-    verbose_report(line)
+    if settings().verbosity >= Verbosity.verbose:
+        hypothesis.note(line)
 
 
 def has_target() -> bool:
@@ -357,10 +346,10 @@ def take_over_searches(base: type[RuleBasedStateMachine], search: Callable[..., 
         plain = get_state_machine_test(build, settings=settings, **options)  # type: ignore[arg-type]  # any factory will do
 
         @wraps(plain)
-        def test(*arguments: object) -> None:
+        def test() -> None:
             __tracebackhide__ = True
             try:
-                return plain(*[build for _ in arguments])  # older versions of Hypothesis pass the factory
+                return plain()
             except _OwnMachine as own:
                 (machine,) = own.args
             return search(machine, factory, settings, **options)
@@ -387,8 +376,7 @@ def example_runner(machine: Any, chosen: settings, **options: Any) -> Callable[[
     `machine` is a class or a function that builds one.
     """
     test: Any = get_state_machine_test(machine, settings=chosen, **options)
-    takes_class = bool(signature(test).parameters)  # in older versions of Hypothesis
-    return partial(test.hypothesis.inner_test, *([machine] if takes_class else []))
+    return test.hypothesis.inner_test  # type: ignore[no-any-return]  # `given` adds it
 
 
 def sampler(strategy: st.SearchStrategy[_T]) -> Callable[[str], list[_T]]:
@@ -406,10 +394,8 @@ def sampler(strategy: st.SearchStrategy[_T]) -> Callable[[str], list[_T]]:
         verbosity=Verbosity.quiet,
     )
     @given(st.data())
-    def keep(data: st.DataObject) -> None:
-        values.append(
-            data.conjecture_data.draw(strategy)
-        )  # `data.draw` would add a note with the value to each exception
+    def keep(_data: st.DataObject) -> None:
+        values.append(current_draws()(strategy))  # `data.draw` would add a note with the value to each exception
 
     def sample(text: str) -> list[_T]:
         values.clear()

@@ -15,7 +15,6 @@ from types import CodeType
 from typing import Any
 
 from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
-from _pytest.outcomes import Skipped, XFailed  # `import pytest` takes longer
 from hypothesis.configuration import set_hypothesis_home_dir
 from hypothesis.errors import UnsatisfiedAssumption
 
@@ -47,6 +46,11 @@ class _RewritingFinder(importlib.abc.MetaPathFinder):
         return spec
 
 
+def _exception_of(function: str) -> tuple[type[BaseException], ...]:
+    """Return the exception of `pytest.skip` or `pytest.xfail`. pytest is slow to import, and a test that calls it has done so."""
+    return (getattr(sys.modules["pytest"], function).Exception,) if "pytest" in sys.modules else ()
+
+
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     set_hypothesis_home_dir(".hypothesis")  # the default is a directory of the template
@@ -70,10 +74,10 @@ def main() -> None:
     except UnsatisfiedAssumption:
         record(TEST_REJECTED)
         return
-    except Skipped as skipped:
+    except _exception_of("skip") as skipped:
         record(TEST_REJECTED, reason=str(skipped))
         return
-    except XFailed as expected:
+    except _exception_of("xfail") as expected:
         record(TEST_REJECTED, reason=str(expected), xfail=True)
         return
     except BaseException as error:
