@@ -682,7 +682,7 @@ class After(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def counted(self) -> str | Site:
-        """What `nth` counts: the visits of a site, or else the events of a kind."""
+        """The site whose visits `nth` counts, or else the kind of events."""
         return self.event if self.site is None else self.site
 
 
