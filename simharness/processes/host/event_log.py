@@ -26,11 +26,11 @@ def is_event(value: object) -> TypeGuard[Mapping[Any, Any]]:
     return isinstance(value, Mapping) and isinstance(kind := value.get("kind"), str) and bool(kind)
 
 
-def _printed_event(line: str) -> dict[str, Any] | None:
+def _printed_event(line: str) -> Mapping[str, Any] | None:
     if not (line.startswith("{") and '"kind"' in line):  # few lines are worth parsing
         return None
     try:
-        fields: dict[str, Any] = json.loads(line)
+        fields = json.loads(line)
     except (ValueError, RecursionError):
         return None
     # A reserved kind stays a line, and is not refused: the user cannot change what a third-party server prints.
