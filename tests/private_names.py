@@ -32,7 +32,7 @@ _PUBLIC_ATTRIBUTES = {
     *hypothesis.strategies.__all__,
     *(
         name
-        for cls in (hypothesis.settings, hypothesis.Phase, hypothesis.Verbosity)
+        for cls in (hypothesis.settings, hypothesis.Phase, hypothesis.Verbosity, hypothesis.HealthCheck)
         for name in dir(cls)
         if name[0] != "_"
     ),

@@ -8,7 +8,7 @@ import uuid
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import rule, run_state_machine_as_test
+from hypothesis.stateful import initialize, run_state_machine_as_test
 
 import simharness as sim
 
@@ -33,7 +33,7 @@ class _Passes(sim.SimulationMachine):
     max_duration_ms, max_steps = 400, 3
     _wanted = 1
 
-    @rule()
+    @initialize()  # so it runs in each example, and the verdict does not depend on their number
     def echo(self):
         assert self.call("a", "echo", argument=1).result == self._wanted
 
