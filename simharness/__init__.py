@@ -33,6 +33,38 @@ if TYPE_CHECKING:
     from simharness.model.errors import EngineAbort as EngineAbort
     from simharness.model.errors import InputError as InputError
     from simharness.model.errors import ScenarioError as ScenarioError
+    from simharness.model.fault_names import BANDWIDTH_DROP as BANDWIDTH_DROP
+    from simharness.model.fault_names import CLOCK_DRIFT as CLOCK_DRIFT
+    from simharness.model.fault_names import CLOCK_OFFSET as CLOCK_OFFSET
+    from simharness.model.fault_names import CONNECTION_DROP as CONNECTION_DROP
+    from simharness.model.fault_names import CONNECTION_RESET as CONNECTION_RESET
+    from simharness.model.fault_names import DISK_CRASH as DISK_CRASH
+    from simharness.model.fault_names import DISK_FULL as DISK_FULL
+    from simharness.model.fault_names import DISK_SYNC_FAILURE as DISK_SYNC_FAILURE
+    from simharness.model.fault_names import DNS_DELAY as DNS_DELAY
+    from simharness.model.fault_names import DNS_FAILURE as DNS_FAILURE
+    from simharness.model.fault_names import DUPLICATE_BURST as DUPLICATE_BURST
+    from simharness.model.fault_names import HEAL as HEAL
+    from simharness.model.fault_names import LATENCY_SPIKE as LATENCY_SPIKE
+    from simharness.model.fault_names import LOSS_BURST as LOSS_BURST
+    from simharness.model.fault_names import MESSAGE_DELAY as MESSAGE_DELAY
+    from simharness.model.fault_names import MESSAGE_LOSS as MESSAGE_LOSS
+    from simharness.model.fault_names import ONE_WAY_CUT as ONE_WAY_CUT
+    from simharness.model.fault_names import PARTITION as PARTITION
+    from simharness.model.fault_names import PEER_KILL as PEER_KILL
+    from simharness.model.fault_names import PEER_PAUSE as PEER_PAUSE
+    from simharness.model.fault_names import PEER_RESURRECT as PEER_RESURRECT
+    from simharness.model.fault_names import PEER_SLOW as PEER_SLOW
+    from simharness.model.fault_names import PROCESS_EXIT as PROCESS_EXIT
+    from simharness.model.fault_names import PROCESS_SIGNAL as PROCESS_SIGNAL
+    from simharness.model.fault_names import RELAY_BOOT as RELAY_BOOT
+    from simharness.model.fault_names import RELAY_BUFFER as RELAY_BUFFER
+    from simharness.model.fault_names import RELAY_CAPACITY_CHANGE as RELAY_CAPACITY_CHANGE
+    from simharness.model.fault_names import RELAY_KILL as RELAY_KILL
+    from simharness.model.fault_names import RELAY_PEER_CONN_DOWN as RELAY_PEER_CONN_DOWN
+    from simharness.model.fault_names import RESTART as RESTART
+    from simharness.model.fault_names import STALL as STALL
+    from simharness.model.fault_names import WORKER_EXIT as WORKER_EXIT
     from simharness.model.host import Action as Action
     from simharness.model.host import Answer as Answer
     from simharness.model.host import Command as Command
@@ -69,38 +101,6 @@ if TYPE_CHECKING:
     from simharness.properties.consistency import sequentially_consistent as sequentially_consistent
     from simharness.properties.faults.kinds import after_events as after_events
     from simharness.properties.faults.kinds import faults as faults
-    from simharness.properties.faults.names import BANDWIDTH_DROP as BANDWIDTH_DROP
-    from simharness.properties.faults.names import CLOCK_DRIFT as CLOCK_DRIFT
-    from simharness.properties.faults.names import CLOCK_OFFSET as CLOCK_OFFSET
-    from simharness.properties.faults.names import CONNECTION_DROP as CONNECTION_DROP
-    from simharness.properties.faults.names import CONNECTION_RESET as CONNECTION_RESET
-    from simharness.properties.faults.names import DISK_CRASH as DISK_CRASH
-    from simharness.properties.faults.names import DISK_FULL as DISK_FULL
-    from simharness.properties.faults.names import DISK_SYNC_FAILURE as DISK_SYNC_FAILURE
-    from simharness.properties.faults.names import DNS_DELAY as DNS_DELAY
-    from simharness.properties.faults.names import DNS_FAILURE as DNS_FAILURE
-    from simharness.properties.faults.names import DUPLICATE_BURST as DUPLICATE_BURST
-    from simharness.properties.faults.names import HEAL as HEAL
-    from simharness.properties.faults.names import LATENCY_SPIKE as LATENCY_SPIKE
-    from simharness.properties.faults.names import LOSS_BURST as LOSS_BURST
-    from simharness.properties.faults.names import MESSAGE_DELAY as MESSAGE_DELAY
-    from simharness.properties.faults.names import MESSAGE_LOSS as MESSAGE_LOSS
-    from simharness.properties.faults.names import ONE_WAY_CUT as ONE_WAY_CUT
-    from simharness.properties.faults.names import PARTITION as PARTITION
-    from simharness.properties.faults.names import PEER_KILL as PEER_KILL
-    from simharness.properties.faults.names import PEER_PAUSE as PEER_PAUSE
-    from simharness.properties.faults.names import PEER_RESURRECT as PEER_RESURRECT
-    from simharness.properties.faults.names import PEER_SLOW as PEER_SLOW
-    from simharness.properties.faults.names import PROCESS_EXIT as PROCESS_EXIT
-    from simharness.properties.faults.names import PROCESS_SIGNAL as PROCESS_SIGNAL
-    from simharness.properties.faults.names import RELAY_BOOT as RELAY_BOOT
-    from simharness.properties.faults.names import RELAY_BUFFER as RELAY_BUFFER
-    from simharness.properties.faults.names import RELAY_CAPACITY_CHANGE as RELAY_CAPACITY_CHANGE
-    from simharness.properties.faults.names import RELAY_KILL as RELAY_KILL
-    from simharness.properties.faults.names import RELAY_PEER_CONN_DOWN as RELAY_PEER_CONN_DOWN
-    from simharness.properties.faults.names import RESTART as RESTART
-    from simharness.properties.faults.names import STALL as STALL
-    from simharness.properties.faults.names import WORKER_EXIT as WORKER_EXIT
     from simharness.properties.machine import SimulationMachine as SimulationMachine
     from simharness.properties.machine import peers as peers
     from simharness.properties.seeded_examples import scenarios as scenarios

@@ -1,16 +1,17 @@
 """The fault plan of a service test: faults follow the messages inside the blocks of `world.faults` (ruling SV3)."""
 
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from hypothesis import strategies as st
 
 from simharness.model.errors import ArgumentError
 from simharness.model.fault_ends import end_of
+from simharness.model.fault_targets import aimed_at
 from simharness.model.interactions import interaction_of
 from simharness.model.kind import KindRegistry
 from simharness.model.links import LinkRef
-from simharness.model.mutations import RECORDER, After, Mutation, OneWayCut, Partition, Restart, Triggered
+from simharness.model.mutations import RECORDER, After, Triggered
 from simharness.model.records import EventRecord
 from simharness.model.service_test import FAULTS_BEGAN, TEST_PEER
 from simharness.model.units import NS_PER_MS
@@ -114,22 +115,12 @@ class FaultsAfterMessages(FaultPlan):
         state = FaultState(base, kinds_of(base, self._host_kinds), exposed)  # as if no peer were down
         if not FAULTS[kind].possible(state):
             raise ArgumentError("world.faults", f"{kind} is not possible on this system")
-        fault = _between(draws(FAULTS[kind].draws(SERVICE_FAULTS, state, self._run.now_ns)), peer, other)
+        drawn = draws(FAULTS[kind].draws(SERVICE_FAULTS, state, self._run.now_ns))
+        outward, inward = LinkRef(source=peer, target=other), LinkRef(source=other, target=peer)
+        fault = aimed_at(drawn, peer=peer, cut=outward, links=(outward, inward))
         event, site = record.event["kind"], visit.site if visit else None
         nth = self._run.event_counts[event] if site is None else self._run.visits(site)
         after = After(event=event, site=site, nth=nth, delay_ns=draws(_DELAYS_NS))
         later = msgspec.structs.replace(after, delay_ns=after.delay_ns + draws(SERVICE_FAULTS.duration_ms) * NS_PER_MS)
         ends = [Triggered(after=later, mutation=end) for end in end_of(fault, 0, base)]
         return [Triggered(after=after, mutation=fault), *ends]
-
-
-def _between(fault: Any, peer: str, other: str) -> Mutation:
-    """Return a drawn fault so that it hits `peer`, or its links with `other`."""
-    changes: dict[str, Any] = {"peer": peer}
-    if isinstance(fault, Partition | OneWayCut):
-        changes = {"peers_a": (peer,), "peers_b": (other,)}
-    elif isinstance(fault, Restart):
-        changes = {"peers": (peer,), "gap_ns": 0}
-    elif hasattr(fault, "links"):
-        changes = {"links": (LinkRef(source=peer, target=other), LinkRef(source=other, target=peer))}
-    return msgspec.structs.replace(fault, at_ns=0, **changes)  # type: ignore[no-any-return]  # of the same type

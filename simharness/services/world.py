@@ -15,6 +15,27 @@ from typing import Any, Final, NoReturn, ParamSpec, TypeVar
 import msgspec
 
 from simharness.model.errors import ArgumentError
+from simharness.model.fault_names import (
+    CLOCK_DRIFT,
+    CLOCK_OFFSET,
+    CONNECTION_DROP,
+    CONNECTION_RESET,
+    DISK_CRASH,
+    DISK_FULL,
+    DISK_SYNC_FAILURE,
+    DNS_DELAY,
+    DNS_FAILURE,
+    LATENCY_SPIKE,
+    LOSS_BURST,
+    ONE_WAY_CUT,
+    PARTITION,
+    PEER_PAUSE,
+    PEER_SLOW,
+    PROCESS_EXIT,
+    PROCESS_SIGNAL,
+    RESTART,
+    STALL,
+)
 from simharness.model.mutations import Heal, Partition, PeerKill, PeerPause, PeerResurrect
 from simharness.model.program_events import untagged
 from simharness.model.service_test import (
@@ -48,18 +69,18 @@ _T = TypeVar("_T")
 _P = ParamSpec("_P")
 
 DEFAULT_FAULTS: Final = (
-    "restart",
-    "process_exit",
-    "peer_pause",
-    "partition",
-    "latency_spike",
-    "connection_reset",
-    "stall",
+    RESTART,
+    PROCESS_EXIT,
+    PEER_PAUSE,
+    PARTITION,
+    LATENCY_SPIKE,
+    CONNECTION_RESET,
+    STALL,
 )
 FAULTS: Final = (
     *DEFAULT_FAULTS,
-    *("process_signal", "peer_slow", "one_way_cut", "loss_burst", "connection_drop", "dns_failure", "dns_delay"),
-    *("clock_offset", "clock_drift", "disk_crash", "disk_full", "disk_sync_failure"),
+    *(PROCESS_SIGNAL, PEER_SLOW, ONE_WAY_CUT, LOSS_BURST, CONNECTION_DROP, DNS_FAILURE, DNS_DELAY),
+    *(CLOCK_OFFSET, CLOCK_DRIFT, DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE),
 )
 """The kinds that `World.faults` can inject."""
 _RETRY_SECONDS: Final = 90

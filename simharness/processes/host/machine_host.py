@@ -10,6 +10,24 @@ from typing import Any, Final, NamedTuple, cast
 from simharness.model import canonical_json
 from simharness.model.disk import CrashableDisk, Disk, PowerLostError, allow_change, raise_after
 from simharness.model.errors import EngineAbort, InputError
+from simharness.model.fault_names import (
+    CLOCK_DRIFT,
+    CLOCK_OFFSET,
+    CONNECTION_DROP,
+    CONNECTION_RESET,
+    DISK_CRASH,
+    DISK_FULL,
+    DISK_SYNC_FAILURE,
+    DNS_DELAY,
+    DNS_FAILURE,
+    PEER_KILL,
+    PEER_PAUSE,
+    PEER_RESURRECT,
+    PEER_SLOW,
+    PROCESS_EXIT,
+    PROCESS_SIGNAL,
+    STALL,
+)
 from simharness.model.host import (
     Action,
     Halt,
@@ -78,10 +96,10 @@ class MachineKind(Kind):
     )
     records_other_events = True
     accepts = (
-        *("peer_kill", "peer_resurrect", "peer_pause", "peer_slow", "process_exit", "process_signal"),
-        *("connection_reset", "connection_drop", "dns_failure", "dns_delay"),
-        *("stall", "clock_offset", "clock_drift"),
-        *(("disk_crash", "disk_full", "disk_sync_failure") if sys.platform == "linux" else ()),
+        *(PEER_KILL, PEER_RESURRECT, PEER_PAUSE, PEER_SLOW, PROCESS_EXIT, PROCESS_SIGNAL),
+        *(CONNECTION_RESET, CONNECTION_DROP, DNS_FAILURE, DNS_DELAY),
+        *(STALL, CLOCK_OFFSET, CLOCK_DRIFT),
+        *((DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE) if sys.platform == "linux" else ()),
     )
 
 

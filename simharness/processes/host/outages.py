@@ -11,7 +11,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from simharness.model.fault_ends import LASTING, ends, is_end, over_ns
-from simharness.model.mutations import DiskCrash, Mutation, OneWayCut, Partition, PeerKill, ProcessExit, Restart
+from simharness.model.fault_targets import peers_hit
+from simharness.model.mutations import DiskCrash, Mutation, PeerKill, ProcessExit, Restart
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, Excuse, Symptom
 from simharness.model.scenario import Scenario
 from simharness.model.service_test import TEST_PEER
@@ -52,12 +53,12 @@ class Outages:
         if symptom is None:
             return "it is no lost connection, timeout or other error of an outage"
         contacts = self._contacts_of(peer)
-        near = [fault for fault in faults if any(target in contacts for target in _targets(fault))]
+        near = [fault for fault in faults if any(target in contacts for target in peers_hit(fault))]
         if not near:
             return f"no fault has hit {peer} or a service that it talks to"
         if symptom == Symptom.EXIT_STATUS:
             # A status does not say what went wrong. After its own crash, the likely cause is the service's recovery code.
-            near = [fault for fault in near if not (isinstance(fault, _CRASHES) and _targets(fault) == (peer,))]
+            near = [fault for fault in near if not (isinstance(fault, _CRASHES) and peers_hit(fault) == (peer,))]
             if not near:
                 return f"{peer} must recover from its own crash"
         if any(self._is_recent(fault, mutations, now_ns) for fault in near):
@@ -77,14 +78,3 @@ class Outages:
             later = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
             end_ns = min([now_ns, *[other.at_ns for other in later]])
         return now_ns <= end_ns + _RECOVERY_NS
-
-
-def _targets(fault: Mutation) -> tuple[str, ...]:
-    """Return the peers that a fault hits. That of a link hits both ends."""
-    if isinstance(fault, Partition | OneWayCut):
-        return (*fault.peers_a, *fault.peers_b)
-    if isinstance(fault, Restart):
-        return fault.peers
-    if hasattr(fault, "peer"):
-        return (fault.peer,)
-    return tuple(end for link in getattr(fault, "links", ()) for end in (link.source, link.target))

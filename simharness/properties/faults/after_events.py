@@ -1,36 +1,13 @@
 """Faults that follow an event, such as an election: how they are drawn (ruling M9)."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import msgspec
 from hypothesis import strategies as st
 
 from simharness.model.fault_ends import end_of
-from simharness.model.links import LinkRef
-from simharness.model.mutations import (
-    OTHERS,
-    RECORDER,
-    SAME_KIND,
-    After,
-    DiskCrash,
-    MessageDelay,
-    MessageLoss,
-    Mutation,
-    OneWayCut,
-    Partition,
-    PeerResurrect,
-    Restart,
-    Triggered,
-    kind_of,
-)
-from simharness.model.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
-from simharness.model.units import NS_PER_MS
-from simharness.properties._hypothesis import composite
-from simharness.properties.faults.allowed import Faults
-from simharness.properties.faults.drawn_times import DrawnTimesPlan, Pace
-from simharness.properties.faults.kinds import FAULTS
-from simharness.properties.faults.names import (
+from simharness.model.fault_names import (
     BANDWIDTH_DROP,
     CLOCK_DRIFT,
     CLOCK_OFFSET,
@@ -49,6 +26,26 @@ from simharness.properties.faults.names import (
     PROCESS_EXIT,
     RESTART,
 )
+from simharness.model.fault_targets import aimed_at
+from simharness.model.links import LinkRef
+from simharness.model.mutations import (
+    OTHERS,
+    RECORDER,
+    SAME_KIND,
+    After,
+    DiskCrash,
+    Mutation,
+    PeerResurrect,
+    Restart,
+    Triggered,
+    kind_of,
+)
+from simharness.model.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
+from simharness.model.units import NS_PER_MS
+from simharness.properties._hypothesis import composite
+from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.drawn_times import DrawnTimesPlan, Pace
+from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.faults.plan import FaultPlan
 from simharness.properties.faults.state import FaultState
 from simharness.properties.simulation import Simulation
@@ -173,16 +170,8 @@ _PERCENT_LATER: Final = st.sampled_from((0, 0, 50, 100))
 _DIRECTIONS: Final = st.sampled_from(("both", "both", "from", "to"))
 
 
-def _redirected(fault: Any, peer: str, others: str, direction: str) -> Mutation:
+def _redirected(fault: Mutation, peer: str, others: str, direction: str) -> Mutation:
     """Return a fault that hits `peer`, or the links between the peer that records the event and `others`."""
-    if isinstance(fault, Partition | OneWayCut):
-        return type(fault)(at_ns=0, peers_a=(RECORDER,), peers_b=(others,))
-    if isinstance(fault, Restart):
-        return Restart(at_ns=0, peers=(peer,), down_ns=fault.down_ns)
-    if hasattr(fault, "links"):
-        outward, inward = LinkRef(source=RECORDER, target=others), LinkRef(source=others, target=RECORDER)
-        links = {"both": (outward, inward), "from": (outward,), "to": (inward,)}[direction]
-        return msgspec.structs.replace(fault, at_ns=0, links=links)  # type: ignore[no-any-return]
-    if isinstance(fault, MessageLoss | MessageDelay):
-        return msgspec.structs.replace(fault, at_ns=0)
-    return msgspec.structs.replace(fault, at_ns=0, peer=peer)  # type: ignore[no-any-return]
+    outward, inward = LinkRef(source=RECORDER, target=others), LinkRef(source=others, target=RECORDER)
+    links = {"both": (outward, inward), "from": (outward,), "to": (inward,)}[direction]
+    return aimed_at(fault, peer=peer, cut=outward, links=links)

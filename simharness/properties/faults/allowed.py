@@ -6,12 +6,12 @@ from typing import Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.model.units import PPM
-from simharness.properties.faults.names import (
+from simharness.model.fault_names import (
     HEAL,
     PEER_RESURRECT,
     RELAY_BOOT,
 )
+from simharness.model.units import PPM
 from simharness.properties.strategies import favouring, ints, logarithmic, pick, pool
 
 _MANY: Final = 4

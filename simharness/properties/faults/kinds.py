@@ -10,6 +10,40 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.model.errors import ArgumentError
+from simharness.model.fault_names import (
+    BANDWIDTH_DROP,
+    CLOCK_DRIFT,
+    CLOCK_OFFSET,
+    CONNECTION_DROP,
+    CONNECTION_RESET,
+    DISK_CRASH,
+    DISK_FULL,
+    DISK_SYNC_FAILURE,
+    DNS_DELAY,
+    DNS_FAILURE,
+    DUPLICATE_BURST,
+    HEAL,
+    LATENCY_SPIKE,
+    LOSS_BURST,
+    MESSAGE_DELAY,
+    MESSAGE_LOSS,
+    ONE_WAY_CUT,
+    PARTITION,
+    PEER_KILL,
+    PEER_PAUSE,
+    PEER_RESURRECT,
+    PEER_SLOW,
+    PROCESS_EXIT,
+    PROCESS_SIGNAL,
+    RELAY_BOOT,
+    RELAY_BUFFER,
+    RELAY_CAPACITY_CHANGE,
+    RELAY_KILL,
+    RELAY_PEER_CONN_DOWN,
+    RESTART,
+    STALL,
+    WORKER_EXIT,
+)
 from simharness.model.kind import Kind
 from simharness.model.mutations import (
     BandwidthDrop,
@@ -50,40 +84,6 @@ from simharness.model.program_events import PROCESS_KINDS, PROGRAM_SOCKET_FAULT
 from simharness.properties._hypothesis import composite
 from simharness.properties.effects import Effects
 from simharness.properties.faults.allowed import Faults, Ints
-from simharness.properties.faults.names import (
-    BANDWIDTH_DROP,
-    CLOCK_DRIFT,
-    CLOCK_OFFSET,
-    CONNECTION_DROP,
-    CONNECTION_RESET,
-    DISK_CRASH,
-    DISK_FULL,
-    DISK_SYNC_FAILURE,
-    DNS_DELAY,
-    DNS_FAILURE,
-    DUPLICATE_BURST,
-    HEAL,
-    LATENCY_SPIKE,
-    LOSS_BURST,
-    MESSAGE_DELAY,
-    MESSAGE_LOSS,
-    ONE_WAY_CUT,
-    PARTITION,
-    PEER_KILL,
-    PEER_PAUSE,
-    PEER_RESURRECT,
-    PEER_SLOW,
-    PROCESS_EXIT,
-    PROCESS_SIGNAL,
-    RELAY_BOOT,
-    RELAY_BUFFER,
-    RELAY_CAPACITY_CHANGE,
-    RELAY_KILL,
-    RELAY_PEER_CONN_DOWN,
-    RESTART,
-    STALL,
-    WORKER_EXIT,
-)
 from simharness.properties.faults.state import FaultState
 from simharness.properties.faults.strategies import (
     Strategy,

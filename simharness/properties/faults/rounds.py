@@ -11,12 +11,12 @@ from typing import Any, Final, NamedTuple
 
 from hypothesis import strategies as st
 
+from simharness.model.fault_names import HEAL, PARTITION, PEER_PAUSE, RESTART
 from simharness.model.mutations import Heal, Partition, PeerPause, Restart
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
 from simharness.properties.effects import Delivery
 from simharness.properties.faults.allowed import Faults
-from simharness.properties.faults.names import HEAL, PARTITION, PEER_PAUSE, RESTART
 from simharness.properties.faults.plan import FaultPlan
 from simharness.properties.simulation import Simulation
 from simharness.properties.strategies import POOL

@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
+from simharness.model.fault_names import RESTART, WORKER_EXIT
 from simharness.model.links import LinkRef
 from simharness.model.mutations import (
     ClockOffset,
@@ -25,7 +26,6 @@ from simharness.model.mutations import (
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import composite
 from simharness.properties.faults.allowed import Faults
-from simharness.properties.faults.names import RESTART, WORKER_EXIT
 from simharness.properties.faults.state import FaultState
 from simharness.properties.strategies import pick
 
