@@ -1,6 +1,8 @@
 """`test_applies`: a saved failure does not pass unless its run has tested what the file describes (rulings SV8, K17)."""
 
+from collections.abc import Mapping
 from functools import partial
+from typing import Final
 
 from simharness.checks.checker import Checker, Payload, Subscription
 from simharness.model.assertions import SafetyAssertion
@@ -8,7 +10,14 @@ from simharness.model.fault_ends import is_end
 from simharness.model.interactions import interaction_of
 from simharness.model.mutations import After, Triggered
 from simharness.model.scenario import Scenario
-from simharness.model.service_test import TEST_PEER, TEST_REJECTED
+from simharness.model.service_test import TEST_PEER, TEST_REJECTED, Rejection
+
+_NOTES: Final[Mapping[str, str]] = {
+    Rejection.ASSUME: "`assume` rejects this example",
+    Rejection.SKIP: "the test function skips: {}",
+    Rejection.XFAIL: "the test function expects to fail: {}",
+    Rejection.OTHER_PEERS: "the system of the test now has other peers than the file: {}",
+}
 
 
 class Applies(SafetyAssertion, frozen=True, kw_only=True, tag="test_applies"):
@@ -52,10 +61,9 @@ class _AppliesChecker(Checker):
 
     def on_rejected(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         """Give up: the function has stopped before its `assert` statements."""
-        verb = "expects to fail" if "xfail" in event else "skips"
-        self.note = (
-            f"the test function {verb}: {event['reason']}" if "reason" in event else "`assume` rejects this example"
-        )
+        # The event may come from a bundle of another version, or from a log record of the test itself.
+        note = _NOTES.get(str(event.get("cause")), "the test function has stopped: {}")
+        self.note = note.format(event.get("reason"))
         self.conclude("Inconclusive")
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:

@@ -1,5 +1,6 @@
 """A service test in a scenario: its table `[test]`, its peer and its events (rulings SV1 to SV6)."""
 
+from enum import StrEnum
 from typing import Final, Literal
 
 import msgspec
@@ -11,11 +12,13 @@ TEST_PEER: Final = "test"
 RUNNER: Final = "simharness.services.runner"
 """The module that this peer runs. It asks the orchestrator for the table `[test]`."""
 
+TEST_IMPORTED: Final = "TestImported"
+"""The event with the `system` that the peer finds in the module of the test. See `ServiceSystem.outline`."""
 TEST_BEGAN: Final = "TestBegan"
 """The event with `function` and `arguments`. All services are ready."""
 TEST_RETURNED: Final = "TestReturned"
 TEST_REJECTED: Final = "TestRejected"
-"""The event of a failed `assume`, or with a `reason` that of `pytest.skip`. `pytest.xfail` also sets `xfail`."""
+"""The event of a test that stops before its `assert` statements. It has a `Rejection` as `cause`, and a `reason`."""
 SERVICE_READY: Final = "ServiceReady"
 """The event with the peer `service`, also after a restart."""
 FAULTS_BEGAN: Final = "FaultsBegan"
@@ -31,9 +34,20 @@ MISTAKES: Final = (
 """Errors that show a bug, whatever they are raised from. Their subclasses do not count: clients derive their errors from them."""
 
 
+class Rejection(StrEnum):
+    """Why a test stops without a verdict."""
+
+    ASSUME = "assume"
+    SKIP = "skip"
+    XFAIL = "xfail"
+    OTHER_PEERS = "other peers"
+    """The system in the code has other peers than the scenario, as when a saved file is older than the code."""
+
+
 def is_test_event(kind: str) -> bool:
     """Tell whether a service test records a kind of events by itself. Reports leave these out."""
     return kind in (
+        TEST_IMPORTED,
         TEST_BEGAN,
         TEST_RETURNED,
         SERVICE_READY,

@@ -76,6 +76,8 @@ class PeerState(StrEnum):
     WAITING = "waiting"
     """The test has not started it yet."""
     RUNNING = "running"
+    STOPPING = "stopping"
+    """It has got its stop signal, and has not ended yet."""
     DOWN = "down"
     """It does not run now, and may start again."""
     EXITED = "exited"

@@ -20,7 +20,7 @@ from simharness.checks.typo_hint import recordable
 from simharness.model.assertions import Assertion
 from simharness.model.code_reference import reference_of
 from simharness.model.kind import KindRegistry
-from simharness.model.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of
+from simharness.model.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of, mutation_of
 from simharness.model.records import ENGINE_EVENTS, OPERATION, EventRecord, MutationRecord
 from simharness.model.scenario import Scenario
 from simharness.model.service_test import EVENTS_READ
@@ -148,10 +148,7 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[str, b
     """Return the goals of an example: those that its property has `declared`, and those of its assertions."""
     goals = {**declared, CLAIM: bool(run.verdicts) or declared.get(CLAIM, False)}
     if EFFECT in goals:
-        applied = (record.mutation for record in run.records if isinstance(record, MutationRecord))
-        goals[EFFECT] = any(counters.get(kind) for kind in FAULTS if kind not in ENDS) or any(
-            isinstance(mutation, _INSIDE_A_PROCESS) for mutation in applied
-        )
+        goals[EFFECT] = _has_effect(run, counters)
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         add_goals(goals, {_decided(assertion, run.scenario): verdict.outcome != "Inconclusive"})
         if isinstance(assertion, EventCount | EventRate):
@@ -159,6 +156,14 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[str, b
         elif kind_of(assertion) in _HISTORY_CHECKS:
             add_goals(goals, _goals_of_history(run))
     return goals
+
+
+def _has_effect(run: Run, counters: Mapping[str, int]) -> bool:
+    """Tell whether a fault of the scenario had an effect. One that a service test injects by hand says nothing about those."""
+    planned = {type(mutation_of(fault)) for fault in run.scenario.mutations + run.scenario.triggered}
+    applied = {type(record.mutation) for record in run.records if isinstance(record, MutationRecord)}
+    is_counted = any(counters.get(kind) for kind in FAULTS if kind not in ENDS)
+    return is_counted or any(kind in planned and kind in applied for kind in _INSIDE_A_PROCESS)
 
 
 def goals_of_reads(run: Run) -> Goals:

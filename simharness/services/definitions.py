@@ -90,6 +90,17 @@ class ServiceSystem:
         """The service of each peer."""
         return {peer: service for name, service in self.services.items() for peer in self.peers(name)}
 
+    def outline(self) -> dict[str, str]:
+        """Return the options that the peer of the test reads from its own import of the module, such as `api.replicas`.
+
+        :meta private:
+        """
+        return {
+            f"{name}.{option}": "a function" if callable(value := getattr(service, option)) else repr(value)
+            for name, service in self.services.items()
+            for option in ("replicas", "ready", "ready_seconds", "after", "faults")
+        }
+
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ServiceTest:

@@ -19,7 +19,14 @@ from hypothesis.configuration import set_hypothesis_home_dir
 from hypothesis.errors import UnsatisfiedAssumption
 
 from simharness.model.plain_values import decode
-from simharness.model.service_test import TEST_BEGAN, TEST_REJECTED, TEST_RETURNED, ServiceTestDecl
+from simharness.model.service_test import (
+    TEST_BEGAN,
+    TEST_IMPORTED,
+    TEST_REJECTED,
+    TEST_RETURNED,
+    Rejection,
+    ServiceTestDecl,
+)
 from simharness.model.world_requests import GetTest
 from simharness.properties._hypothesis import aimed_draws
 from simharness.services.world import World, call, record
@@ -51,6 +58,10 @@ def _exception_of(function: str) -> tuple[type[BaseException], ...]:
     return (getattr(sys.modules["pytest"], function).Exception,) if "pytest" in sys.modules else ()
 
 
+def _reject(cause: Rejection, reason: str = "") -> None:
+    record(TEST_REJECTED, cause=cause.value, reason=reason)
+
+
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     set_hypothesis_home_dir(".hypothesis")  # the default is a directory of the template
@@ -59,8 +70,9 @@ def main() -> None:
     sys.meta_path.insert(0, _RewritingFinder(module_name))
     module = importlib.import_module(module_name)
     test = getattr(module, name).service_test
+    record(TEST_IMPORTED, system=test.system.outline())
     if sorted(test.system.by_peer) != sorted(declared.service_by_peer()):  # the file is older than the code
-        record(TEST_REJECTED, reason=f"its system now has other peers than the file: {', '.join(test.system.by_peer)}")
+        _reject(Rejection.OTHER_PEERS, ", ".join(test.system.by_peer))
         return
     sources = declared.arguments
     arguments = {parameter: decode(source, vars(module)) for parameter, source in sources.items()}
@@ -72,13 +84,13 @@ def main() -> None:
             result = test.function(world, **arguments)
             result = asyncio.run(result) if inspect.iscoroutine(result) else result
     except UnsatisfiedAssumption:
-        record(TEST_REJECTED)
+        _reject(Rejection.ASSUME)
         return
     except _exception_of("skip") as skipped:
-        record(TEST_REJECTED, reason=str(skipped))
+        _reject(Rejection.SKIP, str(skipped))
         return
     except _exception_of("xfail") as expected:
-        record(TEST_REJECTED, reason=str(expected), xfail=True)
+        _reject(Rejection.XFAIL, str(expected))
         return
     except BaseException as error:
         for note in notes:
@@ -87,8 +99,7 @@ def main() -> None:
     world._check_forbidden_kinds()  # noqa: SLF001  # as above
     if result is not None:
         raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")
-    if any(block.state == "unused" for block in world._blocks):  # noqa: SLF001  # as above
-        raise TypeError("`world.faults()` injects nothing by itself; write `with world.faults():`")
+    world._check_blocks()  # noqa: SLF001  # as above
     atexit.register(record, TEST_RETURNED)  # Python first waits for the threads of the test, which may still fail
 
 

@@ -16,7 +16,7 @@ from simharness.model.errors import ArgumentError, EngineAbort
 from simharness.model.execution import Limits
 from simharness.model.records import EventRecord
 from simharness.model.scenario import Scenario
-from simharness.model.service_test import FAULTS_BEGAN, TEST_PEER, TEST_REJECTED
+from simharness.model.service_test import FAULTS_BEGAN, TEST_IMPORTED, TEST_PEER, TEST_REJECTED, Rejection
 from simharness.properties import _hypothesis, session_options
 from simharness.properties._hypothesis import Draws
 from simharness.properties.effects import Effects
@@ -117,6 +117,7 @@ def _searchable(
         base, choices = draws.with_choices(scenarios)
         twice = draws(RUNS_TWICE)
         example = _run(structs.replace(base, name=name), draws)
+        _require_same_system(test, example.run)
         _end_if_rejected(example.run, judge)
         example = example._replace(goals=(goals or {}) | _goals(example.run, is_explicit=is_explicit))
         origin = partial(
@@ -161,14 +162,31 @@ def _events_of_test(run: Run, kind: str) -> list[Mapping[str, Any]]:
     return [event for event in events if event["kind"] == kind]
 
 
+def _require_same_system(test: ServiceTest, run: Run) -> None:
+    """Refuse a module that describes another system in the peer of the test than here. A run would mix the two."""
+    here = test.system.outline()
+    for event in _events_of_test(run, TEST_IMPORTED):
+        there = event["system"]
+        for option in here | there:
+            if here.get(option) != there.get(option):
+                rule = (
+                    f"is {here.get(option, 'missing')} here, but {there.get(option, 'missing')} in the peer of the test. "
+                    "That peer imports the module again, without the variables of your shell. "
+                    'Pass on those that the module reads: `sim.system(..., test={"env": {NAME: value}})`'
+                )
+                raise ArgumentError(f"{test.function.__name__}: {option}", rule)
+
+
 def _end_if_rejected(run: Run, judge: Judge | Keep) -> None:
     """Repeat here the call with which the test function has ended in its peer: a failed `assume`, or one of pytest."""
     __tracebackhide__ = True
     for event in _events_of_test(run, TEST_REJECTED):
-        if "xfail" in event:
+        cause = Rejection(event["cause"])
+        if cause is Rejection.XFAIL:
             pytest.xfail(event["reason"])
-        if "reason" in event:
+        if cause is Rejection.SKIP:
             pytest.skip(event["reason"])
+        assert cause is Rejection.ASSUME, "`_require_same_system` has refused other peers"
         if isinstance(judge, Judge):
             judge.abandon()
         reject()

@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from enum import Enum, auto
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction
 from types import TracebackType
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar
@@ -241,7 +242,8 @@ class World:
     def faults(self, *kinds: str, services: str | Sequence[str] = (), linger_seconds: float = 2) -> "FaultBlock":
         """Return a block for `with` or `async with`, in which random faults hit the services.
 
-        When the block ends, all its faults are over and all services are ready again.
+        When the block ends, all its faults are over and all services are ready again. That also holds if an error leaves it.
+        Only an `AssertionError` leaves at once, so the test must not catch that outside the block.
 
         Args:
             kinds: Such as `sim.RESTART`. The default is restarts, crashes, pauses, partitions, delays, resets and stalls.
@@ -392,12 +394,22 @@ class World:
 
     @property
     def _has_open_block(self) -> bool:
-        return any(block.state == "open" for block in self._blocks)
+        return any(block.state is BlockState.OPEN for block in self._blocks)
 
     def _check_forbidden_kinds(self) -> None:
         for kind, claimed_at in self._forbidden_kinds.items():
             if events := _events(kind):
                 raise AssertionError(f"{kind} must never occur, but it did: {events[0]}").with_traceback(claimed_at)
+
+    def _check_blocks(self) -> None:
+        """Refuse a wrong use of `faults` in a function that has returned."""
+        states = [block.state for block in self._blocks]
+        if BlockState.UNUSED in states:
+            raise TypeError("`world.faults()` injects nothing by itself; write `with world.faults():`")
+        if BlockState.FAILED in states:
+            raise TypeError(
+                "an AssertionError has left `world.faults` with its faults active; catch it inside the block"
+            )
 
     def _open_block(self, kinds: Sequence[str], peers: Sequence[str]) -> None:
         if self._has_open_block or self._is_cut:
@@ -440,6 +452,8 @@ class World:
             self._give_up(peer, "has ended")
         if status.state in (PeerState.WAITING, PeerState.DOWN):
             return "it is not running"
+        if status.state is PeerState.STOPPING:
+            return "it has got its stop signal, and has not ended"
         if isinstance(ready, str):
             return "" if status.has_printed else f"it has not printed {ready!r}"
         try:
@@ -459,6 +473,16 @@ class World:
         )
 
 
+class BlockState(Enum):
+    """How far a block of faults has come."""
+
+    UNUSED = auto()
+    OPEN = auto()
+    CLOSED = auto()
+    FAILED = auto()
+    """An `AssertionError` has left it, and its faults may still be active."""
+
+
 class FaultBlock:
     """The result of `World.faults`."""
 
@@ -466,20 +490,23 @@ class FaultBlock:
         if not peers or TEST_PEER in peers:
             raise ArgumentError("world.faults(services)", "name a service that faults may hit")
         self._world, self._kinds, self._peers, self._linger_seconds = world, kinds, peers, linger_seconds
-        self.state = "unused"
+        self.state = BlockState.UNUSED
 
     def __enter__(self) -> None:
         self._world._open_block(self._kinds, self._peers)  # noqa: SLF001  # the same module
-        self.state = "open"
+        self.state = BlockState.OPEN
 
-    def __exit__(self, error_type: object, *_: object) -> None:
-        if error_type is None:
+    def __exit__(self, _type: object, error: object, _traceback: object) -> None:
+        if error is None:
             time.sleep(self._linger_seconds)
         record(FAULTS_ENDED)
-        self.state = "closed"
-        if error_type is None:
-            time.sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + 0.001)
-            self._world._wait_until_ready(self._world._system.by_peer)  # noqa: SLF001  # as above
+        if isinstance(error, AssertionError):  # the run ends now, so that its report shows nothing that came later
+            self.state = BlockState.FAILED
+            return
+        # Also after another error: the test may catch it, and then relies on a system without faults.
+        self.state = BlockState.CLOSED
+        time.sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + 0.001)
+        self._world._wait_until_ready(self._world._system.by_peer)  # noqa: SLF001  # as above
 
     async def __aenter__(self) -> None:
         self.__enter__()

@@ -5,8 +5,10 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.model.interactions import INTERACTION, Site
-from simharness.model.mutations import After, PeerPause, Triggered
+from simharness.model.mutations import After, PeerPause, PeerResurrect, ProcessExit, ProcessSignal, Triggered
 from simharness.properties._hypothesis import draw_from
+from simharness.properties.vacuity import EFFECT, goals_of_run
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved
 from simharness.services.scenarios import scenarios_of
@@ -38,6 +40,7 @@ FAILURES = {
     "fails_from_a_factory": ("test", "assert 0 == 5"),
     "fails_by_result": ("test", "returns False, which nothing checks"),
     "fails_without_with": ("test", "write `with world.faults():`"),
+    "fails_by_catching_an_assertion": ("test", "catch it inside the block"),
     "fails_eventually": ("test", "no success in 2 s; the last call returned 0"),
     "fails_eventually_async": ("test", "the last call returned False"),
     "fails_in_a_client": ("test", "assert 2 == 1"),
@@ -84,6 +87,30 @@ def test_a_fault_whose_message_is_not_sent_is_no_pass(summary: str, nth: int, ou
     assert read_resolved(text).triggered == run.scenario.triggered == (pause,)
     assert [verdict.outcome for verdict in run.verdicts][-2:] == ["Pass", outcome]
     assert len(run.trace.of_kind("Mutation")) == (outcome == "Pass")
+
+
+def with_fault(test, kind) -> sim.Scenario:
+    """Return a scenario in which a fault hits `api` at the start of the block, and ends after two seconds."""
+    steps = {1_000: kind(at_ns=0, peer="api"), 2 * sim.NS_PER_S: PeerResurrect(at_ns=0, peer="api")}
+    triggered = [Triggered(after=After(event="FaultsBegan", delay_ns=ns), mutation=step) for ns, step in steps.items()]
+    return replace(scenario_of(test), triggered=tuple(triggered))
+
+
+@pytest.mark.parametrize(
+    ("test", "kind"), [(cases.outlasts_a_shutdown, ProcessSignal), (cases.catches_an_error_of_a_block, ProcessExit)]
+)
+def test_no_fault_outlasts_its_block(test, kind) -> None:
+    """SV3."""
+    run = sim.simulate(with_fault(test, kind))
+    assert [event.event["error"] for event in run.trace.of_kind("ProgramFailed")] == []
+    assert goals_of_run(run, {}, {EFFECT: False}, KINDS)[EFFECT]
+
+
+def test_a_restart_by_hand_is_no_effect_of_a_block() -> None:
+    """SV3."""
+    run = sim.simulate(scenario_of(cases.restarts_by_hand))
+    assert run.trace.of_kind("TestReturned")
+    assert not goals_of_run(run, {}, {EFFECT: False}, KINDS)[EFFECT]
 
 
 def test_shrinking_tries_a_fault_at_the_request_in_place_of_its_reply() -> None:

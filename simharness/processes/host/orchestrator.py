@@ -20,6 +20,7 @@ from simharness.model.host import (
     RecordEvent,
     ScheduleTimer,
     Send,
+    TerminationRequested,
     TimerFired,
 )
 from simharness.model.kind import Kind
@@ -267,6 +268,8 @@ class _Host:
             return self.start(now_ns)
         if isinstance(message, TimerFired) and message.token < _START_TOKEN:
             message = self._orchestrator.next_reply(_START_TOKEN - message.token)
+        if isinstance(message, TerminationRequested) and self._service.state is PeerState.RUNNING:
+            self._service.state = PeerState.STOPPING  # it may still look ready, but its restart is yet to come
         return self._observed(self._host.recv(message, now_ns), now_ns) if self._has_started else ()
 
     def last_events(self, now_ns: int, *, is_killed: bool) -> Sequence[Action]:

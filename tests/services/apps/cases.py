@@ -3,6 +3,7 @@
 import asyncio
 import datetime
 import json
+import os
 import socket
 import sys
 import threading
@@ -265,3 +266,42 @@ def passes_without_repeating_a_refusal(world):
 def draws_with_data(world, data):
     first = data.draw(st.integers(0, 9))
     assert data.draw(st.integers(0, 9).filter(lambda number: number % 2), label="odd") <= first
+
+
+@sim.test(ONE)
+def fails_by_catching_an_assertion(world):
+    with suppress(AssertionError), world.faults():
+        raise AssertionError
+
+
+@sim.test(ONE)
+def catches_an_error_of_a_block(world):
+    with suppress(OSError), world.faults():
+        time.sleep(0.1)
+        get()
+    get()
+
+
+@sim.test(sim.system(api=counter(ready="listening", env={"DRAIN_SECONDS": 5})))
+def outlasts_a_shutdown(world):
+    with world.faults(sim.PROCESS_SIGNAL):
+        pass
+    assert world.logs("api").count("listening") == 2
+
+
+@sim.test(ONE)
+def restarts_by_hand(world):
+    with world.faults(sim.DNS_FAILURE):
+        world.restart("api")
+
+
+def with_options(**options):
+    """Return a test whose service has these options only in a process that has the variable."""
+
+    def body(world):
+        pass
+
+    return sim.test(sim.system(api=counter(**options if "SHELL_ONLY" in os.environ else {})))(body)
+
+
+reads_the_shell = with_options()

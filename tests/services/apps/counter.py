@@ -3,8 +3,10 @@
 import json
 import logging
 import os
+import signal
 import socket
 import sys
+import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -39,5 +41,7 @@ BEGAN = time.time()
 print("booting")
 time.sleep(float(sys.argv[1]))
 server = ThreadingHTTPServer((sys.argv[2], 80), Handler)
+if drain_seconds := int(os.getenv("DRAIN_SECONDS", "0")):
+    signal.signal(signal.SIGTERM, lambda *_: threading.Timer(drain_seconds, server.shutdown).start())
 print("listening")
 server.serve_forever()
