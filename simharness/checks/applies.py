@@ -16,6 +16,7 @@ _NOTES: Final[Mapping[str, str]] = {
     Rejection.ASSUME: "`assume` rejects this example",
     Rejection.SKIP: "the test function skips: {}",
     Rejection.XFAIL: "the test function expects to fail: {}",
+    Rejection.EXIT: "the test function ends pytest: {}",
     Rejection.OTHER_PEERS: "the system of the test now has other peers than the file: {}",
 }
 

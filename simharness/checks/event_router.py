@@ -21,6 +21,7 @@ from simharness.checks.checker import (
 )
 from simharness.model.checks import Event
 from simharness.model.errors import SimharnessError
+from simharness.model.interrupts import is_interrupt
 from simharness.model.program_events import as_logged
 
 _Routes = dict[str, dict[str, dict[str, list[Handler]]]]
@@ -32,9 +33,9 @@ def checker_errors(caller: object) -> Iterator[None]:
     """Turn an exception of a checker into a `CheckerError`. `SystemExit` is included: a checker must not end the command."""
     try:
         yield
-    except SimharnessError:
-        raise
     except (Exception, SystemExit) as error:
+        if isinstance(error, SimharnessError) or is_interrupt(error):
+            raise
         raise checker_raised(error, caller) from error
 
 
@@ -73,9 +74,9 @@ class EventRouter:
                 try:  # as `checker_errors`, which would cost more than most handlers
                     for handler in by_value[value]:
                         handler(at_ns, host, event, key)
-                except SimharnessError:
-                    raise
                 except (Exception, SystemExit) as error:
+                    if isinstance(error, SimharnessError) or is_interrupt(error):
+                        raise
                     raise checker_raised(error, handler) from error
 
     def has_passed_on(self, ref: Any) -> bool:

@@ -10,6 +10,7 @@ from simharness.model.assertions import Assertion, SafetyAssertion
 from simharness.model.checks import SAFETY_MARK, CheckResult, Event, Trace
 from simharness.model.code_reference import reference_of
 from simharness.model.errors import ArgumentError, InputError
+from simharness.model.interrupts import is_interrupt
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import Scenario
@@ -67,9 +68,9 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
         try:
             with side_effects_limited():
                 result: Any = function(Trace(trace.scenario, list(trace.events)), **self.parameters)
-        except (InputError, KeyboardInterrupt):
-            raise
         except BaseException as error:  # `SystemExit` included: a check must not end the command
+            if isinstance(error, InputError) or is_interrupt(error):
+                raise
             raise ArgumentError(self.kind, f"raised {describe_exception(error)}") from error
         if not _is_valid(result, trace.events):
             rule = f"returned {shown(result)}; a check returns CheckResult(checked, violations), with a list of the run's events"

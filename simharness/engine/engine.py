@@ -36,6 +36,7 @@ from simharness.model.disk import DISK_FAULT_ERRORS, CrashableDisk
 from simharness.model.errors import EngineAbort, SimharnessError
 from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
 from simharness.model.host import Host, HostMessage, ProcessExited, TerminationRequested, TimerFired, WorkerExited
+from simharness.model.interrupts import is_interrupt
 from simharness.model.kind import Kind
 from simharness.model.mutations import (
     AimedMutation,
@@ -321,9 +322,9 @@ class Engine(HostRuntime):
         except EngineAbort as abort:
             self._termination = Termination(reason="aborted", at_ns=self._now_ns, detail=str(abort))
             raise
-        except (SimharnessError, KeyboardInterrupt):
-            raise
         except BaseException as error:  # `sys.exit()` in a host ends the run, not the program
+            if isinstance(error, SimharnessError) or is_interrupt(error):
+                raise
             wrapped = host_raised(error, None if self._current is None else self._current.id, self._now_ns)
             self._termination = Termination(reason="aborted", at_ns=self._now_ns, detail=str(wrapped))
             raise wrapped from error

@@ -47,6 +47,7 @@ from simharness.model.host import (
     Wire,
 )
 from simharness.model.interactions import INTERACTION, Site, interaction_of
+from simharness.model.interrupts import is_interrupt
 from simharness.model.kind import Kind
 from simharness.model.mutations import GiveCommand, Mutation, PeerResurrect, Triggered, from_file, resolve_targets
 from simharness.model.network import Arrive, Drop, Notice, SendOutcome
@@ -180,11 +181,10 @@ class HostRuntime:
                     self._peers[decl.id] = PeerState(
                         decl, scenario, kind, root, disk, self._clock.read, observer, wanted_events
                     )
-                except (SimharnessError, KeyboardInterrupt):
-                    self.close()
-                    raise
                 except BaseException as error:  # a kind that raises, or cannot build its host
                     self.close()
+                    if isinstance(error, SimharnessError) or is_interrupt(error):
+                        raise
                     raise host_raised(error, decl.id, 0) from error
         self._heap: list[Entry] = []
         self._relay_dequeue_seq, self._wake_seq = band(RELAY_DEQUEUES), band(WAKES)
@@ -224,9 +224,9 @@ class HostRuntime:
         try:
             peer.close()
             peer.kind.end_run(peer.disk)
-        except (EngineAbort, KeyboardInterrupt):
-            raise
         except BaseException as error:
+            if isinstance(error, EngineAbort) or is_interrupt(error):
+                raise
             raise host_raised(error, peer.id, self._now_ns) from error
 
     def _next_sequence(self) -> int:

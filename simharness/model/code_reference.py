@@ -10,6 +10,7 @@ from types import ModuleType
 from typing import Any
 
 from simharness.model.errors import InputError
+from simharness.model.interrupts import is_interrupt
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
 
@@ -34,9 +35,9 @@ def load_reference(reference: str, *, field: str = "(code)", installed_only: boo
             value: Any = _load_file(module) if module.endswith(".py") else import_module(module)
         for part in name.split("."):
             value = getattr(value, part)
-    except KeyboardInterrupt:
-        raise
     except BaseException as error:  # a module may raise anything while it is imported, `SystemExit` included
+        if is_interrupt(error):
+            raise
         raise InputError(file=reference, field=field, rule=f"cannot be loaded: {describe_exception(error)}") from error
     return value
 

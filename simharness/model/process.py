@@ -10,6 +10,8 @@ from contextlib import chdir, contextmanager, redirect_stdout
 from functools import partial
 from typing import Any, Final, NoReturn
 
+from simharness.model.interrupts import handlers_interrupting
+
 _ENDING: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
@@ -84,6 +86,7 @@ def side_effects_limited() -> Iterator[None]:
     """Send printed text to standard error, restore the working directory, and let `os._exit` raise `SystemExit`.
 
     Else a host or a check could end a command or pytest without any output, and with exit code 0.
+    The exception of a signal handler leaves the block as an interrupt, so it does not count against that code.
     """
     real_exit, caller = os._exit, _process_and_thread()
 
@@ -94,7 +97,7 @@ def side_effects_limited() -> Iterator[None]:
 
     os._exit = exit_or_raise
     try:
-        with redirect_stdout(sys.stderr), chdir("."):
+        with handlers_interrupting(), redirect_stdout(sys.stderr), chdir("."):
             yield
     finally:
         os._exit = real_exit

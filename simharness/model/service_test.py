@@ -40,6 +40,7 @@ class Rejection(StrEnum):
     ASSUME = "assume"
     SKIP = "skip"
     XFAIL = "xfail"
+    EXIT = "exit"
     OTHER_PEERS = "other peers"
     """The system in the code has other peers than the scenario, as when a saved file is older than the code."""
 

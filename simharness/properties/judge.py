@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from simharness.checks.typo_hint import bounded_kind, recordable
 from simharness.model.execution import Limits
+from simharness.model.interrupts import runner_exceptions
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
 from simharness.properties import _hypothesis
@@ -68,7 +69,8 @@ class Judge:
             if counter in FAULTS:
                 event(f"{counter} had an effect")
         if failure is not None:
-            small = self._shrunk(failure, origin, example.limits)
+            with runner_exceptions():  # a smaller example that skips the test must not hide the failure
+                small = self._shrunk(failure, origin, example.limits)
             # Hypothesis would repeat a nondeterministic example, and report it as flaky in place of our evidence.
             raise failure_error(small, session, ends_search=failure.kind == "nondeterminism") from None
         session.observer.searching(self.name, self.max_examples, stats)

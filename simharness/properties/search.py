@@ -1,7 +1,6 @@
 """The search for a failure, which is the same for a property and for a service test."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -9,11 +8,13 @@ import hypothesis
 from hypothesis import strategies as st
 
 from simharness.model.execution import Limits
+from simharness.model.interrupts import handlers_interrupting, is_interrupt
 from simharness.properties import _hypothesis, session_options
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example
 from simharness.properties.settings import OwnSettings, choose_settings
+from simharness.properties.steps.step import is_skip
 from simharness.shrink.origin import Origin
 
 EXAMPLE_DISPATCHES: Final = 500_000
@@ -67,12 +68,16 @@ def search(test: Searchable) -> None:
         PropertyFailedError: If an example fails.
     """
     __tracebackhide__ = True
-    with session_options.current().around_search(test):
+    with handlers_interrupting(), session_options.current().around_search(test):
         run_examples(test)
 
 
-class _TimeIsUp(BaseException):
-    """Ends a search. Hypothesis passes a `BaseException` on at once."""
+class _SearchEnded(BaseException):
+    """Ends a search, because its time is up or by an `interrupt`. Hypothesis passes a `BaseException` on at once."""
+
+    def __init__(self, interrupt: BaseException | None = None) -> None:
+        super().__init__()
+        self.interrupt = interrupt
 
 
 def run_examples(test: Searchable) -> None:
@@ -101,11 +106,15 @@ def run_examples(test: Searchable) -> None:
         try:
             run_example(data)
         except BaseException as error:
+            if has_failed and is_skip(error):  # Hypothesis tries other examples after a failure; they must not hide it
+                hypothesis.reject()
+            if is_interrupt(error):  # Hypothesis would repeat and shrink `pytest.xfail` and `pytest.exit`
+                raise _SearchEnded(error) from None
             has_failed |= not isinstance(error, _hypothesis.REJECTED)
             raise
         # Hypothesis repeats a failing example before it reports it. If that passes, it must still report the first run.
         if not has_failed and is_time_up():
-            raise _TimeIsUp
+            raise _SearchEnded
 
     example.__name__ = test.name
     setattr(example, _hypothesis.DATABASE_KEY, test.name.encode())
@@ -114,5 +123,8 @@ def run_examples(test: Searchable) -> None:
         loop = hypothesis.seed(chosen.seed)(loop)
     if test.settings.reproduce_failure is not None:
         loop = hypothesis.reproduce_failure(*test.settings.reproduce_failure)(loop)
-    with suppress(_TimeIsUp):
+    try:
         loop()
+    except _SearchEnded as ended:
+        if ended.interrupt is not None:
+            raise ended.interrupt from None

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from simharness.model.code_reference import load_reference, reference_of
 from simharness.model.errors import ArgumentError, InputError, SimharnessError
 from simharness.model.execution import DEFAULT_LIMITS, Limits
+from simharness.model.interrupts import is_interrupt, runner_exceptions
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
@@ -46,14 +47,15 @@ class DrawnExample(NamedTuple):
 @contextmanager
 def _code_of_user(name: str, seed: int) -> Iterator[None]:
     """Turn any exception into a structured error."""
-    try:
-        with side_effects_limited():
-            yield
-    except (SimharnessError, KeyboardInterrupt):
-        raise
-    except BaseException as error:  # `SystemExit` included: a rule must not end the command
-        rule = f"a strategy or rule of the property raised {describe_exception(error)}"
-        raise ArgumentError(f"{name}, seed {seed}", rule) from error
+    with runner_exceptions():  # a sweep cannot skip, even if pytest has started it
+        try:
+            with side_effects_limited():
+                yield
+        except BaseException as error:  # `SystemExit` included: a rule must not end the command
+            if isinstance(error, SimharnessError) or is_interrupt(error):
+                raise
+            rule = f"a strategy or rule of the property raised {describe_exception(error)}"
+            raise ArgumentError(f"{name}, seed {seed}", rule) from error
 
 
 class SeededExamples:
@@ -92,8 +94,8 @@ def _examples(test: Searchable) -> st.SearchStrategy[DrawnExample]:
     def examples(draw: st.DrawFn) -> DrawnExample:
         try:
             run_example(draw(st.data()))
-        except BaseException:  # the error that has ended a failing example propagates, after the example was kept
-            if not kept:
+        except BaseException as error:  # the error that has ended a failing example propagates, after it was kept
+            if not kept or is_interrupt(error):
                 raise
         return kept.pop()
 

@@ -14,6 +14,7 @@ from hypothesis.errors import FailedHealthCheck, InvalidArgument
 from msgspec.structs import replace
 
 from simharness.model.errors import InputError, RefusedError, UnavailableError
+from simharness.model.interrupts import is_interrupt, runner_exceptions
 from simharness.model.process import ended_by_signals
 from simharness.model.progress import listening
 from simharness.model.safe_repr import file_and_line, responsible_frame, without_controls
@@ -163,6 +164,13 @@ class Recorder:
         self._item, self._searches = item, []
         self._session.applied_overrides.clear()
 
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self) -> Generator[None, None, None]:
+        """Let a host, a check or a rule skip the test, or end the session. Only `pytest.fail` is an error of that code."""
+        __tracebackhide__ = True
+        with runner_exceptions(pytest.skip.Exception, pytest.xfail.Exception, pytest.exit.Exception, SkipTest):
+            return (yield)
+
     def _seeded_options(self, own: OwnSettings) -> Options:
         """Return the options with the seed of a search that has these settings, so that a report can name it."""
         seed = choose_settings(own, self._options).seed
@@ -204,7 +212,7 @@ class Recorder:
                 stats.failures[failure.kind] = failure = replace(failure, runtime=test.runtime)
                 raise failure_error(failure, session)  # noqa: TRY301  # it is remembered like any other
         except Exception as error:
-            if not isinstance(error, SkipTest | UnavailableError):
+            if not (is_interrupt(error) or isinstance(error, UnavailableError)):
                 known.remember(error.failure if isinstance(error, PropertyFailedError) else None)
             raise
         known.forget()

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from simharness.model.errors import InputError
+from simharness.model.interrupts import is_interrupt
 from simharness.model.kind import ConfigError, Kind, KindRegistry, PeerFacts, Validated
 from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import PeerDecl
@@ -40,9 +41,9 @@ def validate_peer(kind: Kind, config: Mapping[str, Any], facts: PeerFacts) -> Va
     """Return the kind's validation of a peer's configuration. An exception in its code becomes a reported mistake."""
     try:
         answer: object = resolve_config(kind, config, facts)
-    except KeyboardInterrupt:
-        raise
-    except BaseException as error:  # noqa: BLE001  # `sys.exit()` included: kinds are third-party code
+    except BaseException as error:  # `sys.exit()` included: kinds are third-party code
+        if is_interrupt(error):
+            raise
         return _failed(f"cannot be checked: {kind.kind_tag}'s validate raised {describe_exception(error)}")
     if not (isinstance(answer, tuple) and len(answer) == len(Validated._fields) and isinstance(answer[0], dict)):
         return _failed(
@@ -137,9 +138,9 @@ def _validate_group(members: Sequence[tuple[Kind, PeerDecl]], *, disturbed: bool
     try:
         errors = kind.validate_group(tuple(peer for _, peer in members), disturbed=disturbed)
         return [(peer_id, ConfigError(*error)) for peer_id, error in errors]
-    except KeyboardInterrupt:
-        raise
-    except BaseException as error:  # noqa: BLE001  # as in `validate_peer`
+    except BaseException as error:  # as in `validate_peer`
+        if is_interrupt(error):
+            raise
         rule = f"cannot be checked: {kind.kind_tag}'s validate_group failed: {describe_exception(error)}"
         return [(first.id, ConfigError("kind_config", rule))]
 

@@ -54,7 +54,7 @@ class _RewritingFinder(importlib.abc.MetaPathFinder):
 
 
 def _exception_of(function: str) -> tuple[type[BaseException], ...]:
-    """Return the exception of `pytest.skip` or `pytest.xfail`. pytest is slow to import, and a test that calls it has done so."""
+    """Return the exception of `pytest.skip`, `xfail` or `exit`. pytest is slow to import, and a test that calls it has done so."""
     return (getattr(sys.modules["pytest"], function).Exception,) if "pytest" in sys.modules else ()
 
 
@@ -91,6 +91,9 @@ def main() -> None:
         return
     except _exception_of("xfail") as expected:
         _reject(Rejection.XFAIL, str(expected))
+        return
+    except _exception_of("exit") as exited:
+        record(TEST_REJECTED, cause=Rejection.EXIT, reason=str(exited), status=getattr(exited, "returncode", None))
         return
     except BaseException as error:
         for note in notes:

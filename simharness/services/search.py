@@ -182,6 +182,8 @@ def _end_if_rejected(run: Run, judge: Judge | Keep) -> None:
     __tracebackhide__ = True
     for event in _events_of_test(run, TEST_REJECTED):
         cause = Rejection(event["cause"])
+        if cause is Rejection.EXIT:
+            pytest.exit(event["reason"], event["status"])
         if cause is Rejection.XFAIL:
             pytest.xfail(event["reason"])
         if cause is Rejection.SKIP:

@@ -7,11 +7,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from simharness.model.errors import EngineAbort
+from simharness.model.interrupts import is_interrupt
 from simharness.model.scenario import Scenario
 from simharness.properties._hypothesis import REJECTED, Draws, aimed_draws, is_possible
 from simharness.properties.steps.runner import StepRunner
 from simharness.properties.steps.saved import SavedStep
-from simharness.properties.steps.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_step_error
+from simharness.properties.steps.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_skip, is_step_error
 from simharness.properties.steps.values import MissingValueError, StepValues
 from simharness.properties.timeline import Timeline
 
@@ -67,9 +68,12 @@ class _Replay:
         except REJECTED:
             left_out, is_valid = ["`assume` or a strategy rejects the steps"], False
         except BaseException as raised_error:
-            if not (runner.running and is_step_error(raised_error)):
+            if runner.running and is_step_error(raised_error):
+                error = StepError(runner.running, raised_error)
+            elif is_skip(raised_error) and not is_interrupt(raised_error):  # in a shrink, or outside of pytest
+                left_out, is_valid = ["a step skips the test"], False
+            else:
                 raise
-            error = StepError(runner.running, raised_error)
         finally:
             self._values.begin(Step(run.now_ns, TEARDOWN))  # it must not get what the failed step has left
             runner.clean_up(run)

@@ -8,6 +8,7 @@ from unittest import SkipTest
 from hypothesis.errors import HypothesisException
 
 from simharness.model.errors import SimharnessError
+from simharness.model.interrupts import is_interrupt
 from simharness.model.mutations import Mutation
 from simharness.model.safe_repr import file_and_line
 from simharness.model.scenario import Scenario
@@ -101,7 +102,15 @@ class Replayed(NamedTuple):
 
 def is_step_error(error: BaseException) -> bool:
     """Tell whether an exception of a user's code is a failure of the system. The others control Hypothesis or report bad input."""
+    if is_interrupt(error) or is_skip(error):
+        return False
     pytest = sys.modules.get("pytest")  # its `fail` raises no `Exception`
     if pytest is not None and isinstance(error, pytest.fail.Exception):
-        return not isinstance(error, pytest.xfail.Exception)
-    return isinstance(error, Exception) and not isinstance(error, HypothesisException | SimharnessError | SkipTest)
+        return True
+    return isinstance(error, Exception) and not isinstance(error, HypothesisException | SimharnessError)
+
+
+def is_skip(error: BaseException) -> bool:
+    """Tell whether a user's code has asked to skip its test, or to count it as an expected failure."""
+    pytest = sys.modules.get("pytest")
+    return isinstance(error, (SkipTest, *(() if pytest is None else (pytest.skip.Exception, pytest.xfail.Exception))))
