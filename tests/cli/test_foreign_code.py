@@ -11,7 +11,7 @@ from simharness.sweep import run_seeds
 from tests.cli.support import HOLDS, Terminal
 from tests.installed import install
 
-_KIND = """
+_KIND = """\
 from simharness import RecordEvent, Send
 from simharness.extension import Kind, Validated, Wire
 {head}
