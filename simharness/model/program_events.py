@@ -114,6 +114,8 @@ class Symptom(StrEnum):
 
     OUTAGE_ERROR = "outage error"
     """An error such as a lost connection or a timeout."""
+    DISK_ERROR = "disk error"
+    """An outage error that says that a disk is full, or fails."""
     EXIT_STATUS = "exit status"
 
 

@@ -9,7 +9,12 @@ from urllib.error import HTTPError
 
 import pytest
 
-from simharness.processes.python.outage_errors import is_outage_error
+from simharness.model.mutations import ClockOffset, DiskFull, PeerPause
+from simharness.model.program_events import Symptom
+from simharness.processes.host.outages import Outages
+from simharness.processes.python.outage_errors import is_disk_error, is_outage_error
+from tests.services.apps import cases
+from tests.services.test_runs import scenario_of
 
 
 class DatabaseError(Exception):
@@ -31,6 +36,18 @@ class ConnectorError(Exception):
 
 
 class PoolTimeoutError(Exception):
+    pass
+
+
+for _kind in (DatabaseError, OperationalError, IntegrityError, ConnectorError, PoolTimeoutError):
+    _kind.__module__ = "pytest"  # any installed package
+
+
+class IncompleteOrderError(Exception):
+    """The program's own class."""
+
+
+class PaymentsDownError(ConnectionError):
     pass
 
 
@@ -79,8 +96,10 @@ OUTAGES = {
     "refused": ConnectionRefusedError,
     "unreachable": lambda: OSError(errno.EHOSTUNREACH, ""),
     "full disk": lambda: OSError(errno.ENOSPC, ""),
+    "full disk of PostgreSQL": lambda: caused(ConnectorError(), with_state(OperationalError, "53100")),
     "lookup": socket.gaierror,
     "class of a client": PoolTimeoutError,
+    "own class with a real base": PaymentsDownError,
     "503": lambda: HTTPError("", 503, "", None, None),
     "closed by the peer": lambda: caught(throw, EOFError()),
     "lost by a driver": OperationalError,
@@ -92,6 +111,9 @@ OUTAGES = {
 BUGS = {
     "plain": RuntimeError,
     "missing file": lambda: OSError(errno.ENOENT, ""),
+    "own class": IncompleteOrderError,
+    "own class of a script": type("InvalidTransportMode", (Exception,), {"__module__": "__main__"}),
+    "own class like a driver's": type("DatabaseError", (Exception,), {"__module__": __name__}),
     "404": lambda: HTTPError("", 404, "", None, None),
     "torn pickle": lambda: caught(pickle.loads, b""),
     "torn JSON": lambda: caught(json.loads, "{"),
@@ -111,3 +133,21 @@ BUGS = {
 @pytest.mark.parametrize("name", [*OUTAGES, *BUGS])
 def test_an_error_is_judged_by_its_class_its_code_and_its_source(name: str) -> None:
     assert is_outage_error((OUTAGES | BUGS)[name]()) is (name in OUTAGES)
+
+
+def test_the_errors_of_a_disk_are_told_from_other_outages() -> None:
+    assert [name for name, make in OUTAGES.items() if is_disk_error(make())] == ["full disk", "full disk of PostgreSQL"]
+
+
+@pytest.mark.parametrize(
+    ("fault", "excused"),
+    [
+        (ClockOffset(at_ns=0, peer="api", offset_ns=1), [Symptom.OUTAGE_ERROR]),
+        (PeerPause(at_ns=0, peer="api", duration_ns=1), [Symptom.OUTAGE_ERROR, Symptom.EXIT_STATUS]),
+        (DiskFull(at_ns=0, peer="api", duration_ns=1), list(Symptom)),
+    ],
+)
+def test_a_fault_excuses_only_what_it_can_cause(fault, excused: list[Symptom]) -> None:
+    outages = Outages(scenario_of(cases.sends_one_request))
+    events = {symptom: outages.judge("api", {"symptom": symptom.value}, [fault], 1) for symptom in Symptom}
+    assert [symptom for symptom, event in events.items() if "excuse" in event] == excused

@@ -1,9 +1,10 @@
 """Decides which failures of a service an outage explains (ruling SV4).
 
-Services answer 500 or crash while their database is down. Such a failure is excused if three things hold:
+Services answer 500 or crash while their database is down. Such a failure is excused if four things hold:
 
 - what: it has a `Symptom`, so it is an error such as a lost connection, or an exit status;
 - where: a fault has hit this service, or one that it talks to, directly or through other services;
+- how: that kind of fault can cause this symptom;
 - when: that fault is active, or has ended at most 30 seconds ago.
 """
 
@@ -12,7 +13,18 @@ from typing import Any, Final
 
 from simharness.model.fault_ends import LASTING, ends, is_end, over_ns
 from simharness.model.fault_targets import peers_hit
-from simharness.model.mutations import DiskCrash, Mutation, PeerKill, ProcessExit, Restart
+from simharness.model.mutations import (
+    ClockDrift,
+    ClockOffset,
+    DiskCrash,
+    DiskFull,
+    DiskSyncFailure,
+    Mutation,
+    PeerKill,
+    ProcessExit,
+    Restart,
+    kind_of,
+)
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, Excuse, Symptom
 from simharness.model.scenario import Scenario
 from simharness.model.service_test import TEST_PEER
@@ -40,14 +52,15 @@ class Outages:
     ) -> dict[str, Any]:
         """Return a `ProgramFailed` event as a tolerated one if an outage explains it. Else it says why none does."""
         faults = [fault for fault in mutations if fault.at_ns <= now_ns and not is_end(fault, self._scenario)]
-        if not faults or "tolerate" not in failure:
+        if not faults:
             return dict(failure)
-        if objection := self._objection(peer, failure.get("symptom"), faults, mutations, now_ns):
+        symptom = Symptom(failure["symptom"]) if failure.get("symptom") in list(Symptom) else None
+        if objection := self._objection(peer, symptom, faults, mutations, now_ns):
             return {**failure, "not_excused": objection}
         return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.OUTAGE.value}
 
     def _objection(
-        self, peer: str, symptom: str | None, faults: Sequence[Mutation], mutations: Sequence[Mutation], now_ns: int
+        self, peer: str, symptom: Symptom | None, faults: Sequence[Mutation], mutations: Sequence[Mutation], now_ns: int
     ) -> str:
         """Return why no fault explains a failure; an empty text if one does."""
         if symptom is None:
@@ -56,7 +69,11 @@ class Outages:
         near = [fault for fault in faults if any(target in contacts for target in peers_hit(fault))]
         if not near:
             return f"no fault has hit {peer} or a service that it talks to"
-        if symptom == Symptom.EXIT_STATUS:
+        kinds = ", ".join(dict.fromkeys(map(kind_of, near)))
+        near = [fault for fault in near if symptom in _symptoms_of(fault)]
+        if not near:
+            return f"{kinds} causes no {symptom}"
+        if symptom is Symptom.EXIT_STATUS:
             # A status does not say what went wrong. After its own crash, the likely cause is the service's recovery code.
             near = [fault for fault in near if not (isinstance(fault, _CRASHES) and peers_hit(fault) == (peer,))]
             if not near:
@@ -78,3 +95,14 @@ class Outages:
             later = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
             end_ns = min([now_ns, *[other.at_ns for other in later]])
         return now_ns <= end_ns + _RECOVERY_NS
+
+
+def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
+    """Return the failures that a fault can cause in a correct service."""
+    match fault:
+        case DiskFull() | DiskSyncFailure():  # the service may also crash, and then its clients lose their connections
+            return tuple(Symptom)
+        case ClockOffset() | ClockDrift():  # deadlines and sessions may expire early, but all services stay reachable
+            return (Symptom.OUTAGE_ERROR,)
+        case _:
+            return (Symptom.OUTAGE_ERROR, Symptom.EXIT_STATUS)

@@ -9,7 +9,7 @@ from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAI
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import frames
 from simharness.processes.python.frames import CodeOrigin, SourceLine
-from simharness.processes.python.outage_errors import is_outage_error
+from simharness.processes.python.outage_errors import is_disk_error, is_outage_error
 
 _UNREAD: Final = " (unread)"
 _RECORDED: Final = "_simharness_recorded"
@@ -110,7 +110,9 @@ class Failures:
 def _symptom(error: BaseException) -> Symptom | None:
     if isinstance(error, SystemExit):
         return Symptom.EXIT_STATUS
-    return Symptom.OUTAGE_ERROR if is_outage_error(error) else None
+    if not is_outage_error(error):
+        return None
+    return Symptom.DISK_ERROR if is_disk_error(error) else Symptom.OUTAGE_ERROR
 
 
 def _comes_from_held(error: BaseException | None, visited: set[int]) -> bool:

@@ -6,7 +6,9 @@ It imports no client. It reads what clients have in common: error codes, and the
 import errno
 import re
 import socket
+import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from dis import opmap
 from http import HTTPStatus
 from types import TracebackType
@@ -15,9 +17,11 @@ from typing import Final
 from simharness.model.service_test import MISTAKES
 from simharness.processes.python.frames import SourceLine, lines_of
 
+_DISK_ERRNOS: Final = (errno.ENOSPC, errno.EIO)
 _ERRNOS: Final = (
     *(errno.ENETDOWN, errno.ENETUNREACH, errno.ENETRESET, errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENOTCONN),
-    *(errno.EADDRINUSE, errno.ENOSPC, errno.EIO),  # the port of the last process, and faults of the disk
+    errno.EADDRINUSE,  # the port of the last process
+    *_DISK_ERRNOS,
 )
 _CLASS_NAME: Final = re.compile(
     r"Connect(?!or)|Disconnect|Timeout|TimedOut|Deadline|Unavailable|Unreachable|Network|Transport|Incomplete|SSLEOF|ClusterDown"
@@ -31,7 +35,10 @@ _DB_API_OUTAGES: Final = ("OperationalError", *_DB_API_BASES)
 """The classes of PEP 249 that drivers raise for a lost connection."""
 _SQLSTATES: Final = ("08", "53", "57", "58", "25P03", "25006", "55P03")
 """Connection, resources, shutdown or cancellation, I/O; an idle transaction's timeout, a read-only standby, a lock's timeout."""
-_SQLITE_CODES: Final = ("SQLITE_BUSY", "SQLITE_LOCKED", "SQLITE_IOERR", "SQLITE_FULL")
+_DISK_SQLSTATES: Final = ("53100", "58030")
+"""A full disk, and an I/O error."""
+_DISK_SQLITE_CODES: Final = ("SQLITE_IOERR", "SQLITE_FULL")
+_SQLITE_CODES: Final = ("SQLITE_BUSY", "SQLITE_LOCKED", *_DISK_SQLITE_CODES)
 _MYSQL_CODES: Final = (1040, 1053, 1205, 2002, 2003, 2006, 2013)
 """Too many connections, shutdown, a lock's timeout; a connection that is refused or lost."""
 _RAISE: Final = opmap["RAISE_VARARGS"]
@@ -39,15 +46,49 @@ _RAISE: Final = opmap["RAISE_VARARGS"]
 
 def is_outage_error(error: BaseException) -> bool:
     """Tell whether an error, or one that it was raised from, says that a peer, the network or the disk was not available."""
-    chain = [error]
-    while (source := _source_of(chain[-1])) is not None and all(source is not known for known in chain):
-        chain.append(source)
+    chain = _chain_of(error)
     if type(error) in MISTAKES or any(map(_is_own_mistake, chain)):
         return False
     try:
         return _says_outage(chain)
     except Exception:  # noqa: BLE001  # the attributes of an error may be properties that fail
         return False
+
+
+def is_disk_error(error: BaseException) -> bool:
+    """Tell whether an outage error, or one that it was raised from, says that a disk is full or fails."""
+    with suppress(Exception):  # the attributes of an error may be properties that fail
+        return any(
+            (isinstance(link, OSError) and link.errno in _DISK_ERRNOS)
+            or _sqlstate(link) in _DISK_SQLSTATES
+            or getattr(link, "sqlite_errorname", "").startswith(_DISK_SQLITE_CODES)
+            for link in _chain_of(error)
+        )
+    return False
+
+
+def _chain_of(error: BaseException) -> list[BaseException]:
+    """Return an error and those that it was raised from, the innermost last."""
+    chain = [error]
+    while (source := _source_of(chain[-1])) is not None and all(source is not known for known in chain):
+        chain.append(source)
+    return chain
+
+
+def _library_class_names(error: BaseException) -> list[str]:
+    """Return the names of an error's class and bases, without the program's own. `IncompleteOrderError` is no outage."""
+    return [kind.__name__ for kind in type(error).__mro__ if _is_from_library(kind)]
+
+
+def _is_from_library(kind: type) -> bool:
+    package = kind.__module__.partition(".")[0]
+    if package == "__main__":  # the entry of the program, even if the simulator has loaded it
+        return False
+    # A class of C code may name a module that does not exist, or one without a file.
+    for name in (kind.__module__, package):
+        if file := getattr(sys.modules.get(name), "__file__", None):
+            return not SourceLine(file, 0, "").is_own
+    return package in sys.stdlib_module_names
 
 
 def _is_own_mistake(error: BaseException) -> bool:
@@ -59,7 +100,7 @@ def _is_own_mistake(error: BaseException) -> bool:
 def _says_outage(chain: Sequence[BaseException]) -> bool:
     # The driver's error is the innermost. SQLAlchemy and Django wrap it in a class of the same name, but without its code.
     for link in reversed(chain):
-        if _has_code(link) or any(kind.__name__ in _DB_API_BASES for kind in type(link).__mro__):
+        if _has_code(link) or any(name in _DB_API_BASES for name in _library_class_names(link)):
             return _is_database_outage(link)
     return any(map(_is_outage, chain))
 
@@ -95,7 +136,7 @@ def _is_outage(error: BaseException) -> bool:
         return raised_at is not None and not SourceLine.of(raised_at.tb_frame).is_own
     if isinstance(error, socket.gaierror) or (isinstance(error, OSError) and error.errno in _ERRNOS):
         return True
-    return any(_CLASS_NAME.search(kind.__name__) for kind in type(error).__mro__)
+    return any(map(_CLASS_NAME.search, _library_class_names(error)))
 
 
 def _has_code(error: BaseException) -> bool:
