@@ -4,6 +4,7 @@ Each example reports its goals, such as `event:Deposited`, and whether it has re
 example at least. pytest and `sweep` both ask `missed_goals`.
 """
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from difflib import get_close_matches
 from dis import opmap
@@ -49,6 +50,8 @@ _INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
 """No record may show what these faults do to a process, such as lost memory. So they count as soon as they are applied."""
 _HISTORY_CHECKS: Final = (reference_of(linearizable), reference_of(sequentially_consistent))
 _RAISE: Final = opmap["RAISE_VARARGS"]
+_ASSERTING_NAME: Final = re.compile(r"assert[_A-Z]")
+"""Such as `assert_called` or `assertEqual`, but not `assertions`."""
 _MORE_TIME: Final = "More time may help (`quiet_ms`, `max_duration_ms`), or shorter and fewer faults"
 _MESSAGES: Final = {
     "claim": "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
@@ -104,7 +107,7 @@ def can_fail(function: Callable[..., object], owner: type) -> bool:
         seen[code] = None
         return (
             _RAISE in code.co_code[::2]
-            or any(name.startswith(("assert", "fail", "raises")) for name in code.co_names)
+            or _calls_a_check(code, names)
             or any(in_code(inner, names) for inner in code.co_consts if isinstance(inner, CodeType))
             or any(
                 in_code(unwrap(value).__code__, unwrap(value).__globals__)
@@ -115,6 +118,17 @@ def can_fail(function: Callable[..., object], owner: type) -> bool:
         )
 
     return in_code(function.__code__, function.__globals__)
+
+
+def _calls_a_check(code: CodeType, names: Mapping[str, object]) -> bool:
+    """Tell whether code names something like `assert_equal`, or pytest's `fail` or `raises`. A user's `fail` may crash a node."""
+    if any(map(_ASSERTING_NAME.match, code.co_names)):
+        return True
+    return any(
+        "pytest" in code.co_names or getattr(names.get(name), "__module__", "").startswith("_pytest.")
+        for name in code.co_names
+        if name in ("fail", "raises")
+    )
 
 
 def _methods(names: Mapping[str, object], name: str) -> list[object]:

@@ -12,7 +12,7 @@ import simharness as sim
 from simharness.model.errors import InputError
 from simharness.model.mutations import GiveCommand, PeerKill, kind_of
 from simharness.properties.session_options import FIX
-from simharness.properties.vacuity import missed_goals
+from simharness.properties.vacuity import can_fail, missed_goals
 from simharness.pytest_plugin.summary import often_abandoned, summary_of
 from simharness.registry import KINDS
 from simharness.scenario.loader import loads
@@ -475,6 +475,16 @@ def test_a_claim_in_a_helper_counts():
             check_model(self)
 
     assert [line.partition(",")[0] for line in missed_goals(explore(Helped)[0].goals)] == ["never never ran"]
+
+
+def test_a_name_that_only_resembles_a_check_is_no_claim():
+    def counts(self):
+        self.failures += len(self.assertions)
+        self.failover()
+        self.node.fail()
+
+    checks = [lambda _: pytest.fail("lost"), lambda _: pytest.raises(KeyError), lambda self: self.mock.assert_called()]
+    assert [can_fail(function, object) for function in (counts, *checks)] == [False, True, True, True]
 
 
 async def _async_teardown(self):
