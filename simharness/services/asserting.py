@@ -8,9 +8,11 @@ import dis
 import inspect
 from collections.abc import Iterator
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from types import FunctionType
 from typing import Any, Final
+
+from simharness.processes.python.frames import SourceLine
 
 _COMPARISONS: Final = ("COMPARE_OP", "CONTAINS_OP", "IS_OP")
 _LOADS_OF_NAMES: Final = ("LOAD_GLOBAL", "LOAD_DEREF")
@@ -63,11 +65,28 @@ def _is_assertion(step: dis.Instruction) -> bool:
 
 
 def _named_objects(function: FunctionType, code: list[dis.Instruction]) -> Iterator[Any]:
-    """Yield the value of each global or enclosed variable that a function reads, in the order of its code."""
+    """Yield the value of each global or enclosed variable that a function reads, in the order of its code.
+
+    For `helpers.check`, that is the value of the last attribute.
+    """
     cells = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
-    for step in code:
+    for index, step in enumerate(code):
         if step.opname in _LOADS_OF_NAMES:
             try:
-                yield cells[step.argval].cell_contents if step.argval in cells else function.__globals__[step.argval]
+                value = cells[step.argval].cell_contents if step.argval in cells else function.__globals__[step.argval]
             except (KeyError, ValueError):  # a builtin, or a variable that has no value yet
-                yield None
+                value = None
+            attributes = [load.argval for load in takewhile(_loads_attribute, code[index + 1 :])]
+            yield _own_helper(value, attributes) if attributes else value
+
+
+def _loads_attribute(step: dis.Instruction) -> bool:
+    return step.opname in ("LOAD_ATTR", "LOAD_METHOD")
+
+
+def _own_helper(value: object, attributes: list[str]) -> FunctionType | None:
+    """Return the function that some attributes lead to, if it is the user's. A library has `assert` for itself."""
+    for name in attributes:
+        value = inspect.getattr_static(value, name, None)  # `getattr` would run properties
+    plain = _plain_function(value.__func__ if isinstance(value, staticmethod | classmethod) else value)
+    return plain if plain is not None and SourceLine(plain.__code__.co_filename, 0, "").is_own else None

@@ -6,7 +6,7 @@ import logging
 import socket
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from enum import Enum, auto
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction
@@ -229,13 +229,15 @@ class World:
             raise TypeError(f"{function.__name__} yields, so a call does not run it")
         if iscoroutinefunction(function):
             return _gather([function(*arguments) for arguments in calls])
-        with ThreadPoolExecutor(max(1, len(calls)), "client") as pool:
+        if not calls:
+            return _NoResults()
+        with ThreadPoolExecutor(len(calls), "client") as pool:
             futures = [pool.submit(function, *arguments) for arguments in calls]
         for error in [future.exception() for future in futures]:  # each is read, so only the first one is reported
             if error is not None:
                 raise error
         results = [future.result() for future in futures]
-        return _gather(results) if results and all(map(isawaitable, results)) else results
+        return _gather(results) if any(map(_is_pending, results)) and all(map(isawaitable, results)) else results
 
     # --- faults ----------------------------------------------------------------------------------------------------
 
@@ -515,6 +517,17 @@ class FaultBlock:
         await asyncio.to_thread(self.__exit__, *error)  # the tasks of the test run meanwhile
 
 
+class _NoResults(list[Any]):
+    """An empty list that may also be awaited. Without a call, nothing tells whether a lambda returns a coroutine."""
+
+    def __await__(self) -> Generator[Any, None, list[Any]]:
+        return _gather([]).__await__()
+
+
+def _is_pending(result: object) -> bool:
+    return isawaitable(result) and not isinstance(result, _NoResults)
+
+
 async def _gather(awaitables: Sequence[Awaitable[Any]]) -> list[Any]:
     results = await asyncio.gather(*awaitables, return_exceptions=True)
     for result in results:
@@ -542,7 +555,7 @@ class _Attempts:
         while True:
             try:
                 result = self._function()
-                if isawaitable(result):
+                if _is_pending(result):
                     return self._run_async(result)
                 if self._is_good(result):
                     return result

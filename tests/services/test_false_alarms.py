@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import sys
 from functools import partial
 from unittest import mock
 
@@ -139,6 +140,24 @@ def asserts_and_returns():
 def returns_sometimes():
     assert ORDERS is not None
     return ORDERS["a"] if ORDERS else None
+
+
+class Orders:
+    def check(self):
+        has_order()
+
+    def find(self):
+        return ORDERS.get("a")
+
+
+def test_an_assertion_may_be_in_an_attribute() -> None:
+    helpers, orders = sys.modules[__name__], Orders()
+
+    def uses_a_module():
+        helpers.has_order("b")
+
+    assert all(map(only_asserts, [lambda: helpers.has_order("b"), uses_a_module]))
+    assert [only_asserts(lambda: Orders.check(orders)), only_asserts(lambda: Orders.find(orders))] == [True, False]
 
 
 def test_none_is_a_success_only_for_a_function_that_asserts() -> None:

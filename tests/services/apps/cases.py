@@ -94,6 +94,7 @@ async def passes_async(world):
     async with world.faults(sim.PEER_PAUSE):
         assert len(await world.concurrently(add, ["add", "add"])) == 2
     await world.eventually(lambda: asyncio.to_thread(get))
+    assert await world.concurrently(lambda path: add(path), []) == world.retry(world.concurrently, get, []) == []
 
 
 @sim.test(ONE, order=st.just(Order(frozenset("abc"), datetime.date(2020, 1, 2))))
