@@ -51,6 +51,15 @@ class PaymentsDownError(ConnectionError):
     pass
 
 
+class LedgerError(Exception):
+    status_code = 500
+
+
+class UpstreamError(Exception):
+    def __init__(self, status):
+        self.status = status
+
+
 def with_state(kind, sqlstate):
     error = kind()
     error.sqlstate = sqlstate
@@ -106,10 +115,14 @@ OUTAGES = {
     "shutdown of PostgreSQL": lambda: with_state(OperationalError, "57P01"),
     "lost by MySQL": lambda: OperationalError(2013, ""),
     "wrapped": lambda: caused(ConnectorError(), OperationalError()),
+    "503 of an own client": lambda: UpstreamError(503),
+    "from a group": lambda: caused(RuntimeError(), ExceptionGroup("", [TimeoutError()])),
     "translated": lambda: caught(translates),
 }
 BUGS = {
     "plain": RuntimeError,
+    "own status": LedgerError,
+    "from a group with a bug": lambda: caused(RuntimeError(), ExceptionGroup("", [TimeoutError(), KeyError()])),
     "missing file": lambda: OSError(errno.ENOENT, ""),
     "own class": IncompleteOrderError,
     "own class of a script": type("InvalidTransportMode", (Exception,), {"__module__": "__main__"}),

@@ -35,6 +35,7 @@ from simharness.processes.python import deadlocks, frames, object_hashes, output
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.python.inspection import Reason, inspect_process
+from simharness.processes.python.outage_errors import is_exit_after_bug
 
 _SIGNAL_STATUS: Final = 128
 """By convention, a program that ends because of signal N exits with this status plus N."""
@@ -59,6 +60,7 @@ class Program:
         self.log = EventLog()
         self._end_is_explained = False
         """Whether the program has raised an error, or exits in its handler of a signal of the scenario."""
+        self._exits_after_bug = False
         self._scenario_signals: set[int] = set()
         self._failures = Failures(self.log)
         self._turns: Turns
@@ -128,6 +130,7 @@ class Program:
             result = function()
         except SystemExit as exit_:
             self._excuse_exit_in_handler(frame for frame, _ in traceback.walk_tb(exit_.__traceback__))
+            self._exits_after_bug |= is_exit_after_bug(exit_)
             if exit_.code is None or isinstance(exit_.code, int):
                 return exit_.code or 0
             self.log.print("stderr", f"{exit_.code}\n".encode("utf-8", "backslashreplace"))
@@ -158,6 +161,7 @@ class Program:
     def _exit(self, status: int) -> NoReturn:
         """End the program immediately."""
         self._excuse_exit_in_handler(frames.frames_of(sys._getframe()))
+        self._exits_after_bug |= is_exit_after_bug(sys.exception())
         status &= _STATUS_MASK
         self._record_end("status", status, by_signal=status - _SIGNAL_STATUS)
         self._turns.run_without_program()
@@ -170,7 +174,7 @@ class Program:
         self.log.finish_lines()
         is_killed = by_signal in self._scenario_signals
         if number and not is_killed and not self._end_is_explained:
-            symptom = Symptom.EXIT_STATUS if kind == "status" else None
+            symptom = Symptom.EXIT_STATUS if kind == "status" and not self._exits_after_bug else None
             self._failures.add(
                 f"exit {kind} {number}", f"the program ended itself with {kind} {number}", symptom=symptom
             )

@@ -9,7 +9,7 @@ from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAI
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import frames
 from simharness.processes.python.frames import CodeOrigin, SourceLine
-from simharness.processes.python.outage_errors import is_disk_error, is_outage_error
+from simharness.processes.python.outage_errors import is_disk_error, is_exit_after_bug, is_outage_error
 
 _UNREAD: Final = " (unread)"
 _RECORDED: Final = "_simharness_recorded"
@@ -109,7 +109,7 @@ class Failures:
 
 def _symptom(error: BaseException) -> Symptom | None:
     if isinstance(error, SystemExit):
-        return Symptom.EXIT_STATUS
+        return None if is_exit_after_bug(error) else Symptom.EXIT_STATUS
     if not is_outage_error(error):
         return None
     return Symptom.DISK_ERROR if is_disk_error(error) else Symptom.OUTAGE_ERROR

@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import Final
 
 from simharness.model.service_test import MISTAKES
-from simharness.processes.python.frames import SourceLine, lines_of
+from simharness.processes.python.frames import CodeOrigin, SourceLine, lines_of
 
 _DISK_ERRNOS: Final = (errno.ENOSPC, errno.EIO)
 _ERRNOS: Final = (
@@ -91,6 +91,19 @@ def _is_from_library(kind: type) -> bool:
     return package in sys.stdlib_module_names
 
 
+def is_exit_after_bug(error: BaseException | None) -> bool:
+    """Tell whether a process exits for an error of the project that no outage causes. `error` is the one that it is handling.
+
+    Many a `main` catches every error, logs it and exits with 1. That must not excuse what would fail without the handler.
+    The errors of libraries do not count: gunicorn raises one of its own when a worker cannot reach the database.
+    """
+    while isinstance(error, SystemExit):
+        error = error.__context__
+    if not isinstance(error, Exception):
+        return False
+    return any(line.origin is CodeOrigin.PROJECT for line in lines_of(error)) and not is_outage_error(error)
+
+
 def _is_own_mistake(error: BaseException) -> bool:
     """Tell whether an error is a bug, whatever wraps it. A library may get a `ValueError` from a reply that is cut off."""
     is_own = any(line.is_own for line in lines_of(error)[-1:])
@@ -125,7 +138,9 @@ def _raise_statement(error: BaseException) -> TracebackType | None:
 
 
 def _is_outage(error: BaseException) -> bool:
-    if http_status(error) >= HTTPStatus.BAD_REQUEST:
+    if isinstance(error, BaseExceptionGroup):
+        return all(map(is_outage_error, error.exceptions))
+    if http_status(error) >= HTTPStatus.BAD_REQUEST and not _has_fixed_status(error):
         return asks_for_retry(error)
     if name := grpc_status(error):
         return name in _GRPC_STATUSES
@@ -137,6 +152,12 @@ def _is_outage(error: BaseException) -> bool:
     if isinstance(error, socket.gaierror) or (isinstance(error, OSError) and error.errno in _ERRNOS):
         return True
     return any(map(_CLASS_NAME.search, _library_class_names(error)))
+
+
+def _has_fixed_status(error: BaseException) -> bool:
+    """Tell whether a class of the project sets a status. Its server answers with that status; no other server has sent it."""
+    own = [vars(kind) for kind in type(error).__mro__ if not _is_from_library(kind)]
+    return any(isinstance(fields.get("status_code", fields.get("status")), int) for fields in own)
 
 
 def _has_code(error: BaseException) -> bool:
@@ -158,8 +179,7 @@ def _is_database_outage(error: BaseException) -> bool:
         return error.args[0] in _MYSQL_CODES
     if code := _sqlstate(error):
         return code.startswith(_SQLSTATES)
-    names = [kind.__name__ for kind in type(error).__mro__]
-    return names[0] in _DB_API_OUTAGES or "OperationalError" in names
+    return type(error).__name__ in _DB_API_OUTAGES or "OperationalError" in _library_class_names(error)
 
 
 def http_status(value: object) -> int:

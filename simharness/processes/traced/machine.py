@@ -186,7 +186,7 @@ class Machine:
             self.log.finish_lines()
             name = f"exit signal {number}" if number else f"exit status {os.WEXITSTATUS(status)}"
             cause = f"was ended by {signal.strsignal(number)} (signal {number})" if number else f"ended with {name}"
-            symptom = None if number else Symptom.EXIT_STATUS
+            symptom = None if number or self.python.exits_after_bug else Symptom.EXIT_STATUS
             self.output.add_failure(name, f"{process.name} {cause}", shows_output=True, symptom=symptom)
 
     def _end(self) -> None:

@@ -53,6 +53,8 @@ class PythonGuests:
         """The thread of a template that imports modules for the peers."""
         self.is_end_explained = False
         """Whether the first process has reported the error with which it ends."""
+        self.exits_after_bug = False
+        """Whether the first process exits for an error that no outage causes."""
         self.exiting_in_handler: list[Process] = []
         """The processes that have begun to exit in their handler of the stop signal."""
         self._questions: dict[Process, _Question] = {}
@@ -96,6 +98,10 @@ class PythonGuests:
     def explain_end(self, thread: Thread) -> None:
         """Note that a process has reported the error with which it ends."""
         self.is_end_explained |= thread.process is self._machine.main
+
+    def exit_after_bug(self, thread: Thread) -> None:
+        """Note that a process exits for an error that no outage causes."""
+        self.exits_after_bug |= thread.process is self._machine.main
 
     def exit_in_handler(self, thread: Thread) -> None:
         """Note that a process exits in its handler of the stop signal."""

@@ -20,6 +20,7 @@ from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import deadlocks, frames, output, unhandled, waiters
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import COMMAND_CODE
+from simharness.processes.python.hooks import before
 from simharness.processes.python.inspection import Inspection, Reason, inspect_process
 from simharness.processes.traced.guest import CALL_GUEST, INTERRUPT_GUEST, LIBC, ThreadState, request
 from simharness.processes.traced.warm import lock_holders, process_end
@@ -84,6 +85,7 @@ class PythonProcess:
         try:
             _run_main(kind, target, arguments)
         except SystemExit:
+            process_end.report_cause_of_exit()
             raise
         except KeyboardInterrupt:  # Python ends itself by SIGINT, which may be the stop signal
             sys.excepthook = lambda *_: None
@@ -123,6 +125,7 @@ class PythonProcess:
                 self._print_error(kind, error, traceback)
 
         sys.excepthook = sys.__excepthook__ = on_error
+        before(sys, "exit", process_end.report_cause_of_exit)  # no hook gets a `SystemExit`
         logging.getLogger().setLevel(logging.INFO)  # as in a template
         atexit.register(self._at_exit)
         atexit.register(report_last_error)  # the program may have a hook of its own

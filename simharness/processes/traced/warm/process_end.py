@@ -10,6 +10,7 @@ from typing import Any
 
 from simharness.processes.python import frames
 from simharness.processes.python.inspection import Reason
+from simharness.processes.python.outage_errors import is_exit_after_bug
 from simharness.processes.traced.guest import request
 
 
@@ -31,6 +32,12 @@ def _unwrapped(handler: object) -> object:
     return handler.handler if isinstance(handler, _StopHandler) else handler
 
 
+def report_cause_of_exit(*_: object) -> None:
+    """Tell the tracer if the process exits for a bug. Call this while the error, or its `SystemExit`, is being handled."""
+    if is_exit_after_bug(sys.exception()):
+        request("exit_after_bug")
+
+
 def watch(stop_signal: int, inspect: Callable[[Reason], object]) -> None:
     """Call `inspect` before `os._exit`, and before the process ends itself with the stop signal, as uvicorn does."""
     set_handler, get_handler, exit_now = _signal.signal, _signal.getsignal, os._exit
@@ -44,6 +51,7 @@ def watch(stop_signal: int, inspect: Callable[[Reason], object]) -> None:
         if any(frame.f_code is _StopHandler.__call__.__code__ for frame in frames.frames_of(sys._getframe())):
             request("exit_in_handler")
         try:
+            report_cause_of_exit()
             inspect("exit")
         finally:
             exit_now(status)
