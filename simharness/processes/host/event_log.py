@@ -26,7 +26,8 @@ def is_event(value: object) -> TypeGuard[Mapping[Any, Any]]:
     return isinstance(value, Mapping) and isinstance(kind := value.get("kind"), str) and bool(kind)
 
 
-def _printed_event(line: str) -> Mapping[str, Any] | None:
+def printed_event(line: str) -> Mapping[str, Any] | None:
+    """Return the event that a line of output stands for, if it is a JSON object with a `kind`."""
     if not (line.startswith("{") and '"kind"' in line):  # few lines are worth parsing
         return None
     try:
@@ -69,7 +70,7 @@ class EventLog:
         *lines, self._parts[stream] = (self._parts.get(stream, b"") + data).split(b"\n")
         for line in lines:
             text = line.decode("utf-8", "backslashreplace")
-            if (fields := _printed_event(text)) is not None:
+            if (fields := printed_event(text)) is not None:
                 self.add_own_event(fields)
             else:
                 self.last_lines.append(text)

@@ -7,9 +7,12 @@ import traceback
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from threading import get_ident
-from typing import Any
+from typing import Any, Final
 
-from simharness.processes.host.event_log import EventLog, is_event
+from simharness.processes.host.event_log import EventLog, is_event, printed_event
+
+_RECORDED: Final = "_simharness_recorded"
+"""Marks a log record whose printed line is an event. Several handlers may print it."""
 
 
 class LineWriter(io.TextIOBase):
@@ -118,9 +121,9 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
 
     Every record that a logger is enabled for becomes one event, whatever handlers the program uses. If a handler also writes it to
     a standard stream, it is not recorded twice. A log record whose message is a dictionary with `kind` becomes an event of that
-    kind, whatever the level of its logger is.
+    kind, whatever the level of its logger is. So does one that a handler prints as a JSON object with `kind`.
     """
-    original = logging.Logger.callHandlers
+    original, format_record = logging.Logger.callHandlers, logging.Handler.format
 
     def call_handlers(self: logging.Logger, record: logging.LogRecord) -> None:
         if is_event(record.msg):
@@ -133,5 +136,16 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
         with muted():
             original(self, record)
 
+    def watched_format(self: logging.Handler, record: logging.LogRecord) -> str:
+        # The streams are muted while a handler writes, so they cannot see the line of a JSON formatter.
+        line = format_record(self, record)
+        is_printed = getattr(self, "stream", None) in (sys.stdout, sys.stderr)
+        is_new = is_printed and not is_event(record.msg) and _RECORDED not in vars(record)
+        if is_new and isinstance(line, str) and (fields := printed_event(line)) is not None:
+            vars(record)[_RECORDED] = True
+            log.add_own_event(fields)
+        return line
+
     logging.Logger.callHandlers = call_handlers
+    logging.Handler.format = watched_format
     watch_dropped_events(log.add_own_event)
