@@ -43,6 +43,8 @@ class Rejection(StrEnum):
     EXIT = "exit"
     OTHER_PEERS = "other peers"
     """The system in the code has other peers than the scenario, as when a saved file is older than the code."""
+    OTHER_PARAMETERS = "other parameters"
+    """The function does not take the arguments of the scenario."""
 
 
 def is_test_event(kind: str) -> bool:

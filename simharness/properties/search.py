@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from simharness.model.execution import Limits
 from simharness.model.interrupts import handlers_interrupting, is_interrupt
+from simharness.model.scenario import Scenario
 from simharness.properties import _hypothesis, session_options
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.judge import Judge
@@ -46,6 +47,8 @@ class Searchable:
     """The class of a property, for the code in the report of a failure."""
     runtime: str = ""
     """For reports on a service test: the runtime that was chosen for it, and why."""
+    update_saved: Callable[[Scenario], Scenario] = lambda scenario: scenario
+    """Brings the scenario of a known failure up to date, before it runs again."""
 
 
 def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin], *, twice: bool) -> None:

@@ -140,7 +140,8 @@ class KnownFailures:
         if not record.scenario:
             return False
         try:
-            example = run_example(loads(record.scenario, session.kinds), session.kinds, self._test.limits)
+            scenario = self._test.update_saved(loads(record.scenario, session.kinds))
+            example = run_example(scenario, session.kinds, self._test.limits)
         except RefusedError:  # it names code or a setting that is gone, so the seed decides
             return False
         result = judge_example(example, session.kinds, twice=False, test_id=session.test_id)

@@ -75,6 +75,11 @@ def main() -> None:
         _reject(Rejection.OTHER_PEERS, ", ".join(test.system.by_peer))
         return
     sources = declared.arguments
+    try:
+        inspect.signature(test.function, follow_wrapped=False).bind(None, **sources)
+    except TypeError as mismatch:
+        _reject(Rejection.OTHER_PARAMETERS, str(mismatch))
+        return
     arguments = {parameter: decode(source, vars(module)) for parameter, source in sources.items()}
     world, notes = World(test.system), list[str]()
     world._start_all()  # noqa: SLF001  # no API for users
@@ -84,9 +89,11 @@ def main() -> None:
             result = test.function(world, **arguments)
             result = asyncio.run(result) if inspect.iscoroutine(result) else result
     except UnsatisfiedAssumption:
+        world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not discard a claim that is already broken
         _reject(Rejection.ASSUME)
         return
     except _exception_of("skip") as skipped:
+        world._check_forbidden_kinds()  # noqa: SLF001  # as above
         _reject(Rejection.SKIP, str(skipped))
         return
     except _exception_of("xfail") as expected:

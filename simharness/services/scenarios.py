@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from simharness.model.errors import ArgumentError, InputError, Problem, ScenarioError, UnavailableError
 from simharness.model.program_events import PROGRAM_KIND
@@ -38,18 +39,9 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
         InputError: If a file or a command is missing, or a setting is wrong.
         UnavailableError: If the server of a preset is not installed.
     """
-    system, (module, configs, runtime) = test.system, _resolve(test)
-    if runtime.kind == PROGRAM_KIND:
-        configs = {peer: as_program(config) for peer, config in configs.items()}
-    else:
-        for peer, service in system.by_peer.items():
-            _require_command(peer, service, configs[peer])
-    peers = _declare({peer: (runtime.kind, config) for peer, config in configs.items()})
-    function = f"{module}:{test.bound_name()}"
-    services = {
-        name: ServiceDecl(replicas=service.replicas, restart=service.restart)
-        for name, service in system.services.items()
-    }
+    system, resolved = test.system, _resolve(test)
+    peers, services = _peers(test, resolved), _services(test)
+    function = f"{resolved.module}:{test.bound_name()}"
     require_plain_arguments(test, arguments)
 
     @st.composite
@@ -67,6 +59,14 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
         )
 
     return scenarios()
+
+
+def with_current_system(test: ServiceTest, saved: Scenario) -> Scenario:
+    """Return a saved scenario with the commands and settings that the test has now. The fix of a failure may be in them."""
+    peers = _peers(test, _resolve(test))
+    if saved.test is None or {peer.id for peer in saved.peers} != {peer.id for peer in peers}:
+        return saved  # its faults may name a peer that is gone, and the runner rejects it
+    return replace(saved, peers=peers, test=replace(saved.test, services=_services(test)))
 
 
 def runtime_of(test: ServiceTest) -> Runtime:
@@ -102,6 +102,23 @@ def _resolve(test: ServiceTest) -> _Resolved:
     }
     forced = [name for name, service in system.services.items() if service.executable]
     return _Resolved(module, configs, choose_runtime(configs, forced, root))
+
+
+def _peers(test: ServiceTest, resolved: _Resolved) -> tuple[PeerDecl, ...]:
+    _, configs, runtime = resolved
+    if runtime.kind == PROGRAM_KIND:
+        configs = {peer: as_program(config) for peer, config in configs.items()}
+    else:
+        for peer, service in test.system.by_peer.items():
+            _require_command(peer, service, configs[peer])
+    return _declare({peer: (runtime.kind, config) for peer, config in configs.items()})
+
+
+def _services(test: ServiceTest) -> dict[str, ServiceDecl]:
+    return {
+        name: ServiceDecl(replicas=service.replicas, restart=service.restart)
+        for name, service in test.system.services.items()
+    }
 
 
 def _declare(peers: Mapping[str, tuple[str, Mapping[str, Any]]]) -> tuple[PeerDecl, ...]:

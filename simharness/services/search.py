@@ -39,7 +39,7 @@ from simharness.properties.vacuity import EFFECT, FAULT, Goals, goals_of_reads
 from simharness.run import Run
 from simharness.services.definitions import ServiceTest
 from simharness.services.fault_plan import SERVICE_FAULTS, FaultsAfterMessages
-from simharness.services.scenarios import runtime_of, scenarios_of
+from simharness.services.scenarios import runtime_of, scenarios_of, with_current_system
 
 _LIMITS: Final = Limits(EXAMPLE_DISPATCHES, EXAMPLE_PENDING)
 _EXPLICIT_EXAMPLES: Final = 10
@@ -137,6 +137,7 @@ def _searchable(
         limits=_LIMITS,
         runner=lambda judge, _: partial(draw_and_run, judge),
         runtime=str(runtime_of(test)),
+        update_saved=partial(with_current_system, test),
     )
 
 
@@ -188,6 +189,8 @@ def _end_if_rejected(run: Run, judge: Judge | Keep) -> None:
             pytest.xfail(event["reason"])
         if cause is Rejection.SKIP:
             pytest.skip(event["reason"])
+        if cause is Rejection.OTHER_PARAMETERS:
+            raise ArgumentError(run.scenario.name, f"must take its arguments by name: {event['reason']}")
         assert cause is Rejection.ASSUME, "`_require_same_system` has refused other peers"
         if isinstance(judge, Judge):
             judge.abandon()

@@ -9,11 +9,12 @@ import time
 from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from enum import Enum, auto
-from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction
-from types import TracebackType
+from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
+from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar
 
 import msgspec
+from hypothesis.errors import UnsatisfiedAssumption
 
 from simharness.model.errors import ArgumentError
 from simharness.model.fault_names import (
@@ -86,6 +87,9 @@ FAULTS: Final = (
 """The kinds that `World.faults` can inject."""
 _RETRY_SECONDS: Final = 90
 """Longer than the faults of a block, with the time that TCP then needs to resend."""
+_LAST_CALL_SECONDS: Final = 2
+"""The last call of `eventually` begins at its deadline, so it gets this long to return."""
+_NOT_EVALUATED: Final = (GeneratorType, AsyncGeneratorType, map, filter)
 _OVERLAP: Final = "a block cannot overlap another one, or a partition by hand: the end of one partition heals all"
 _LAST_LINES: Final = 15
 _CLIENT_ERROR: Final = 400
@@ -136,6 +140,11 @@ def _is_permanent(error: Exception) -> bool:
     return is_mistake or is_refused or (http_status(error) >= _CLIENT_ERROR and not asks_for_retry(error))
 
 
+def _refuse_generator(function: Callable[..., Any]) -> None:
+    if isgeneratorfunction(function) or isasyncgenfunction(function):
+        raise TypeError(f"{getattr(function, '__name__', function)} yields, so a call does not run it")
+
+
 class ServiceNotReadyError(Exception):
     """A service has not become ready. The message has its output."""
 
@@ -183,6 +192,7 @@ class World:
             >>> response = world.retry(urlopen, "http://api:8000", timeout=2)
             >>> assert response.status == 200
         """
+        _refuse_generator(function)
         attempts = _Attempts(
             lambda: function(*args, **kwargs),
             lambda result: not asks_for_retry(result),
@@ -199,7 +209,7 @@ class World:
         when it raises no error. Prefer that form: its failure shows the compared values.
 
         Raises:
-            AssertionError: After `seconds`. It has the last value or error.
+            AssertionError: After `seconds`. It has the last value or error. A call that blocks and succeeds too late fails too.
 
         Example:
             >>> world.eventually(lambda: urlopen("http://api-2:8000").status == 200)
@@ -209,9 +219,17 @@ class World:
         """
         if not callable(condition):
             raise TypeError(f"`eventually` takes a function, not {condition!r}; write `lambda: ...`")
-        if isgeneratorfunction(condition) or isasyncgenfunction(condition):  # its result is always true
-            raise TypeError(f"{condition.__name__} yields, so a call does not run it")
-        is_good = (lambda result: result is None or bool(result)) if only_asserts(condition) else bool
+        _refuse_generator(condition)
+        accepts_none, began = only_asserts(condition), time.monotonic()
+
+        def is_good(result: object) -> bool:
+            if isinstance(result, _NOT_EVALUATED) or isroutine(result):
+                raise TypeError(f"the condition returns {result!r}, which is always true; call it, or use `all(...)`")
+            is_true = accepts_none if result is None else bool(result)
+            if is_true and (elapsed := time.monotonic() - began) > seconds + _LAST_CALL_SECONDS:
+                raise AssertionError(f"no success in {seconds} s; the last call succeeded only after {elapsed:.0f} s")
+            return is_true
+
         attempts = _Attempts(condition, is_good, lambda error: isinstance(error, NameError), seconds, AssertionError)
         return attempts.run()  # type: ignore[no-any-return]  # as above
 
@@ -225,8 +243,7 @@ class World:
             >>> assert [response.status for response in responses] == [200, 200, 200]
         """
         calls = [item if isinstance(item, tuple) else (item,) for item in items]
-        if isgeneratorfunction(function) or isasyncgenfunction(function):
-            raise TypeError(f"{function.__name__} yields, so a call does not run it")
+        _refuse_generator(function)
         if iscoroutinefunction(function):
             return _gather([function(*arguments) for arguments in calls])
         if not calls:
@@ -555,12 +572,13 @@ class _Attempts:
         while True:
             try:
                 result = self._function()
+            except Exception as error:  # noqa: BLE001  # clients have their own classes of errors
+                result = error
+            else:
                 if _is_pending(result):
                     return self._run_async(result)
                 if self._is_good(result):
                     return result
-            except Exception as error:  # noqa: BLE001  # clients have their own classes of errors
-                result = error
             time.sleep(self._next_pause(result))
 
     async def _run_async(self, first: Awaitable[Any] | None) -> Any:
@@ -568,15 +586,16 @@ class _Attempts:
             try:
                 attempt, first = first or self._function(), None
                 result = await attempt
-                if self._is_good(result):
-                    return result
             except Exception as error:  # noqa: BLE001  # as above
                 result = error
+            else:
+                if self._is_good(result):
+                    return result
             await asyncio.sleep(self._next_pause(result))
 
     def _next_pause(self, last: object) -> float:
         error = last if isinstance(last, Exception) else None
-        if error is not None and self._is_fatal(error):
+        if error is not None and (isinstance(error, UnsatisfiedAssumption) or self._is_fatal(error)):
             raise error
         pause = next(self._pauses, None)
         if pause is None:

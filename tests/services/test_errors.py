@@ -38,6 +38,11 @@ def test_an_outage_excuses_its_errors_and_all_are_listed(runtime: str) -> None:
     }
 
 
+@pytest.mark.parametrize("runtime", RUNTIMES)
+def test_an_exit_for_an_outage_error_is_excused(runtime: str) -> None:
+    assert ignored_errors(events_of("exit_after_outage", runtime)) == {"exit status 4 of api (explained by a fault)": 1}
+
+
 FAILURES = {
     "before_faults": ("ConnectionError", "the database is down"),
     "unrelated_fault": ("ConnectionError", "no fault has hit api or a service that it talks to"),
@@ -49,6 +54,8 @@ FAILURES = {
     "library_prints": ("RuntimeError", "guarded caught this error and only logged it"),
     "library_writes": ("RuntimeError", "guarded caught this error and only logged it"),
     "forbidden_event": ("AssertionError", "Charged must never occur"),
+    "forbidden_event_of_a_handler": ("AssertionError", "Charged must never occur"),
+    "exit_after_bug": ("exit status 4", "it is no lost connection"),
 }
 
 

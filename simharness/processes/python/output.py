@@ -141,7 +141,7 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
         line = format_record(self, record)
         is_printed = getattr(self, "stream", None) in (sys.stdout, sys.stderr)
         is_new = is_printed and not is_event(record.msg) and _RECORDED not in vars(record)
-        if is_new and isinstance(line, str) and (fields := printed_event(line)) is not None:
+        if is_new and (fields := printed_event(str(line))) is not None:
             vars(record)[_RECORDED] = True
             log.add_own_event(fields)
         return line

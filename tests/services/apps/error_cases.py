@@ -4,7 +4,7 @@ import time
 from contextlib import suppress
 from urllib.request import urlopen
 
-from hypothesis import example, settings
+from hypothesis import assume, example, settings
 from hypothesis import strategies as st
 
 import simharness as sim
@@ -102,6 +102,26 @@ def library_writes(world):
 def forbidden_event(world):
     world.never("Charged")
     get("event")
+
+
+@in_both_runtimes()
+def forbidden_event_of_a_handler(world):
+    world.never("Charged")
+    get("json")
+    assert len(world.events("Charged")) == 1
+    assume(False)
+
+
+@in_both_runtimes(api=f"{COMMAND} quit bug")
+def exit_after_bug(world):
+    world.pause("api", 0.1)
+    time.sleep(2.5)
+
+
+@in_both_runtimes(api=f"{COMMAND} quit")
+def exit_after_outage(world):
+    world.pause("api", 0.1)
+    time.sleep(2.5)
 
 
 @in_both_runtimes()

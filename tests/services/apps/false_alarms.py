@@ -14,7 +14,9 @@ from types import SimpleNamespace
 from zoneinfo import ZoneInfo
 
 import pytest
+from hypothesis import assume
 from hypothesis import strategies as st
+from hypothesis.errors import UnsatisfiedAssumption
 
 import simharness as sim
 from tests.services.apps.cases import counter, fails, get
@@ -71,6 +73,16 @@ def passes(world, order):
         world.eventually(lambda: get().get("missing"), seconds=0.1)
     with pytest.raises(TypeError, match="yields"):
         world.eventually(lambda: (yield))
+    with pytest.raises(TypeError, match="yields"):
+        world.retry(lambda: (yield))
+    for unevaluated in ((False for _ in "a"), "a".isdigit):
+        with pytest.raises(TypeError, match="always true"):
+            world.eventually(lambda result=unevaluated: result)
+    for repeat in (world.retry, world.eventually):
+        with pytest.raises(UnsatisfiedAssumption):
+            repeat(lambda: assume(False))
+    with pytest.raises(AssertionError, match="succeeded only after 9 s"):
+        world.eventually(lambda: time.sleep(9) or True, seconds=5)
 
 
 @in_both_runtimes()

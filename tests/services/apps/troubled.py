@@ -51,6 +51,20 @@ def offline():
     raise ConnectionError("the database is down")
 
 
+def print_event():
+    logger = logging.getLogger("json")
+    logger.addHandler(logging.StreamHandler(sys.stdout))
+    logger.addHandler(logging.StreamHandler(sys.stderr))
+    logger.warning('{"kind": "Charged"}')
+
+
+def give_up(error):
+    try:
+        raise error
+    except Exception:  # noqa: BLE001  # as many a `main` does
+        sys.exit(4)
+
+
 def recover():
     time.sleep(0.5)
     import a_module_that_does_not_exist  # noqa: F401, PLC0415
@@ -61,6 +75,7 @@ ACTIONS = {
     "event": lambda: logging.info({"kind": "Charged"}),
     "db": lambda: urlopen("http://db/", timeout=1).close(),
     "offline": offline,
+    "json": print_event,
     "exit": lambda: os._exit(3),
     "column": lambda: sqlite3.connect(":memory:").execute("select missing"),
     "handled": handled,
@@ -80,4 +95,9 @@ if __name__ == "__main__":
     if "recover" in sys.argv and Path("started").exists():
         threading.Thread(target=recover).start()
     Path("started").touch()
-    ThreadingHTTPServer(("0.0.0.0", 80), Handler).serve_forever()
+    server = ThreadingHTTPServer(("0.0.0.0", 80), Handler)
+    if "quit" in sys.argv:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        time.sleep(2)
+        give_up(KeyError() if "bug" in sys.argv else ConnectionError())
+    server.serve_forever()
