@@ -20,6 +20,7 @@ from simharness.properties.steps.replay import replay
 from simharness.properties.steps.saved import SavedStep, parse_step
 from simharness.properties.steps.step import (
     TEARDOWN,
+    ErrorSignature,
     Replayed,
     Step,
     StepError,
@@ -87,7 +88,7 @@ class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold")
         """Return the assertion of steps that have failed. They come from a replay, which has found their values."""
         mutations = tuple(map(_line_of, injected))
         lines = tuple([str(step.saved) for step in steps])
-        return cls(machine=machine, steps=lines, injected=mutations or None, error=error.signature)
+        return cls(machine=machine, steps=lines, injected=mutations or None, error=str(error.signature))
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
@@ -154,19 +155,20 @@ class _StepsChecker(Checker):
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         del cut
         result = self._assertion.replayed(self._scenario)
+        once = ErrorSignature.parse(self._assertion.error) if self._assertion.error else None
         if result.error is not None:
             function, error = result.error
             code = f": {frame.line}" if (frame := responsible_frame(error)) and frame.line else ""
             self.note = f"{function} raised {describe_exception(error)}{code}"
-            last, once = result.steps[-1], self._assertion.error
+            last = result.steps[-1]
             # `data.draw` often picks from the model, which a fix may change. A saved key then raises a `KeyError` in correct code.
-            if once and f": {type(error).__name__} (" not in once and last.saved and last.saved.draws:
+            if once and once.exception != result.error.signature.exception and last.saved and last.saved.draws:
                 self.note += "; it once failed in another way, and the values that it drew then may no longer fit"
                 self.conclude("Inconclusive")
             else:
                 self.conclude("Fail", whole_stream(min(end_ns, last.end_ns)))
             return
-        function = (self._assertion.error or TEARDOWN).partition(":")[0]
+        function = once.function if once else TEARDOWN
         if not result.left_out and function not in (TEARDOWN, *result.functions):
             self.note = f"{function} once failed, but is no rule or invariant now. If it has a new name, edit `error`"
             self.conclude("Inconclusive")

@@ -70,6 +70,26 @@ def without_steps(steps: Sequence[Step], gone: Container[int]) -> list[tuple[Ste
     return list(dict.fromkeys(ways))
 
 
+class ErrorSignature(NamedTuple):
+    """What must stay the same while an example shrinks. The message may hold drawn values, so it is left out."""
+
+    function: str
+    exception: str
+    """The name of its class."""
+    place: str
+
+    def __str__(self) -> str:
+        """Return the field `error` of a scenario file."""
+        return f"{self.function}: {self.exception} ({self.place})"
+
+    @classmethod
+    def parse(cls, text: str) -> "ErrorSignature":
+        """Read that field. Users edit it, so parts that it lacks are empty."""
+        function, _, rest = text.partition(":")
+        exception, _, place = rest.partition("(")
+        return cls(function, exception.strip(), place.removesuffix(")"))
+
+
 class StepError(NamedTuple):
     """An exception of a rule, an invariant or `teardown`."""
 
@@ -77,9 +97,9 @@ class StepError(NamedTuple):
     error: BaseException
 
     @property
-    def signature(self) -> str:
-        """What must stay the same while the example shrinks. The message may hold drawn values, so it is left out."""
-        return f"{self.function}: {type(self.error).__name__} ({file_and_line(self.error)})"
+    def signature(self) -> ErrorSignature:
+        """The function, the class of the error, and its line."""
+        return ErrorSignature(self.function, type(self.error).__name__, file_and_line(self.error))
 
 
 class Replayed(NamedTuple):
