@@ -15,10 +15,10 @@ from simharness.model.units import NS_PER_MS
 from simharness.properties import _hypothesis
 from simharness.properties.failures import Failure, failure_error
 from simharness.properties.faults.kinds import FAULTS
+from simharness.properties.goals import CLAIM
 from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example
 from simharness.properties.session_options import PropertyStats, Session
 from simharness.properties.shrinking import shrink_failure
-from simharness.properties.vacuity import CLAIM
 from simharness.scenario.emit import emit
 from simharness.shrink.origin import Origin
 

@@ -18,8 +18,9 @@ from simharness.model.scenario import Scenario, faults_of
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.properties.failures import Failure, of_verdicts
+from simharness.properties.goals import Goal, Goals
 from simharness.properties.session_options import PropertyStats
-from simharness.properties.vacuity import Goals, add_goals, goals_of_run
+from simharness.properties.vacuity import add_goals, goals_of_run
 from simharness.run import Run, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
@@ -33,7 +34,7 @@ class Example(NamedTuple):
     effects: Effects
     """The observer of the run."""
     limits: Limits = DEFAULT_LIMITS
-    goals: Mapping[str, bool] = MappingProxyType({})
+    goals: Mapping[Goal, bool] = MappingProxyType({})
     """The goals of its property; see `vacuity`."""
     step_error: str = ""
     """The exception of a rule or an invariant that has ended it. Its assertion `rules_hold` must then fail."""

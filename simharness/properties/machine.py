@@ -35,6 +35,7 @@ from simharness.properties.failures import of_verdicts
 from simharness.properties.faults.after_events import triggered
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.faults.kinds import FAULTS
+from simharness.properties.goals import Goal, GoalKind
 from simharness.properties.judge import Judge
 from simharness.properties.machine_example import AssertionFailedError, MachineExample, Setup
 from simharness.properties.machine_search import MIN_STEPS, limits_of, search_machine, test_case_of
@@ -311,7 +312,7 @@ class SimulationMachine(RuleBasedStateMachine):
             raise ArgumentError(f"{self.name}.wait", f"{shown(command)} is not an id that `submit` has returned")
         answer = self._timeline.wait(command, timeout_ms)
         if self._example is not None:
-            add_goals(self._example.goals, {f"answer:{given.call}": answer.ok})
+            add_goals(self._example.goals, {Goal(GoalKind.ANSWER, given.call): answer.ok})
         return answer
 
     def may(self, kind: str) -> bool:

@@ -26,6 +26,7 @@ from simharness.properties.faults.allowed import Faults
 from simharness.properties.faults.kinds import FAULTS, suited_to
 from simharness.properties.faults.policy import Policy
 from simharness.properties.faults.state import FaultState
+from simharness.properties.goals import CLAIM, EFFECT, Goal, GoalKind, Goals
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example, run_example
 from simharness.properties.search import RUNS_TWICE, Keep, hand_over
@@ -34,7 +35,7 @@ from simharness.properties.steps.rules_hold import with_rules_hold
 from simharness.properties.steps.runner import StepRunner
 from simharness.properties.steps.step import StepError, is_step_error
 from simharness.properties.timeline import Timeline
-from simharness.properties.vacuity import CLAIM, EFFECT, Goals, goals_of_faults
+from simharness.properties.vacuity import goals_of_faults
 from simharness.run import kinds_of
 
 
@@ -100,7 +101,7 @@ class MachineExample:
         self._steps.start_recording()
         self.goals = goals_of_faults(faults, timeline.run.fault_state)
         self.goals |= {EFFECT: False} if any(kind in FAULTS for kind in self._scripted) else {}
-        self.goals |= {f"step:{name}": False for name in claims} | {CLAIM: bool(claims)}
+        self.goals |= {Goal(GoalKind.STEP, name): False for name in claims} | {CLAIM: bool(claims)}
         timeline.allowed_ends = faults.kinds
         timeline.plan, self.pace = self._policy.start(draws, timeline.run, self.last_ns)
 
@@ -150,7 +151,7 @@ class MachineExample:
                 "failed after a step and holds with later events; remove `safety=True`, or derive it from `Assertion`"
             )
             raise ArgumentError(kind_of(example.run.scenario.assertions[0]), rule) from None
-        goals = self.goals | {f"step:{claim}": claim in self._steps.called for claim in self._setup.claims}
+        goals = self.goals | {Goal(GoalKind.STEP, claim): claim in self._steps.called for claim in self._setup.claims}
         self._hand_over(example._replace(goals=goals | run.goals(example.run.scenario.duration_ns)), judge)
 
     def _example_of(self, timeline: Timeline, error: StepError) -> Example:

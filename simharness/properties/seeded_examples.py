@@ -16,6 +16,7 @@ from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
 from simharness.properties import session_options
 from simharness.properties._hypothesis import sampler
+from simharness.properties.goals import Goal
 from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.machine_search import searchable_machine
@@ -36,7 +37,7 @@ class DrawnExample(NamedTuple):
 
     scenario: Scenario
     limits: Limits = DEFAULT_LIMITS
-    goals: Mapping[str, bool] = MappingProxyType({})
+    goals: Mapping[Goal, bool] = MappingProxyType({})
     """The goals of its property, if it has not run yet."""
     ran: Example | None = None
     """Its run, if it had to run to be drawn."""

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from hypothesis import HealthCheck, Phase, settings
@@ -12,6 +12,9 @@ from hypothesis import HealthCheck, Phase, settings
 from simharness.model.rng import siphash
 from simharness.overrides import Overrides
 from simharness.registry import KINDS
+
+if TYPE_CHECKING:
+    from simharness.properties.goals import Goals
 
 ANY_SPEED: Final[dict[str, Any]] = {
     "deadline": None,
@@ -117,7 +120,7 @@ class PropertyStats:
         """Whether two runs of one example differed. After that every example runs twice."""
         self.outcomes: Counter[str] = Counter()
         self.counters: Counter[str] = Counter()
-        self.goals: dict[str, bool] = {}
+        self.goals: Goals = {}
         """The goals of the examples, and whether one has reached each; see `vacuity`."""
         self.rows: list[bytes] = []
         self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}

@@ -24,8 +24,9 @@ from simharness.model.units import NS_PER_S
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns, with_named_checks
 from simharness.properties.effects import Effects
 from simharness.properties.faults.state import FaultState
+from simharness.properties.goals import Goals
 from simharness.properties.safety_monitor import SafetyMonitor
-from simharness.properties.vacuity import Goals, goals_of_templates
+from simharness.properties.vacuity import goals_of_templates
 from simharness.run import MemorySink, Run, engine_for, kinds_of
 from simharness.shrink.passes import cut_at, with_assertions
 

@@ -1,7 +1,7 @@
 """Finds a vacuous Pass: a property that held only because an assertion or its faults tested nothing (ruling V21).
 
-Each example reports its goals, such as `event:Deposited`, and whether it has reached them. A property must reach each goal in one
-example at least. pytest and `sweep` both ask `missed_goals`.
+Each example reports its goals, such as that an event occurs, and whether it has reached them. A property must reach each goal in
+one example at least. pytest and `sweep` both ask `missed_goals`.
 """
 
 import re
@@ -30,21 +30,8 @@ from simharness.properties.declared_assertions import Declared
 from simharness.properties.faults.allowed import ENDS, Faults
 from simharness.properties.faults.kinds import FAULTS, suited_to
 from simharness.properties.faults.state import FaultState
+from simharness.properties.goals import CLAIM, EFFECT, Goal, GoalKind, Goals
 from simharness.run import Run
-
-Goals = dict[str, bool]
-
-EFFECT: Final = "effect:"
-"""The goal that some fault has an effect."""
-
-FAULT: Final = "fault:"
-"""The prefix of the goal that a kind of fault can apply."""
-
-CLAIM: Final = "claim:"
-"""The goal that the property can fail."""
-
-READ: Final = "read:"
-"""The prefix of the goal that a kind of events occurs which a service test reads."""
 
 _INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
 """No record may show what these faults do to a process, such as lost memory. So they count as soon as they are applied."""
@@ -54,37 +41,46 @@ _ASSERTING_NAME: Final = re.compile(r"assert[_A-Z]")
 """Such as `assert_called` or `assertEqual`, but not `assertions`."""
 _MORE_TIME: Final = "More time may help (`quiet_ms`, `max_duration_ms`), or shorter and fewer faults"
 _MESSAGES: Final = {
-    "claim": "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
-    "step": "{} never ran, so its `assert` tested nothing. Check its precondition and its bundles, or run more examples",
-    "answer": "no command {} got the answer `ok` in time. Let the host return `sim.Answer`, or use `submit`, which does not wait",
-    "operation": "no operation {} got the answer `ok`, so the history does not test it. Check the servers and the clients' timeout",
-    "setup": "{} has fixtures or set-up functions, which a sweep does not run. So pytest may give another verdict",
-    "example": "{} has an `@example`, which a sweep does not run. So pytest may give another verdict",
-    "assertion": "every verdict of {} is Inconclusive: the run ended before it was decided. " + _MORE_TIME,
-    "check": "every verdict of {} is Inconclusive: the check found no case to judge. " + _MORE_TIME,
-    "template": "{} gave no assertion in any example. It needs peers of its kind, a quiet phase (`quiet_ms`) or its fault",
-    "event": "no {} occurred in any example, so its upper bound tested nothing. Use `max = 0` if it must never occur",
-    "read": "the test reads the events {}, which occur in no example. Use `world.never` if they must never occur",
-    "name": "no host records {}. Correct the name, or add it to the `event_kinds` of the host kind",
-    "peer": "faults are limited to {}, which no example has. Correct `peers` of the faults",
-    "fault": "the fault {} cannot apply to any example: no peer accepts it, or it needs more peers, links or relays. Remove it",
-    "effect": "no fault had an effect in any example. Choose faults that hit what the hosts do, or run more examples",
+    GoalKind.CLAIM: "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
+    GoalKind.STEP: "{} never ran, so its `assert` tested nothing. Check its precondition and its bundles, or run more examples",
+    GoalKind.ANSWER: (
+        "no command {} got the answer `ok` in time. "
+        "Let the host return `sim.Answer`, or use `submit`, which does not wait"
+    ),
+    GoalKind.OPERATION: (
+        "no operation {} got the answer `ok`, so the history does not test it. "
+        "Check the servers and the clients' timeout"
+    ),
+    GoalKind.SETUP: "{} has fixtures or set-up functions, which a sweep does not run. So pytest may give another verdict",
+    GoalKind.EXAMPLE: "{} has an `@example`, which a sweep does not run. So pytest may give another verdict",
+    GoalKind.ASSERTION: "every verdict of {} is Inconclusive: the run ended before it was decided. " + _MORE_TIME,
+    GoalKind.CHECK: "every verdict of {} is Inconclusive: the check found no case to judge. " + _MORE_TIME,
+    GoalKind.TEMPLATE: "{} gave no assertion in any example. It needs peers of its kind, a quiet phase (`quiet_ms`) or its fault",
+    GoalKind.EVENT: "no {} occurred in any example, so its upper bound tested nothing. Use `max = 0` if it must never occur",
+    GoalKind.READ: "the test reads the events {}, which occur in no example. Use `world.never` if they must never occur",
+    GoalKind.NAME: "no host records {}. Correct the name, or add it to the `event_kinds` of the host kind",
+    GoalKind.PEER: "faults are limited to {}, which no example has. Correct `peers` of the faults",
+    GoalKind.FAULT: (
+        "the fault {} cannot apply to any example: no peer accepts it, or it needs more peers, links or relays. "
+        "Remove it"
+    ),
+    GoalKind.EFFECT: "no fault had an effect in any example. Choose faults that hit what the hosts do, or run more examples",
 }
 
 
-def add_goals(total: Goals, goals: Mapping[str, bool]) -> None:
+def add_goals(total: Goals, goals: Mapping[Goal, bool]) -> None:
     """Add the goals of one example to those of its property."""
     for goal, is_reached in goals.items():
         total[goal] = is_reached or total.get(goal, False)
 
 
-def missed_goals(total: Mapping[str, bool]) -> list[str]:
+def missed_goals(total: Mapping[Goal, bool]) -> list[str]:
     """Return a sentence with a remedy for each goal that no example has reached."""
-    missed = (goal.partition(":") for goal, is_reached in total.items() if not is_reached)
-    occurred = [goal.removeprefix(READ) for goal, is_reached in total.items() if is_reached and goal.startswith(READ)]
+    occurred = [goal.subject for goal, is_reached in total.items() if is_reached and goal.kind is GoalKind.READ]
     return [
-        _MESSAGES[prefix].format(subject) + (_suggestion(subject, occurred) if prefix + colon == READ else "")
-        for prefix, colon, subject in missed
+        _MESSAGES[kind].format(subject) + (_suggestion(subject, occurred) if kind is GoalKind.READ else "")
+        for (kind, subject), is_reached in total.items()
+        if not is_reached
     ]
 
 
@@ -145,20 +141,20 @@ def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
     for index, item in enumerate(declared):
         if isinstance(item, Template):
             name = item.bind.__qualname__.partition(".<locals>")[0]
-            goals[f"template:{name} (assertions[{index}])"] = any(True for _ in item(facts))
+            goals[Goal(GoalKind.TEMPLATE, f"{name} (assertions[{index}])")] = any(True for _ in item(facts))
     return goals
 
 
 def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
     """Return whether each kind of fault can apply to a scenario, and whether the peers that they name exist."""
     kinds = [kind for kind in suited_to(faults, start).kinds if kind not in ENDS]
-    goals = {f"{FAULT}{kind}": FAULTS[kind].applies_to(start) for kind in kinds}
+    goals = {Goal(GoalKind.FAULT, kind): FAULTS[kind].applies_to(start) for kind in kinds}
     names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
-    goals |= {f"peer:{name}": name in names for name in faults.peers}
+    goals |= {Goal(GoalKind.PEER, name): name in names for name in faults.peers}
     return goals | ({EFFECT: False} if faults.kinds else {})
 
 
-def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[str, bool], kinds: KindRegistry) -> Goals:
+def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, bool], kinds: KindRegistry) -> Goals:
     """Return the goals of an example: those that its property has `declared`, and those of its assertions."""
     goals = {**declared, CLAIM: bool(run.verdicts) or declared.get(CLAIM, False)}
     if EFFECT in goals:
@@ -186,42 +182,46 @@ def goals_of_reads(run: Run) -> Goals:
     Kinds that this example does not read count too. Another one may read them, and they are the suggestions for a misspelt name.
     """
     events = [record.event for record in run.records if isinstance(record, EventRecord)]
-    read = {f"{READ}{event['of']}": False for event in events if event["kind"] == EVENTS_READ}
+    read = {Goal(GoalKind.READ, event["of"]): False for event in events if event["kind"] == EVENTS_READ}
     kinds = dict.fromkeys(event["kind"] for event in events)
     # `world.events` does not return the events of the engine.
-    return read | {f"{READ}{kind}": True for kind in kinds if kind not in ENGINE_EVENTS}
+    return read | {Goal(GoalKind.READ, kind): True for kind in kinds if kind not in ENGINE_EVENTS}
 
 
 def _goals_of_history(run: Run) -> Goals:
     """Return whether each call that a client has tried was answered. A store that refuses all writes is linearizable too."""
     events = run.trace.of_kind(OPERATION)
     operations = read_operations((event.host, event.event) for event in events)
-    tried = {f"operation:{event.event['call']}": False for event in events if event.event["type"] == INVOKE}
-    return tried | {f"operation:{operation.call}": True for operation in operations if operation.end is not None}
+    tried = {
+        Goal(GoalKind.OPERATION, str(event.event["call"])): False for event in events if event.event["type"] == INVOKE
+    }
+    return tried | {
+        Goal(GoalKind.OPERATION, str(operation.call)): True for operation in operations if operation.end is not None
+    }
 
 
-def _decided(assertion: Assertion, scenario: Scenario) -> str:
+def _decided(assertion: Assertion, scenario: Scenario) -> Goal:
     """Return the goal that an assertion is decided."""
-    prefix = "check" if isinstance(assertion, NamedCheck) else "assertion"
+    kind = GoalKind.CHECK if isinstance(assertion, NamedCheck) else GoalKind.ASSERTION
     parameters = assertion.identifying_parameters(scenario.host_ids)
     arguments = ", ".join(f"{name}={value}" for name, value in parameters.items())
-    return f"{prefix}:{kind_of(assertion)}" + (f"({arguments})" if arguments else "")
+    return Goal(kind, kind_of(assertion) + (f"({arguments})" if arguments else ""))
 
 
 def _goals_of_bound(
     assertion: EventCount | EventRate, run: Run, counters: Mapping[str, int], kinds: KindRegistry
-) -> Iterator[tuple[str, bool]]:
+) -> Iterator[tuple[Goal, bool]]:
     """Yield the goal of an upper bound: its event occurs, or with a bound of zero, it could occur."""
     kind, peer = assertion.event_kind, getattr(assertion, "peer", None)
     maximum = assertion.max if isinstance(assertion, EventCount) else assertion.max_per_window
     occurred = bool(counters.get(f"event:{kind}")) or kind == "Mutation"  # the counters leave out faults
     if not maximum:
-        yield f"name:{kind}", occurred or _may_record(run.scenario, kinds, kind)
+        yield Goal(GoalKind.NAME, kind), occurred or _may_record(run.scenario, kinds, kind)
     elif peer is None:
-        yield f"event:{kind}", occurred
+        yield Goal(GoalKind.EVENT, kind), occurred
     else:
         own = (record for record in run.records if isinstance(record, EventRecord) and record.host_id == peer)
-        yield f"event:{kind} of {peer}", any(record.event["kind"] == kind for record in own)
+        yield Goal(GoalKind.EVENT, f"{kind} of {peer}"), any(record.event["kind"] == kind for record in own)
 
 
 def _may_record(scenario: Scenario, kinds: KindRegistry, event_kind: str) -> bool:

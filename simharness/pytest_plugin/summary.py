@@ -15,8 +15,8 @@ from simharness.model.records import ENGINE_EVENTS
 from simharness.model.service_test import is_test_event
 from simharness.model.units import NS_PER_S
 from simharness.properties.coverage import DECIDED, INCONCLUSIVE, ignored_counts
+from simharness.properties.goals import GoalKind
 from simharness.properties.session_options import PropertyStats
-from simharness.properties.vacuity import FAULT
 from simharness.registry import KINDS
 
 _REMARKABLE_PERCENT: Final = 10
@@ -75,7 +75,7 @@ def summary_of(
 
 
 def _reachable(stats: PropertyStats) -> list[str]:
-    faults = [goal.removeprefix(FAULT) for goal in stats.goals if goal.startswith(FAULT)]
+    faults = [goal.subject for goal in stats.goals if goal.kind is GoalKind.FAULT]
     largest = stats.largest[1]
     kinds = [KINDS.get(tag) for tag in dict.fromkeys(peer.kind for peer in (largest.peers if largest else ()))]
     # A kind that records other events too declares only those of the harness, such as a failure of a program.

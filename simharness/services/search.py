@@ -20,6 +20,7 @@ from simharness.model.service_test import FAULTS_BEGAN, TEST_IMPORTED, TEST_PEER
 from simharness.properties import _hypothesis, session_options
 from simharness.properties._hypothesis import Draws
 from simharness.properties.effects import Effects
+from simharness.properties.goals import EFFECT, Goal, GoalKind, Goals
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example, run_example
 from simharness.properties.search import (
@@ -35,7 +36,7 @@ from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.properties.settings import OwnSettings, changed_settings
 from simharness.properties.shrinking import MachineOrigin
 from simharness.properties.simulation import Simulation
-from simharness.properties.vacuity import EFFECT, FAULT, Goals, goals_of_reads
+from simharness.properties.vacuity import goals_of_reads
 from simharness.run import Run
 from simharness.services.definitions import ServiceTest
 from simharness.services.fault_plan import SERVICE_FAULTS, FaultsAfterMessages
@@ -66,7 +67,7 @@ def run_test(test: ServiceTest, fixed: Mapping[str, Any]) -> None:
 def searchable_for_sweep(test: ServiceTest) -> Searchable:
     """Return a test without fixtures. A sweep runs no `@example`, and reports that as a missed goal."""
     name = test.bound_name()
-    goals = {f"example:{name}": False} if test.decorators.get(_hypothesis.EXAMPLES) else {}
+    goals = {Goal(GoalKind.EXAMPLE, name): False} if test.decorators.get(_hypothesis.EXAMPLES) else {}
     return _searchable(name, _own_settings(test), test, {}, goals=goals)
 
 
@@ -200,7 +201,7 @@ def _end_if_rejected(run: Run, judge: Judge | Keep) -> None:
 def _goals(run: Run, *, is_explicit: bool) -> Goals:
     """Return what a Pass must have reached. The few runs of an `@example` may well miss an event, or the effect of a fault."""
     blocks = _events_of_test(run, FAULTS_BEGAN)
-    goals = {f"{FAULT}{kind}": True for block in blocks for kind in block["faults"]}
+    goals = {Goal(GoalKind.FAULT, kind): True for block in blocks for kind in block["faults"]}
     if is_explicit:
         return goals
     return goals | goals_of_reads(run) | ({EFFECT: False} if blocks else {})

@@ -21,11 +21,11 @@ from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import run_command
 from simharness.properties.faults.kinds import FAULTS
+from simharness.properties.goals import Goal, GoalKind, Goals
 from simharness.properties.judge_run import ExampleResult, judge_example, label_of_run, run_example
 from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, SeededExamples, examples_of
 from simharness.properties.shrinking import runs_differ
-from simharness.properties.vacuity import Goals
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
 from simharness.scenario.emit import emit
@@ -84,7 +84,7 @@ class ExampleTarget(SweepTarget):
             "failed": [verdict.kind for verdict in failed],
             "notes": [*map(_note, failed)],
             "faults": {kind: result.counters[kind] for kind in sorted(map(kind_of, faults)) if kind in FAULTS},
-            "goals": result.goals,
+            "goals": {str(goal): is_reached for goal, is_reached in result.goals.items()},
             "counters": dict(sorted(result.counters.items())),
         }
 
@@ -203,7 +203,11 @@ class PropertyTarget(ExampleTarget):
 
     def goals(self) -> Goals:
         """Return a missed goal for each file with automatic fixtures or set-up functions, which a sweep cannot run."""
-        return {f"setup:{file.name}": False for file in self._files if re.search(_PYTEST_SETUP, file.read_bytes())}
+        return {
+            Goal(GoalKind.SETUP, file.name): False
+            for file in self._files
+            if re.search(_PYTEST_SETUP, file.read_bytes())
+        }
 
     @property
     def requires_effects(self) -> bool:

@@ -14,7 +14,8 @@ from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
 from simharness.model.units import U63_MAX
 from simharness.overrides import BUG, Overrides
-from simharness.properties.vacuity import Goals, add_goals, missed_goals
+from simharness.properties.goals import KEY_PATTERN, Goal, Goals
+from simharness.properties.vacuity import add_goals, missed_goals
 from simharness.sweep.process_comparison import Comparison
 
 Row = dict[str, Any]
@@ -47,7 +48,7 @@ class RowForm(msgspec.Struct, kw_only=True):
     verdicts: dict[Literal["Pass", "Inconclusive", "Fail"], _Count] = {}
     faults: dict[str, _Count] = {}
     """For each kind of fault in the run, how many had an effect."""
-    goals: dict[str, bool] = {}
+    goals: dict[Annotated[str, msgspec.Meta(pattern=KEY_PATTERN)], bool] = {}
     counters: dict[str, _Count] = {}
     """Counters of the run, for `--coverage`."""
     sums: dict[str, _Count] = {}
@@ -250,7 +251,7 @@ class Totals:
         self.verdicts.update(row.get("verdicts", {}))
         self.failed.update(dict.fromkeys(row.get("failed", ()), 1))
         self.faults.update(row.get("faults", {}))
-        add_goals(self.goals, row.get("goals", {}))
+        add_goals(self.goals, {Goal.from_key(key): is_reached for key, is_reached in row.get("goals", {}).items()})
         self.counters[case].update(row.get("counters", {}))
         self.sums.update(row.get("sums", {}))
         for name, value in row.get("maxima", {}).items():

@@ -3,6 +3,7 @@
 import pytest
 
 import simharness as sim
+from simharness.properties.goals import GoalKind
 from simharness.properties.vacuity import missed_goals
 from tests.properties.running import explore
 
@@ -67,5 +68,6 @@ def test_the_default_faults_suit_the_scenario(peers, has_links):
     stats, error = explore(type("Default", (Few,), attributes))
     assert (error, missed_goals(stats.goals)) == (None, [])
     assert stats.counters["restart"]
-    assert ("fault:partition" in stats.goals) is has_links
-    assert not {"fault:relay_kill", "fault:peer_slow", "fault:clock_offset"} & set(stats.goals)
+    faults = {goal.subject for goal in stats.goals if goal.kind is GoalKind.FAULT}
+    assert ("partition" in faults) is has_links
+    assert not {"relay_kill", "peer_slow", "clock_offset"} & faults

@@ -7,7 +7,8 @@ import simharness as sim
 from simharness.model.interactions import INTERACTION, Site
 from simharness.model.mutations import After, PeerPause, PeerResurrect, ProcessExit, ProcessSignal, Triggered
 from simharness.properties._hypothesis import draw_from
-from simharness.properties.vacuity import EFFECT, goals_of_run
+from simharness.properties.goals import EFFECT
+from simharness.properties.vacuity import goals_of_run
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved

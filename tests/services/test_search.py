@@ -15,6 +15,7 @@ from simharness.model.execution import Limits
 from simharness.model.fault_ends import over_ns
 from simharness.properties import session_options
 from simharness.properties.failures import PropertyFailedError
+from simharness.properties.goals import Goal, GoalKind
 from simharness.properties.seeded_examples import SeededExamples
 from tests.documents import ROOT, block, play
 from tests.services.apps import cases
@@ -75,7 +76,7 @@ def test_an_explicit_example_runs_first() -> None:
 
 def test_a_sweep_says_that_it_leaves_out_explicit_examples() -> None:
     example = SeededExamples("test", cases.fails_its_example).example(0)
-    assert example.ran.goals["example:fails_its_example"] is False
+    assert example.ran.goals[Goal(GoalKind.EXAMPLE, "fails_its_example")] is False
 
 
 def search_of(test, **options):
