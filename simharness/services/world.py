@@ -6,7 +6,7 @@ import logging
 import socket
 import sys
 import time
-from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from enum import Enum, auto
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
@@ -14,7 +14,6 @@ from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar
 
 import msgspec
-from hypothesis.errors import UnsatisfiedAssumption
 
 from simharness.model.errors import ArgumentError
 from simharness.model.fault_names import (
@@ -65,6 +64,7 @@ from simharness.model.world_requests import (
 )
 from simharness.processes.python.outage_errors import asks_for_retry, grpc_status, http_status
 from simharness.services.asserting import only_asserts
+from simharness.services.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.definitions import ServiceSystem, as_tuple
 
 _T = TypeVar("_T")
@@ -123,14 +123,6 @@ def call(request: WorldRequest, reply_type: Any = Any) -> Any:
 
 def _events(kind: str) -> list[dict[str, Any]]:
     return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list
-
-
-def _pauses(seconds: float, first: float = 0.05) -> Iterator[float]:
-    """Yield growing pauses until the time is over. Each attempt costs real time, and a pause almost none."""
-    deadline, pause = time.monotonic() + seconds, first
-    while (left := deadline - time.monotonic()) > 0:
-        yield min(pause, left)
-        pause = min(2 * pause, 1)
 
 
 def _is_permanent(error: Exception) -> bool:
@@ -193,7 +185,7 @@ class World:
             >>> assert response.status == 200
         """
         _refuse_generator(function)
-        attempts = _Attempts(
+        attempts = Attempts(
             lambda: function(*args, **kwargs),
             lambda result: not asks_for_retry(result),
             _is_permanent,
@@ -230,7 +222,7 @@ class World:
                 raise AssertionError(f"no success in {seconds} s; the last call succeeded only after {elapsed:.0f} s")
             return is_true
 
-        attempts = _Attempts(condition, is_good, lambda error: isinstance(error, NameError), seconds, AssertionError)
+        attempts = Attempts(condition, is_good, lambda error: isinstance(error, NameError), seconds, AssertionError)
         return attempts.run()  # type: ignore[no-any-return]  # as above
 
     def concurrently(self, function: Callable[..., Any], items: Iterable[Any]) -> Any:
@@ -245,16 +237,16 @@ class World:
         calls = [item if isinstance(item, tuple) else (item,) for item in items]
         _refuse_generator(function)
         if iscoroutinefunction(function):
-            return _gather([function(*arguments) for arguments in calls])
+            return gather_all([function(*arguments) for arguments in calls])
         if not calls:
-            return _NoResults()
+            return NoResults()
         with ThreadPoolExecutor(len(calls), "client") as pool:
             futures = [pool.submit(function, *arguments) for arguments in calls]
         for error in [future.exception() for future in futures]:  # each is read, so only the first one is reported
             if error is not None:
                 raise error
         results = [future.result() for future in futures]
-        return _gather(results) if any(map(_is_pending, results)) and all(map(isawaitable, results)) else results
+        return gather_all(results) if any(map(is_pending, results)) and all(map(isawaitable, results)) else results
 
     # --- faults ----------------------------------------------------------------------------------------------------
 
@@ -454,7 +446,7 @@ class World:
     def _wait_until_ready(self, peers: Iterable[str]) -> None:
         for peer in [peer for peer in peers if peer not in self._killed]:
             service = self._system.by_peer[peer]
-            pauses = _pauses(service.ready_seconds, first=0.005)
+            pauses = growing_pauses(service.ready_seconds, first=0.005)
             while reason := self._why_not_ready(peer):
                 pause = next(pauses, None)
                 if pause is None:
@@ -532,81 +524,3 @@ class FaultBlock:
 
     async def __aexit__(self, *error: object) -> None:
         await asyncio.to_thread(self.__exit__, *error)  # the tasks of the test run meanwhile
-
-
-class _NoResults(list[Any]):
-    """An empty list that may also be awaited. Without a call, nothing tells whether a lambda returns a coroutine."""
-
-    def __await__(self) -> Generator[Any, None, list[Any]]:
-        return _gather([]).__await__()
-
-
-def _is_pending(result: object) -> bool:
-    return isawaitable(result) and not isinstance(result, _NoResults)
-
-
-async def _gather(awaitables: Sequence[Awaitable[Any]]) -> list[Any]:
-    results = await asyncio.gather(*awaitables, return_exceptions=True)
-    for result in results:
-        if isinstance(result, BaseException):
-            raise result
-    return results
-
-
-class _Attempts:
-    """Calls a plain or an async function until its result is good."""
-
-    def __init__(
-        self,
-        function: Callable[[], Any],
-        is_good: Callable[[Any], bool],
-        is_fatal: Callable[[Exception], bool],
-        seconds: float,
-        failure: type[Exception],
-    ) -> None:
-        self._function, self._is_good, self._is_fatal, self._failure = function, is_good, is_fatal, failure
-        self._seconds, self._pauses = seconds, _pauses(seconds)
-
-    def run(self) -> Any:
-        """Return the good result, or a coroutine if the function returns one."""
-        while True:
-            try:
-                result = self._function()
-            except Exception as error:  # noqa: BLE001  # clients have their own classes of errors
-                result = error
-            else:
-                if _is_pending(result):
-                    return self._run_async(result)
-                if self._is_good(result):
-                    return result
-            time.sleep(self._next_pause(result))
-
-    async def _run_async(self, first: Awaitable[Any] | None) -> Any:
-        while True:
-            try:
-                attempt, first = first or self._function(), None
-                result = await attempt
-            except Exception as error:  # noqa: BLE001  # as above
-                result = error
-            else:
-                if self._is_good(result):
-                    return result
-            await asyncio.sleep(self._next_pause(result))
-
-    def _next_pause(self, last: object) -> float:
-        error = last if isinstance(last, Exception) else None
-        if error is not None and (isinstance(error, UnsatisfiedAssumption) or self._is_fatal(error)):
-            raise error
-        pause = next(self._pauses, None)
-        if pause is None:
-            raise self._failure(f"no success in {self._seconds} s; the last call {_describe(last)}") from error
-        return pause
-
-
-def _describe(outcome: object) -> str:
-    """Return what a failed attempt did, as the end of a sentence."""
-    if isinstance(outcome, AssertionError) and str(outcome):
-        return f"failed: {outcome}"  # `repr` would put the lines of pytest's comparison into one
-    if outcome is None:
-        return "returned None. A function that asserts must have an `assert` of its own, and return no value"
-    return f"{'raised' if isinstance(outcome, Exception) else 'returned'} {outcome!r}"

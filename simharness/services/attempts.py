@@ -1,0 +1,97 @@
+"""Repeats and awaits plain or async calls, for `retry`, `eventually` and `concurrently`. It runs in the peer of the test."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
+from inspect import isawaitable
+from typing import Any
+
+from hypothesis.errors import UnsatisfiedAssumption
+
+
+def growing_pauses(seconds: float, first: float = 0.05) -> Iterator[float]:
+    """Yield growing pauses until the time is over. Each attempt costs real time, and a pause almost none."""
+    deadline, pause = time.monotonic() + seconds, first
+    while (left := deadline - time.monotonic()) > 0:
+        yield min(pause, left)
+        pause = min(2 * pause, 1)
+
+
+class NoResults(list[Any]):
+    """An empty list that may also be awaited. Without a call, nothing tells whether a lambda returns a coroutine."""
+
+    def __await__(self) -> Generator[Any, None, list[Any]]:
+        return gather_all([]).__await__()
+
+
+def is_pending(result: object) -> bool:
+    """Tell whether a result must still be awaited."""
+    return isawaitable(result) and not isinstance(result, NoResults)
+
+
+async def gather_all(awaitables: Sequence[Awaitable[Any]]) -> list[Any]:
+    """Wait until all have ended, then raise the first error or return the results."""
+    results = await asyncio.gather(*awaitables, return_exceptions=True)
+    for result in results:
+        if isinstance(result, BaseException):
+            raise result
+    return results
+
+
+class Attempts:
+    """Calls a plain or an async function until its result is good."""
+
+    def __init__(
+        self,
+        function: Callable[[], Any],
+        is_good: Callable[[Any], bool],
+        is_fatal: Callable[[Exception], bool],
+        seconds: float,
+        failure: type[Exception],
+    ) -> None:
+        self._function, self._is_good, self._is_fatal, self._failure = function, is_good, is_fatal, failure
+        self._seconds, self._pauses = seconds, growing_pauses(seconds)
+
+    def run(self) -> Any:
+        """Return the good result, or a coroutine if the function returns one."""
+        while True:
+            try:
+                result = self._function()
+            except Exception as error:  # noqa: BLE001  # clients have their own classes of errors
+                result = error
+            else:
+                if is_pending(result):
+                    return self._run_async(result)
+                if self._is_good(result):
+                    return result
+            time.sleep(self._next_pause(result))
+
+    async def _run_async(self, first: Awaitable[Any] | None) -> Any:
+        while True:
+            try:
+                attempt, first = first or self._function(), None
+                result = await attempt
+            except Exception as error:  # noqa: BLE001  # as above
+                result = error
+            else:
+                if self._is_good(result):
+                    return result
+            await asyncio.sleep(self._next_pause(result))
+
+    def _next_pause(self, last: object) -> float:
+        error = last if isinstance(last, Exception) else None
+        if error is not None and (isinstance(error, UnsatisfiedAssumption) or self._is_fatal(error)):
+            raise error
+        pause = next(self._pauses, None)
+        if pause is None:
+            raise self._failure(f"no success in {self._seconds} s; the last call {_describe(last)}") from error
+        return pause
+
+
+def _describe(outcome: object) -> str:
+    """Return what a failed attempt did, as the end of a sentence."""
+    if isinstance(outcome, AssertionError) and str(outcome):
+        return f"failed: {outcome}"  # `repr` would put the lines of pytest's comparison into one
+    if outcome is None:
+        return "returned None. A function that asserts must have an `assert` of its own, and return no value"
+    return f"{'raised' if isinstance(outcome, Exception) else 'returned'} {outcome!r}"
