@@ -3,10 +3,11 @@
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from typing import Final
 
 from simharness.engine.engine import Engine
+from simharness.model.debugging import current_debugging
 from simharness.model.execution import Termination
 from simharness.model.safe_repr import without_controls
 from simharness.model.units import NS_PER_S
@@ -52,7 +53,18 @@ def bar(what: str, total: int | None = None, *, hidden: bool = False) -> Iterato
     columns = (TextColumn("{task.description}"), BarColumn(), text_column, TimeRemainingColumn())
     with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
         task = progress.add_task(what, total=total, text="")
-        yield lambda done, text: progress.update(task, completed=done, text=without_controls(text))
+
+        def stop() -> nullcontext[None]:
+            """End the bar for good. A thread draws it, and would overwrite the prompt of a debugger."""
+            progress.stop()
+            return nullcontext()
+
+        around_terminal = current_debugging().around_terminal
+        around_terminal.append(stop)
+        try:
+            yield lambda done, text: progress.update(task, completed=done, text=without_controls(text))
+        finally:
+            around_terminal.pop()
 
 
 def tell(text: str) -> None:

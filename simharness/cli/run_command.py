@@ -5,7 +5,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from simharness.bundle.files import structured_io, write_file
 from simharness.bundle.manifest import check_bundle_output
@@ -17,12 +17,14 @@ from simharness.cli.stdio import print_error
 from simharness.engine.engine import Engine
 from simharness.model import canonical_json
 from simharness.model.assertions import Verdict
+from simharness.model.debugging import DebuggerQuit, Debugging, LineStop, NoTerminal, debugging
 from simharness.model.disk import interrupted_call_note
-from simharness.model.errors import EngineAbort, InputError, Problem, ScenarioError, UsageError
+from simharness.model.errors import EngineAbort, InputError, OperationalError, Problem, ScenarioError, UsageError
 from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS, MAX_MESSAGES, Limits, Termination
 from simharness.model.interactions import INTERACTION
+from simharness.model.interrupts import is_quit
 from simharness.model.links import Delay
-from simharness.model.program_events import PROCESS_KINDS, PROGRAM_WAITING, program_output
+from simharness.model.program_events import PROCESS_KINDS, PROGRAM_KIND, PROGRAM_WAITING, program_output
 from simharness.model.progress import listening
 from simharness.model.records import CALL_INTERRUPTED, ENGINE_EVENTS
 from simharness.model.safe_repr import printable
@@ -33,9 +35,6 @@ from simharness.overrides import Overrides, bugs_switched_on
 from simharness.registry import Kinds
 from simharness.run import BundleResult, run_to_bundle
 from simharness.scenario.loader import Loaded, Source, load, loads
-
-if TYPE_CHECKING:
-    from simharness.processes.patched.host import Breakpoint
 
 _RUNS: Final = Path(".simharness", "runs")
 _PROGRAMS: Final = Path(".simharness", "programs")
@@ -65,7 +64,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--output", action="store_true", help="show what programs print and log (always on without a file)"
     )
-    parser.add_argument("--debug", metavar="PEER", help="open pdb in the Python program of this peer")
+    parser.add_argument("--debug", metavar="PEER", help="open pdb in the Python code of this peer")
     parser.add_argument(
         "--at",
         type=arguments.small_count,
@@ -114,20 +113,27 @@ def run(args: argparse.Namespace) -> int:
     kinds = Kinds()
     program = _program_file(args)
     loaded = _load_all(args, program, kinds)
-    breakpoint = _set_breakpoint(args, loaded)  # noqa: A001  # the standard term
+    setting = Debugging(at_breakpoints=True, line=_line_stop(args, loaded))
     _set_call_trace(args, loaded)
     paths = _bundle_paths(args, loaded)
     codes, reports = [], []
     for file, scenario, path in zip(args.files, loaded, paths, strict=True):
-        with listening(progress.step_of_run):
-            code, report = _run_one(args, printable(file), scenario, path, kinds)
+        try:
+            with listening(progress.step_of_run), debugging(setting):
+                code, report = _run_one(args, printable(file), scenario, path, kinds)
+        except NoTerminal as error:
+            raise OperationalError(str(error)) from None
+        except Exception as error:
+            if is_quit(error):
+                raise DebuggerQuit from None
+            raise
         codes.append(code)
         reports.append(report)
     for file, text in program.items():  # only now: a refused program leaves nothing behind
         write_file(file, text.encode())
     if args.json:
         formatting.print_json({"runs": reports})
-    elif breakpoint is not None and not breakpoint.reached:
+    elif setting.line is not None:
         print(f"note         no debugger opened: the program of {args.debug} did nothing after {args.at or 0} s")
     return next(code for code in _WORST_FIRST if code in codes)
 
@@ -155,21 +161,24 @@ def _program_file(args: argparse.Namespace) -> dict[Path, str]:
     return {path: text}
 
 
-def _set_breakpoint(args: argparse.Namespace, loaded: list[Loaded]) -> "Breakpoint | None":
-    """Set a breakpoint, so that a debugger opens in the program of one peer."""
+def _line_stop(args: argparse.Namespace, loaded: list[Loaded]) -> LineStop | None:
+    """Return where `--debug` opens a debugger."""
     if args.debug is None:
         if args.at is not None:
             raise UsageError("--at", "needs --debug")
         return None
-    from simharness.processes.patched.host import Breakpoint  # noqa: PLC0415  # slow to import, and few runs have programs
-    from simharness.processes.patched.kind import KIND  # noqa: PLC0415  # as above
+    from simharness.processes.traced.kind import KIND  # noqa: PLC0415  # slow to import, and few runs have programs
 
-    programs = [peer.id for item in loaded for peer in item.scenario.peers if peer.kind == KIND.kind_tag]
-    if args.debug not in programs:
-        known = ", ".join(programs) or "there is none"
-        raise UsageError("--debug", f"must name a peer that runs a program: {known}")
-    KIND.breakpoints[args.debug] = chosen = Breakpoint((args.at or 0) * NS_PER_S)
-    return chosen
+    known = [
+        peer.id
+        for item in loaded
+        for peer in item.scenario.peers
+        if peer.kind == PROGRAM_KIND or (peer.kind == KIND.kind_tag and KIND.may_run_python(peer.kind_config))
+    ]
+    if args.debug not in known:
+        rule = f"must name a peer that runs Python: {', '.join(known) or 'there is none'}"
+        raise UsageError("--debug", f"{rule}. For another executable, use --trace-calls")
+    return LineStop(args.debug, (args.at or 0) * NS_PER_S)
 
 
 def _set_call_trace(args: argparse.Namespace, loaded: list[Loaded]) -> None:
@@ -327,6 +336,7 @@ def _remove_old_page(page: Path) -> None:
             page.unlink()
 
 
+@debugging(None)
 def _show_page(
     args: argparse.Namespace,
     bundle: Path,

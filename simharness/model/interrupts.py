@@ -4,6 +4,7 @@ Each `except` that turns an exception into a verdict or a refusal must ask `is_i
 """
 
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -34,7 +35,15 @@ def is_interrupt(error: BaseException) -> bool:
 
     The type alone does not tell: `pytest.fail` is an error in a host, and an interrupt in the alarm of pytest-timeout.
     """
-    return isinstance(error, (KeyboardInterrupt, *_RUNNER_EXCEPTIONS.get())) or _MARK in vars(error)
+    return (
+        isinstance(error, (KeyboardInterrupt, *_RUNNER_EXCEPTIONS.get())) or _MARK in error.__dict__ or is_quit(error)
+    )
+
+
+def is_quit(error: BaseException) -> bool:
+    """Tell whether an exception comes from `quit` in a debugger of this process, as after a `breakpoint()` in a host."""
+    bdb = sys.modules.get("bdb")  # slow to import, and a debugger has done so
+    return bdb is not None and isinstance(error, bdb.BdbQuit)
 
 
 @contextmanager

@@ -8,6 +8,7 @@ from hypothesis import event
 from msgspec.structs import replace
 
 from simharness.checks.typo_hint import bounded_kind, recordable
+from simharness.model.debugging import debugging
 from simharness.model.execution import Limits
 from simharness.model.interrupts import runner_exceptions
 from simharness.model.scenario import Scenario
@@ -103,6 +104,7 @@ class Judge:
                 before, all_known = bounded.get(kind, ((), True))
                 bounded[kind] = tuple(dict.fromkeys((*before, *known))), all_known and complete
 
+    @debugging(None)
     def _shrunk(self, failure: Failure, get_origin: Callable[[], Origin], limits: Limits) -> Failure:
         """Report a failure at once, then return it with the smallest scenario that is found."""
         stats, text = self._stats, emit(failure.scenario)

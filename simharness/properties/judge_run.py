@@ -11,6 +11,7 @@ from simharness.bundle.diff import first_divergence
 from simharness.bundle.digest import event_lines
 from simharness.model.assertions import Verdict, worst_outcome
 from simharness.model.canonical_json import compact
+from simharness.model.debugging import current_debugging, debugging
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS, Limits
 from simharness.model.kind import KindRegistry
@@ -64,11 +65,31 @@ def run_example(scenario: Scenario, kinds: KindRegistry, limits: Limits = DEFAUL
     return Example(simulate(scenario, kinds, catch_abort=True, observer=observer, limits=limits), effects, limits)
 
 
+def without_debugger(example: Example, kinds: KindRegistry, scenario: Scenario) -> Example:
+    """Return an example, with a new run of `scenario` if a debugger has opened in its run.
+
+    The user may have changed a variable or sent a request there. That must neither fail correct code nor hide a failure.
+    """
+    setting = current_debugging()
+    if not setting.has_opened:
+        return example
+    setting.has_opened = False
+    with debugging(None):
+        again = run_example(scenario, kinds, example.limits)
+    return example._replace(run=again.run, effects=again.effects)
+
+
 def judge_example(example: Example, kinds: KindRegistry, *, twice: bool, test_id: str = "") -> ExampleResult:
     """Judge one example. Properties, sweeps, scenario files as tests and known failures all use this function.
 
     A failing example runs a second time, because a failure that does not repeat is lost determinism. With `twice`, any does.
     """
+    example = without_debugger(example, kinds, example.run.scenario)
+    with debugging(None):
+        return _judge(example, kinds, twice=twice, test_id=test_id)
+
+
+def _judge(example: Example, kinds: KindRegistry, *, twice: bool, test_id: str) -> ExampleResult:
     run = example.run
     scenario = run.scenario
     abort = run.abort or _abort_of_checkers(run)

@@ -8,6 +8,7 @@ from typing import Final
 import pytest
 
 from simharness.bundle.files import write_directory, write_file
+from simharness.model.debugging import debugging
 from simharness.model.errors import EngineAbort, InputError, RefusedError
 from simharness.model.execution import MAX_MESSAGES
 from simharness.model.scenario import mutation_counts
@@ -55,6 +56,7 @@ def not_written(error: RefusedError) -> str:
     return f"not written: {problem.file}: {problem.rule}"
 
 
+@debugging(None)
 def write_failure(failure: Failure, session: Session, *, with_bundle: bool = True) -> list[str]:
     """Write `failures/<test>/`: the scenario, a report, and the bundle and the page of its run.
 

@@ -10,7 +10,7 @@ from simharness.model.errors import RefusedError, UnavailableError
 from simharness.model.safe_repr import printable
 from simharness.properties import session_options
 from simharness.properties.coverage import check_counter
-from simharness.properties.failures import describe
+from simharness.properties.failures import Failure, describe
 from simharness.properties.judge_run import ExampleResult, judge_example, run_example
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.scenario_header import Header, header_of
@@ -21,7 +21,11 @@ from simharness.scenario.requirements import unmet_requirements
 
 
 class ScenarioFailed(Exception):  # noqa: N818  # named like the outcome it reports
-    """A scenario does not give the result that its header expects."""
+    """A scenario does not give the result that its header expects. `failure` is that of its run, if it has one."""
+
+    def __init__(self, text: str, failure: Failure | None) -> None:
+        super().__init__(text)
+        self.failure = failure
 
 
 class ScenarioFile(pytest.File):
@@ -56,7 +60,7 @@ class ScenarioItem(pytest.Item):
         )
         wrong = self._wrong(result)
         if wrong is not None:
-            raise ScenarioFailed(self._explain(wrong, result))
+            raise ScenarioFailed(self._explain(wrong, result), result.failure)
         if self.header.expected == "fail-until-fix":
             pytest.xfail(f"reproduces: {self.header.reproduces}")
 

@@ -69,10 +69,11 @@ def load_recorder(config: pytest.Config) -> "Recorder":
     """
     recorder: Recorder | None = config.pluginmanager.get_plugin(_RECORDER)
     if recorder is None:
-        from simharness.pytest_plugin import session_hooks  # noqa: PLC0415  # slow to import
+        from simharness.pytest_plugin import debugger, session_hooks  # noqa: PLC0415  # slow to import
 
         recorder = session_hooks.Recorder(config)
         config.pluginmanager.register(recorder, _RECORDER)
+        config.pluginmanager.register(debugger.Debuggers(config), "simharness-debuggers")
     return recorder
 
 

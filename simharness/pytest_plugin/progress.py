@@ -15,6 +15,7 @@ import pytest
 from rich.progress import Progress
 
 from simharness.child_process import real_seconds
+from simharness.model.debugging import current_debugging
 from simharness.model.safe_repr import without_controls
 from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.service_test import is_test_event
@@ -71,9 +72,10 @@ class TerminalObserver(Observer):
             self._show(f"{self._name}: {text}", is_due=True)
 
     def stopwatch(self, seconds: int) -> Callable[[], bool]:
-        """Return a function that tells whether this time has passed, on the clock of the status line."""
-        end = self._clock.get_time() + seconds
-        return lambda: self._clock.get_time() >= end
+        """Return a function that tells whether this time has passed, on the clock of the status line. A debugger stops it."""
+        setting = current_debugging()
+        end = self._clock.get_time() - setting.waited_ms // 1000 + seconds
+        return lambda: self._clock.get_time() - setting.waited_ms // 1000 >= end
 
     def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
         """Show how many examples ran, and the rarest events that they reached."""

@@ -22,7 +22,7 @@ from simharness.properties._hypothesis import Draws
 from simharness.properties.effects import Effects
 from simharness.properties.goals import EFFECT, Goal, GoalKind, Goals
 from simharness.properties.judge import Judge
-from simharness.properties.judge_run import Example, run_example
+from simharness.properties.judge_run import Example, run_example, without_debugger
 from simharness.properties.search import (
     EXAMPLE_DISPATCHES,
     EXAMPLE_PENDING,
@@ -119,6 +119,9 @@ def _searchable(
         twice = draws(RUNS_TWICE)
         example = _run(structs.replace(base, name=name), draws)
         _require_same_system(test, example.run)
+        # The scenario of a run ends when its test does, and without the debugger the test may take longer.
+        whole = structs.replace(example.run.scenario, duration_ns=base.duration_ns)
+        example = without_debugger(example, session_options.current().kinds, whole)
         _end_if_rejected(example.run, judge)
         example = example._replace(goals=(goals or {}) | _goals(example.run, is_explicit=is_explicit))
         origin = partial(

@@ -8,6 +8,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple, cast
 
 from simharness.model import canonical_json
+from simharness.model.debugging import current_debugging
 from simharness.model.disk import CrashableDisk, Disk, PowerLostError, allow_change, raise_after
 from simharness.model.errors import EngineAbort, InputError
 from simharness.model.fault_names import (
@@ -59,8 +60,10 @@ from simharness.model.records import ENGINE_EVENTS
 from simharness.model.rng import Stream
 from simharness.model.units import PPM
 from simharness.processes.host.module_search import extend_search_path
+from simharness.processes.host.terminal import answer_debugger
 from simharness.processes.net.packets import TAG_LENGTH, Addresses, Packet, PacketCodec
 from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
+from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 
 _SIGKILL: Final = 9
 _SIGTERM: Final = 15
@@ -271,6 +274,14 @@ class MachineHost(ABC):
             self._ended = True
             actions.append(Halt())
         return actions
+
+    def _debug_at_ns(self) -> int | None:
+        """Return the time from which a debugger opens at the next line of this peer, or None."""
+        stop = current_debugging().line
+        return stop.at_ns if stop is not None and stop.peer == self.id else None
+
+    def _answer_debugger(self, request: DebuggerRequest) -> DebuggerAnswer:
+        return answer_debugger(request, self.id, self._now_ns)
 
     def _begun_faults(self, now_ns: int) -> tuple[HostFault, ...]:
         """Return the faults that have begun since the last turn. A single stall from before the start is not for this process."""

@@ -12,7 +12,6 @@ from typing import Final
 
 DEVICES: Final = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom")
 """Files that every program may open for writing."""
-TERMINAL: Final = "/dev/tty"
 
 NETWORK_REMEDY: Final = (
     "C code opens real sockets, which bypass the simulated network. "

@@ -108,8 +108,6 @@ def _run_template(program: Program, watch: ImportWatch, descriptor: int) -> NoRe
     stderr = sys.stderr  # the real one
     try:
         setup = msgspec.msgpack.decode(channel.receive(), type=TemplateSetup)
-        with suppress(OSError):  # the group is unknown in some pid namespaces; only the debugger needs it
-            os.setpgid(0, setup.process_group)
         os.environ.update(setup.env)
         time.tzset()
         is_monitored = _confine(control, setup)

@@ -24,7 +24,7 @@ from simharness.model.program_events import PROGRAM_KIND, data_lost_event
 from simharness.processes.host.disk_calls import ProgramDisk
 from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
 from simharness.processes.host.permissions import project_directories
-from simharness.processes.host.write_access import TERMINAL, describe_escape
+from simharness.processes.host.write_access import describe_escape
 from simharness.processes.patched.call_monitor import EscapeError
 from simharness.processes.patched.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
 from simharness.processes.patched.template_process import ProgramProcess, TemplateProcess
@@ -60,27 +60,14 @@ class PeerFiles:
         self.boots = Boots(disk)
 
 
-class Breakpoint(msgspec.Struct):
-    """The virtual time at which a debugger opens in a program."""
-
-    at_ns: int
-    reached: bool = False
-
-
 class ProgramHost(MachineHost):
     """One process of a program, from `start` to `close`."""
 
     kind_tag = PROGRAM_KIND
 
-    def __init__(
-        self,
-        context: HostContext,
-        template: TemplateProcess,
-        files: PeerFiles,
-        breakpoint: Breakpoint | None = None,  # the standard term
-    ) -> None:
+    def __init__(self, context: HostContext, template: TemplateProcess, files: PeerFiles) -> None:
         super().__init__(context, files.boots, context.config["entry"])
-        self._template, self._files, self._breakpoint = template, files, breakpoint
+        self._template, self._files = template, files
         self._process: ProgramProcess | None = None
 
     def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
@@ -89,7 +76,7 @@ class ProgramHost(MachineHost):
         if self._is_rebooted:
             log.restart()
         self._process, self._is_running = self._template.fork(config["turn_seconds"]), True
-        writable = (*self._files.paths, *self._template.paths, *(() if self._breakpoint is None else (TERMINAL,)))
+        writable = (*self._files.paths, *self._template.paths)
         project = project_directories(config)
         self._template.monitor.allow(self._process.pid, writable, self._files.disk, project)
         start = ProgramStart(
@@ -108,7 +95,7 @@ class ProgramHost(MachineHost):
             writable=writable,
             project=project,
             python_path=tuple(map(os.path.abspath, config["python_path"])),
-            debug_at_ns=None if self._breakpoint is None else self._breakpoint.at_ns,
+            debug_at_ns=self._debug_at_ns(),
             coverage=_coverage_settings(self._files.coverage, f"{self.id}.{self._process.pid}"),
         )
         self._process.channel.send(start)
@@ -136,7 +123,7 @@ class ProgramHost(MachineHost):
         now_ns, self._files.disk.before_change = turn.now_ns, before_change
         try:
             self._process.channel.send(turn)
-            end = self._receive(now_ns)
+            end = self._receive()
         except BlockingIOError:
             detail = _describe_stuck(self._template, self._process, self._context.config["turn_seconds"])
             raise self._abort("program-does-not-wait", detail, now_ns) from None
@@ -151,8 +138,6 @@ class ProgramHost(MachineHost):
         self._refuse_unseen_disk(has_faults=before_change is not allow_change)
         # They come first: the error of such a call may have ended the program in this turn.
         end.events[:0] = [refusal.event() for refusal in self._template.monitor.refusals.pop(self._process.pid, ())]
-        if end.debugged and self._breakpoint is not None:
-            self._breakpoint.reached = True
         self._power_loss = self._template.monitor.power_losses.get(self._process.pid)
         return end
 
@@ -168,17 +153,23 @@ class ProgramHost(MachineHost):
                 file=config["entry"], field="power_loss" if config["power_loss"] else "(disk fault)", rule=rule
             )
 
-    def _receive(self, now_ns: int) -> TurnEnd:
-        """Return what ends the turn. While a debugger may be open, there is no limit of real time."""
+    def _receive(self) -> TurnEnd:
+        """Return what ends the turn, and answer its debugger until then. While that is open, there is no limit of real time."""
         assert self._process is not None
+        channel, is_debugged = self._process.channel, False
         while True:
             try:
-                seconds = self._context.config["turn_seconds"]
-                self._template.monitor.wait(self._process.pid, self._process.channel.descriptor, seconds)
-                return _decode(self._process.channel.receive())
+                self._template.monitor.wait(self._process.pid, channel.descriptor, self._context.config["turn_seconds"])
+                end = _decode(channel.receive())
             except BlockingIOError:
-                if self._breakpoint is None or now_ns < self._breakpoint.at_ns:
-                    raise
+                if is_debugged:
+                    continue
+                raise
+            if end.debugger is None:
+                return end
+            answer = self._answer_debugger(end.debugger)
+            is_debugged = answer.is_open
+            channel.send(answer)
 
 
 def _describe_stuck(template: TemplateProcess, process: ProgramProcess, seconds: int) -> str:

@@ -28,7 +28,7 @@ from simharness.processes.host.module_search import (
     with_arguments,
     wrong_preload,
 )
-from simharness.processes.patched.host import Breakpoint, PeerFiles, ProgramHost
+from simharness.processes.patched.host import PeerFiles, ProgramHost
 from simharness.processes.patched.template_process import TemplateKey, warm_template
 
 _NAME: Final = r"[^\W\d]\w*(\.[^\W\d]\w*)*"
@@ -55,8 +55,6 @@ class ProgramKind(MachineKind):
     dispatch_cost = 20
 
     def __init__(self) -> None:
-        self.breakpoints: dict[str, Breakpoint] = {}
-        """Peers in which a debugger opens."""
         self._files: WeakKeyDictionary[Disk, PeerFiles] = WeakKeyDictionary()
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
@@ -76,7 +74,7 @@ class ProgramKind(MachineKind):
         files = self._files.get(context.disk)
         if files is None:
             files = self._files[context.disk] = PeerFiles(template, context.disk)
-        return ProgramHost(context, template, files, self.breakpoints.get(context.host_id))
+        return ProgramHost(context, template, files)
 
 
 def _wrong_code_names(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

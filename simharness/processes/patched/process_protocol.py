@@ -9,6 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from simharness.model.mutations import ConnectionFault, HostFault
+from simharness.processes.python.debugger_protocol import DebuggerRequest
 
 COMMAND: Final = struct.Struct(">4sI")
 """A command of the engine to a template: `fork`, with a descriptor, or `kill` or `dump`, with a process id.
@@ -58,8 +59,6 @@ class TemplateSetup(msgspec.Struct, array_like=True, gc=False):
     """The paths that the template may change while it imports modules."""
     paths_of_programs: tuple[str, ...]
     """Covers all that its programs may change. A forked process can only give up rights."""
-    process_group: int
-    """The engine's. Programs join it, because a debugger can read the terminal only in the foreground group."""
 
 
 class ImportRequest(msgspec.Struct, array_like=True, gc=False):
@@ -105,7 +104,7 @@ class ProgramStart(msgspec.Struct, array_like=True, gc=False):
     """The real directories that belong to the user."""
     python_path: tuple[str, ...] = ()
     debug_at_ns: int | None = None
-    """The virtual time at which a debugger opens."""
+    """The virtual time from which a debugger opens at the next line of the program."""
     coverage: dict[str, Any] | None = None
     """Arguments for `coverage.Coverage`. None if the coverage of the program is not measured."""
 
@@ -141,8 +140,8 @@ class TurnEnd(msgspec.Struct, array_like=True, gc=False):
     """Why the entry of the program could not be loaded."""
     error: str = ""
     """An error in the code around the program."""
-    debugged: bool = False
-    """A debugger has opened."""
+    debugger: DebuggerRequest | None = None
+    """With this, the turn has not ended: the process waits for a `DebuggerAnswer`."""
     escaped: str = ""
     """The report of a call that would have had an effect outside the simulation. The process has ended."""
 

@@ -8,18 +8,17 @@ import gc
 import importlib
 import inspect
 import os
-import pdb  # noqa: T100  # for `run --debug`
 import runpy
 import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterable
-from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NoReturn
 
 import msgspec
 
+import simharness.processes.python.peer_pdb  # noqa: F401  # a later import would take locks, which draws the next thread
 from simharness.model.program_events import PROGRAM_WAITING, Symptom
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.net.socket_faults import SocketFaults
@@ -32,6 +31,7 @@ from simharness.processes.patched.program_stalls import ProgramStalls
 from simharness.processes.patched.scheduler import ThreadScheduler
 from simharness.processes.patched.turns import Turns
 from simharness.processes.python import deadlocks, frames, object_hashes, output, randomness, real, unhandled, waiters
+from simharness.processes.python.debugger import Debugger
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.python.inspection import Reason, inspect_process
@@ -88,8 +88,6 @@ class Program:
         file_locks.allow(start.directory)
         file_times.FILE_TIMES.start(start.directory, lambda: self._turns.wall_ns)
         self.randomness.reseed(start.seed)
-        if start.debug_at_ns is not None:
-            self._scheduler.breakpoint = start.debug_at_ns - start.boot_ns, self._debug
         if start.thread_order == "drawn":
             order = _random.Random(start.seed)
             self._scheduler.draw = lambda count: order.getrandbits(32) % count
@@ -106,18 +104,24 @@ class Program:
         self._turns.begin_turn()
         if start.coverage is not None:
             self._turns.at_disconnect = start_measuring(start.coverage, self._scheduler, self.randomness, self.log)
+        self._install_debugger(start)
         try:
             main = _load(start.entry)
         except BaseException as error:  # the module can raise any exception, also `SystemExit`
             channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error)))
             raise DisconnectedError from error
-        self._scheduler.stop_if_due()
         self._scheduler.resumed()
         self._end(self._run_to_end(main))
 
-    def _debug(self) -> None:
-        self._turns.debugged = True
-        _stop_in_program()
+    def _install_debugger(self, start: ProgramStart) -> None:
+        debugger = Debugger(self._turns.ask_engine, self._scheduler.time_stopped)
+        debugger.install()
+        self._failures.after_error = debugger.at_error
+        if start.debug_at_ns is not None:
+            steady_ns = start.debug_at_ns - start.boot_ns
+            watch = debugger.line_watch(lambda: self._turns.now_ns >= steady_ns and not self.log.is_closed)
+            self._scheduler.thread_tracer = watch
+            sys.settrace(watch)
 
     def _run_to_end(self, main: Callable[[], Any]) -> int:
         """Run the program, then the exit steps of Python. Return the exit status."""
@@ -187,7 +191,6 @@ class Program:
         found = inspect_process(self._failures, reason, _threads_of(self._scheduler), unhandled.all_futures())
         if reason == "end":
             self.log.add(PROGRAM_WAITING, places=found.places)
-            self._scheduler.breakpoint = None
             self.log.is_closed = found.holds_errors
         return found.holds_errors
 
@@ -225,19 +228,3 @@ def _why_not_loaded(error: BaseException) -> str:
     stack = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith("<frozen")]
     where = f" ({stack[-1].filename}, line {stack[-1].lineno})" if stack[-1].filename != __file__ else ""
     return f"cannot be loaded: {type(error).__name__}: {error}{where}"
-
-
-class _LineDebugger(pdb.Pdb):
-    """Stops at lines only. From Python 3.13 on, `set_trace` stops at the next instruction, also in a skipped module."""
-
-    set_stepinstr = pdb.Pdb.set_step
-
-
-def _stop_in_program() -> None:
-    """Open a debugger on the run's terminal. Stop at the next line outside the standard library and the simulator."""
-    terminal = Path(os.ctermid())
-    skipped = [pattern for name in sorted(sys.stdlib_module_names) for pattern in (name, f"{name}.*")]
-    debugger = _LineDebugger(stdin=terminal.open(), stdout=terminal.open("w"), skip=["simharness.*", *skipped])
-    for frame in frames.frames_of(sys._getframe(1)):
-        frame.f_trace_opcodes = False  # stalls may have set it, and pdb complains about those events
-    debugger.set_trace(sys._getframe(1))

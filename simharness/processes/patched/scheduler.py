@@ -4,7 +4,8 @@ import _thread
 import gc
 import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
 from simharness.processes.patched.process_protocol import WALL_START_NS
@@ -117,8 +118,6 @@ class ThreadScheduler:
         self.start_clock(time_source)
         self.draw: Callable[[int], int] | None = None
         """Chooses the next thread: it gets the number of threads that can run, and returns an index. None for the default order."""
-        self.breakpoint: tuple[int, Callable[[], None]] | None = None
-        """A steady time, and a function to call in the first thread that runs at that time or later."""
         self.interrupts: deque[Callable[[], object]] = deque()
         """Signal handlers that the main thread must run before it continues."""
         self.on_resume: Callable[[], None] | None = None
@@ -164,6 +163,14 @@ class ThreadScheduler:
         self.count_poll()
         self._last_reading_ns = self.now_ns() + READING_NS
         self.processor_ns += READING_NS
+
+    @contextmanager
+    def time_stopped(self) -> Iterator[None]:
+        """Take back the time of the clock readings in a block, unless the program has waited in it."""
+        turns, before = self.time_source.turns, (self._last_reading_ns, self.processor_ns, self._rounds)
+        yield
+        if self.time_source.turns == turns:
+            self._last_reading_ns, self.processor_ns, self._rounds = before
 
     def wake(self) -> None:
         """Allow a thread switch here if the order of threads is random."""
@@ -233,15 +240,8 @@ class ThreadScheduler:
         thread.ready, thread.deadline_ns = ready, deadline_ns
         self._waiting.append(thread)
         self._hand_over(thread)
-        self.stop_if_due()
         self.resumed()
         return thread.outcome
-
-    def stop_if_due(self) -> None:
-        """Open a debugger if the time of the breakpoint has come."""
-        if self.breakpoint is not None and self.breakpoint[0] <= self.time_source.now_ns:
-            stop, self.breakpoint = self.breakpoint[1], None
-            stop()
 
     def start_thread(self, run: Callable[[], None], end: Callable[[], object] = _always) -> SimThread:
         """Add a thread that calls `run`, finalizes its objects, and calls `end`. It first runs when another one waits."""

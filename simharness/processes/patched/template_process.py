@@ -18,7 +18,6 @@ import msgspec
 from simharness.child_process import socket_pair
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.host.module_search import search_path
-from simharness.processes.host.write_access import TERMINAL
 from simharness.processes.patched.call_monitor import CallMonitor, EscapeError
 from simharness.processes.patched.process_protocol import (
     COMMAND,
@@ -94,8 +93,8 @@ class TemplateProcess:
         self._pid, self._control = self._server.fork()
         close = weakref.finalize(self, self._control.close)
         channel, own_paths = Channel(self._control.fileno()), (str(self._server.bytecode),)
-        all_paths = (str(self.directory), TERMINAL, "/proc", *key.writable)
-        channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths, os.getpgrp()))
+        all_paths = (str(self.directory), "/proc", *key.writable)
+        channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths))
         _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)  # type: ignore[arg-type]  # the C type has `recvmsg`
         self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, own_paths)
         for index, request in enumerate([*imports, ImportRequest("")]):

@@ -20,6 +20,7 @@ from simharness.processes.patched.process_protocol import (
     TurnStart,
 )
 from simharness.processes.python import real
+from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 
 _decode_turn = msgspec.msgpack.Decoder(TurnStart).decode
 
@@ -44,8 +45,6 @@ class Turns:
         self.turns = 0
         self.pending_work_ns = 0
         self._has_ended = False
-        self.debugged = False
-        """Whether a debugger has opened."""
         self.at_disconnect: Callable[[], None] = lambda: None
         """Called when the engine has ended the connection, before the process ends."""
         self.at_last_turn: Callable[[Any], bool] = lambda _: False
@@ -66,14 +65,23 @@ class Turns:
             self._wait_alone(self._turns_alone, until_ns)
             return
         wake_ns = None if until_ns is None else until_ns - self._origin_ns
-        self._channel.send(TurnEnd(packets, self._log.take(), wake_ns, ended=self._has_ended, debugged=self.debugged))
+        self._channel.send(TurnEnd(packets, self._log.take(), wake_ns, ended=self._has_ended))
         self.begin_turn()
 
     def end_by_power_loss(self) -> NoReturn:
         """End the turn in the middle of a system call, with the packets and events up to that call."""
         try:
-            self._channel.send(TurnEnd(self._stack.take_outgoing(), self._log.take(), None, debugged=self.debugged))
+            self._channel.send(TurnEnd(self._stack.take_outgoing(), self._log.take(), None))
         finally:
+            real.exit_process(0)
+
+    def ask_engine(self, request: DebuggerRequest) -> DebuggerAnswer:
+        """Send a request of the debugger in the middle of a turn, and wait for its answer."""
+        try:
+            self._channel.send(TurnEnd([], [], None, debugger=request))
+            return msgspec.msgpack.decode(self._channel.receive(), type=DebuggerAnswer)
+        except DisconnectedError:  # the user has quit
+            self.at_disconnect()
             real.exit_process(0)
 
     def begin_turn(self) -> None:

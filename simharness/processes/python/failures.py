@@ -2,7 +2,7 @@
 
 import asyncio
 import traceback
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse, Symptom, symptom_field
@@ -26,6 +26,8 @@ class Failures:
         self._log = log
         self.tolerate: Sequence[str] = ()
         """The setting `tolerate`: names of exception classes, signatures, and `deadlock`."""
+        self.after_error: Callable[[BaseException, str], None] = lambda _error, _signature: None
+        """Called with each recorded error and the signature in its event, while its frames still have their variables."""
 
     def mark_held(self, error: BaseException) -> None:
         """Note that the program is stopped with an unread error. An error after the end of the run is not marked."""
@@ -56,15 +58,17 @@ class Failures:
         bugs = [cause for cause in fatal if _symptom(cause) is None]
         cause = (bugs or fatal or causes)[0]
         is_held = _comes_from_held(error, set())
+        signature = _signature(cause, at) + (_UNREAD if is_held else "")
         # After the end of the run, only the errors that the program held by then count.
         (self._log.add_even_if_closed if is_held else self._log.add)(
             PROGRAM_FAILED if fatal and not tolerated else PROGRAM_ERROR_TOLERATED,
             error="".join(traceback.format_exception_only(error)).strip(),
-            signature=_signature(cause, at) + (_UNREAD if is_held else ""),
+            signature=signature,
             traceback=(f"{context}\n" if context else "") + _traceback(error, at),
             tolerate=_signature(cause, at),  # the whole class could hide other errors
             **symptom_field(_symptom(cause)),
         )
+        self.after_error(cause, self._log.text(signature))
 
     def add_logged_error(self, error: BaseException, at: Sequence[SourceLine] = ()) -> None:
         """Record an error that is handled and whose traceback is written, once. It fails nothing, but a Pass lists it."""
@@ -76,6 +80,7 @@ class Failures:
             self._log.add(
                 PROGRAM_ERROR_TOLERATED, error=summary, signature=signature, traceback=text, excuse=Excuse.LOGGED
             )
+            self.after_error(error, self._log.text(signature))
 
     def add_background_error(self, error: BaseException | None, context: str = "", **options: object) -> None:
         """Record an error outside the main thread's own stack. There, a cancellation or `sys.exit()` is a normal end."""

@@ -23,6 +23,7 @@ from simharness.processes.traced.protocol import Boot, Image, Reply, Stop, Turn
 from simharness.processes.traced.tracer_process import TracerProcess, tracer
 
 _FORBIDDEN_TARGETS: Final = ("/proc/", "/sys/", "/dev/")
+_SHELLS: Final = ("sh", "bash", "dash", "env")
 
 
 class ExecutableConfig(MachineConfig):
@@ -107,6 +108,7 @@ class ExecutableHost(MachineHost):
             is_rebooted=self._is_rebooted,
             power_cut=None if cut is None else (cut.kept_ppm, cut.rng.u64()),
             traces_calls=self._traces_calls,
+            debug_at_ns=self._debug_at_ns(),
             unused_disks=peer.tracer.take_unused_disks(),
         )
         end = self._ask(start, allow_change, now_ns)
@@ -124,7 +126,7 @@ class ExecutableHost(MachineHost):
 
     def _ask(self, request: Boot | Turn, before_change: Callable[[str], None], now_ns: int) -> TurnEnd:
         try:
-            reply: Reply = self._peer.tracer.ask(request, before_change)
+            reply: Reply = self._peer.tracer.ask(request, before_change, self._answer_debugger)
         except DisconnectedError:
             raise self._abort(
                 "program-crashed", "the tracer has ended. Its last output is on standard error", now_ns
@@ -169,6 +171,15 @@ class ExecutableKind(MachineKind):
         if peer is None:
             peer = self._peers[context.disk] = _Peer(context)
         return ExecutableHost(context, peer, traces_calls=context.host_id in self.traced)
+
+    @staticmethod
+    def may_run_python(config: Mapping[str, Any]) -> bool:
+        """Tell whether the command of a peer is this Python, a script of it, or a shell, which may start it."""
+        program = command.find_program(config["command"][0], config)
+        if program is None:  # the run reports that
+            return True
+        is_python = python_command.is_this_python(program) or python_command.parse([program]) is not None
+        return is_python or Path(program).name in _SHELLS or program.endswith(".sh")
 
     def end_run(self, disk: Disk) -> None:
         """Let the next run reuse the peer's directory. Until the garbage collector runs, it would need a new copy of the image."""

@@ -18,6 +18,7 @@ from simharness.processes.host.stall_faults import StallFaults
 from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
 from simharness.processes.patched.process_protocol import WALL_START_NS, TurnEnd, TurnStart
+from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.traced.calls import signals
 from simharness.processes.traced.calls.action import DONE_FREE
 from simharness.processes.traced.calls.handler import Outcome, handles
@@ -69,6 +70,8 @@ class Shared(NamedTuple):
     door_path: str
     streams: dict[str, str]
     """The names of standard output and error, by the real files that stand for them."""
+    ask_for_debugger: Callable[[DebuggerRequest], DebuggerAnswer]
+    """Passes a request on to the engine."""
 
 
 class Machine:
@@ -104,7 +107,7 @@ class Machine:
         """Processes to which the kernel may send SIGIO by itself."""
         self.stalls = StallFaults(start.seed)
         self.main: Process | None = None
-        self.python = PythonGuests(self)
+        self.python = PythonGuests(self, shared.ask_for_debugger)
         self.ready_template: Thread | None = None
         """The thread that stays before its `fork`, if this is the machine of a template."""
         self.may_stall = self.has_ended = self._has_stopped = False
@@ -252,11 +255,15 @@ def _become_ready(thread: Thread) -> None:
 
 def _describe_start(thread: Thread) -> dict[str, Any]:
     start = thread.machine.start
-    fields = {name: getattr(start, name) for name in ("program", "command", "env", "tolerate", "stop_signal")}
+    fields = {
+        name: getattr(start, name) for name in ("program", "command", "env", "tolerate", "stop_signal", "debug_at_ns")
+    }
     return {**fields, "python": msgspec.to_builtins(start.python), "imports": start.template.imports}
 
 
 _REQUESTS: Final[dict[str, Callable[..., Any]]] = {"start": _describe_start, "ready": _become_ready}
+_FREE_REQUESTS: Final = ("visit", "is_debugger_due", "enter_debugger")
+"""They take no virtual time. Code must take no longer because it may stall, or because a debugger watches it."""
 
 
 @handles("request")
@@ -265,7 +272,7 @@ def _request(thread: Thread, address: int, size: int, capacity: int) -> Outcome:
     name, *arguments = json.loads(thread.read(address, size))
     answer = json.dumps((_REQUESTS.get(name) or getattr(thread.machine.python, name))(thread, *arguments)).encode()
     thread.write(address, answer[:capacity])
-    if name != "visit":
+    if name not in _FREE_REQUESTS:
         return len(answer)
-    thread.finish(len(answer))  # code that does not stall must take no longer under the fault
+    thread.finish(len(answer))
     return DONE_FREE

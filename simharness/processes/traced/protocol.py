@@ -5,6 +5,7 @@ from typing import Final, Literal
 import msgspec
 
 from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
+from simharness.processes.python.debugger_protocol import DebuggerRequest
 
 HOME: Final = "/peer"
 """The working directory of a peer, as its guests see it."""
@@ -81,6 +82,8 @@ class Boot(_Message, frozen=True):
     stop_signal: int = 15
     turn_seconds: int = 60
     traces_calls: bool = False
+    debug_at_ns: int | None = None
+    """The virtual time from which a debugger opens at the next line of Python."""
     unused_disks: tuple[int, ...] = ()
     """Disks of runs that have ended."""
 
@@ -119,6 +122,8 @@ class Reply(_Message, frozen=True):
     end: TurnEnd | None = None
     disk_change: str = ""
     """A guest is about to change its disk. The tracer waits for a `DiskAnswer`."""
+    debugger: DebuggerRequest | None = None
+    """The tracer waits for a `DebuggerAnswer`."""
     stuck: str = ""
     """The process that has not waited for `turn_seconds`."""
     real_paths: tuple[str, ...] = ()

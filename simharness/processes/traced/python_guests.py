@@ -1,13 +1,14 @@
 """The tracer's side of Python commands that start warm. The other side is in `warm/`."""
 
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from simharness.model.program_events import PROGRAM_STALLED
 from simharness.processes.patched.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
+from simharness.processes.python.debugger_protocol import Action, DebuggerAnswer, DebuggerRequest
 from simharness.processes.traced.abi.random import GRND_INSECURE
 from simharness.processes.traced.abi.x86_64 import THREAD_POINTER
 from simharness.processes.traced.calls import signals
@@ -47,8 +48,9 @@ class _Question:
 class PythonGuests:
     """Answers the requests of the Python processes of one machine. The first argument of each is the thread that asks."""
 
-    def __init__(self, machine: "Machine") -> None:
-        self._machine = machine
+    def __init__(self, machine: "Machine", ask_for_debugger: Callable[[DebuggerRequest], DebuggerAnswer]) -> None:
+        self._machine, self._ask_for_debugger = machine, ask_for_debugger
+        self._debugger_answer = DebuggerAnswer()
         self.importing: Thread | None = None
         """The thread of a template that imports modules for the peers."""
         self.is_end_explained = False
@@ -106,6 +108,26 @@ class PythonGuests:
     def exit_in_handler(self, thread: Thread) -> None:
         """Note that a process exits in its handler of the stop signal."""
         self.exiting_in_handler.append(thread.process)
+
+    # --- the debugger ----------------------------------------------------------------------------------------------------
+
+    def enter_debugger(self, thread: Thread, is_inside: bool) -> bool:
+        """Set `Thread.is_in_debugger`, and return its old value."""
+        was_inside, thread.is_in_debugger = thread.is_in_debugger, is_inside
+        return was_inside
+
+    def is_debugger_due(self, _thread: Thread) -> bool:
+        """Tell whether the time of `run --debug` has come."""
+        start = self._machine.start
+        return start.debug_at_ns is not None and self._machine.scheduler.now_ns + start.boot_ns >= start.debug_at_ns
+
+    def ask_engine(self, _thread: Thread, action: Action, text: str) -> None:
+        """Pass a request of a debugger on. Its answer needs a request of its own, because one with a long answer is repeated."""
+        self._debugger_answer = self._ask_for_debugger(DebuggerRequest(action, text))
+
+    def debugger_answer(self, _thread: Thread) -> tuple[bool, str]:
+        """Return the answer to `ask_engine`."""
+        return self._debugger_answer.is_open, self._debugger_answer.line
 
     # --- stalls ----------------------------------------------------------------------------------------------------------
 

@@ -180,7 +180,7 @@ class Scheduler:
         is_running = self.running is not None and self.running.process is process
         return process.busy_ns + (self.now_ns - self._slice_start_ns if is_running else 0)
 
-    def _run_calls(self, thread: Thread, calls_left: int) -> None:
+    def _run_calls(self, thread: Thread, calls_left: int) -> None:  # noqa: C901  # the hot loop; a helper costs time
         """Run a thread until it waits, or until its slice ends."""
         machine = self._machine
         while True:
@@ -191,6 +191,10 @@ class Scheduler:
                     signals.deliver(thread, stop)
                 continue
             if not self._start_call(thread):
+                continue
+            if thread.is_in_debugger:
+                if thread.call is not None and not self._continue_call(thread):
+                    return
                 continue
             if machine.python.importing is not None:
                 machine.python.note_call(thread)

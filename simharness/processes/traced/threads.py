@@ -140,6 +140,8 @@ class Thread(Tracee):
         """The signal that it receives when it is resumed."""
         self.is_muted = False
         """Whether what it prints is a log record that is already an event."""
+        self.is_in_debugger = False
+        """Whether it does the work of a debugger. Its calls then take no time, and it is not preempted."""
         self.polls = 0
         """How many of its last calls have only read a clock or polled."""
         self.clear_tid_address = 0

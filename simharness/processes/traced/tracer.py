@@ -22,6 +22,7 @@ from simharness.model.program_events import data_lost_event
 from simharness.processes.host.write_access import describe_escape
 from simharness.processes.patched.call_monitor import EscapeError
 from simharness.processes.patched.process_protocol import Channel, DisconnectedError, TurnEnd, TurnStart
+from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.traced import launcher, peer_disk
 from simharness.processes.traced.calls.processes import fork_template
 from simharness.processes.traced.machine import Machine, Shared
@@ -66,7 +67,7 @@ class Tracer:
         streams = {str(directory / name): name for name in ("stdout", "stderr")}
         for path in streams:
             Path(path).touch()
-        self._shared = Shared(Tracees(), str(directory), door, door_path, streams)
+        self._shared = Shared(Tracees(), str(directory), door, door_path, streams, self._ask_for_debugger)
         self._machines: dict[int, Machine] = {}
         self._disks: dict[int, PeerDisk] = {}
         self._spare_disks: list[PeerDisk] = []
@@ -128,13 +129,18 @@ class Tracer:
         if fault := msgspec.msgpack.decode(self._channel.receive(), type=DiskAnswer).fault:
             raise _FAULTS[fault]
 
+    def _ask_for_debugger(self, request: DebuggerRequest) -> DebuggerAnswer:
+        self._channel.send(Reply(debugger=request))
+        return msgspec.msgpack.decode(self._channel.receive(), type=DebuggerAnswer)
+
     def _each_second(self, *_: object) -> None:
         """End a turn that takes too long, or whose engine has ended. Killing the guests lets the tracer's wait return."""
-        machine, self._seconds = self._running, self._seconds + 1
+        machine = self._running
+        thread = None if machine is None else machine.scheduler.running
+        self._seconds += thread is None or not thread.is_in_debugger
         poll = select.poll()
         poll.register(self._channel.descriptor, 0)
         if machine is not None and (self._seconds > machine.start.turn_seconds or poll.poll(0)):
-            thread = machine.scheduler.running
             self._stuck = self._stuck or (
                 f"{thread.process.name}, after {thread.call_name}" if thread else "the tracer"
             )

@@ -15,6 +15,7 @@ from simharness.model.errors import UnavailableError
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.host.module_search import search_path
 from simharness.processes.patched.process_protocol import Channel, DisconnectedError
+from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.traced.protocol import AskPaths, Boot, DiskAnswer, Reply, Stop, Turn
 
 _BOOT: Final = "from simharness.processes.traced.tracer import main; main()"
@@ -51,8 +52,13 @@ class TracerProcess(HelperProcess):
         """Return the disks for `Boot.unused_disks`."""
         return tuple([self.unused_disks.pop(0) for _ in range(len(self.unused_disks))])
 
-    def ask(self, request: Boot | Turn | Stop | AskPaths, before_change: Callable[[str], None] = allow_change) -> Reply:
-        """Send a request, and return its reply. `before_change` decides about changes of the disk meanwhile.
+    def ask(
+        self,
+        request: Boot | Turn | Stop | AskPaths,
+        before_change: Callable[[str], None] = allow_change,
+        answer_debugger: Callable[[DebuggerRequest], DebuggerAnswer] = lambda _: DebuggerAnswer(),
+    ) -> Reply:
+        """Send a request, and return its reply. The two functions answer the questions that the tracer has meanwhile.
 
         Raises:
             DisconnectedError: If the tracer has ended.
@@ -62,8 +68,11 @@ class TracerProcess(HelperProcess):
             if not self.stop.alive:
                 raise DisconnectedError  # noqa: TRY301  # as if it had just ended
             self._channel.send(request)
-            while (reply := self._receive()).disk_change:
-                self._channel.send(self._decide(before_change, reply.disk_change))
+            while (reply := self._receive()).disk_change or reply.debugger:
+                if reply.debugger:
+                    self._channel.send(answer_debugger(reply.debugger))
+                else:
+                    self._channel.send(self._decide(before_change, reply.disk_change))
         except BaseException:  # after Ctrl-C, the next reply would belong to this request
             self.stop()
             raise

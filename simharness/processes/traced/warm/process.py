@@ -18,6 +18,8 @@ from typing import Any
 
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import deadlocks, frames, output, unhandled, waiters
+from simharness.processes.python.debugger import Debugger
+from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import COMMAND_CODE
 from simharness.processes.python.hooks import before
@@ -51,6 +53,20 @@ def _muted() -> Iterator[None]:
         request("mute", was_muted)
 
 
+@contextmanager
+def _time_stopped() -> Iterator[None]:
+    was_inside = request("enter_debugger", True)
+    try:
+        yield
+    finally:
+        request("enter_debugger", was_inside)
+
+
+def _ask_engine(message: DebuggerRequest) -> DebuggerAnswer:
+    request("ask_engine", message.action, message.text)
+    return DebuggerAnswer(*request("debugger_answer"))
+
+
 class PythonProcess:
     """A process of this Python, and those that it forks. A template makes it after its imports, `site_hook.py` at a cold start."""
 
@@ -73,6 +89,13 @@ class PythonProcess:
     def _configure(self, start: Mapping[str, Any]) -> None:
         self._failures.tolerate = start["tolerate"]
         process_end.watch(start["stop_signal"], self._inspect)
+        debugger = Debugger(_ask_engine, _time_stopped)
+        debugger.install()
+        self._failures.after_error = debugger.at_error
+        if start["debug_at_ns"] is not None:
+            watch = debugger.line_watch(lambda: request("is_debugger_due"))
+            threading.settrace(watch)
+            sys.settrace(watch)
 
     def run(self, kind: str, target: str, arguments: list[str], *, start: Mapping[str, Any]) -> None:
         """Do what the interpreter does with a `PythonStart`. It then ends in its usual way."""

@@ -1,0 +1,131 @@
+"""Lets `breakpoint()` and `--pdb` open a debugger in the peer that runs the code."""
+
+import pdb  # noqa: T100  # for the hook `pytest_enter_pdb`
+from collections import Counter
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+import pytest
+
+from simharness.model.debugging import DebuggerQuit, Debugging, ErrorStop, NoTerminal, debugging
+from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
+from simharness.model.records import EventRecord
+from simharness.properties import session_options
+from simharness.properties.failures import Failure, PropertyFailedError
+from simharness.properties.steps.rules_hold import RulesHold
+from simharness.pytest_plugin.collect import ScenarioFailed
+from simharness.run import Run, simulate
+
+_POST_MORTEM: Final = "pdbinvoke"
+"""The name of pytest's plugin for `--pdb`."""
+_QUIT: Final = "Quitting debugger"
+"""pytest ends a session with these words after `quit`."""
+_NO_FRAME: Final = "simharness: no Python code has raised this failure, so no debugger opens. Use breakpoint()"
+
+
+class Debuggers:
+    """Gives the terminal to the debuggers of peers."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+        self._post_mortem: Any = None
+        """pytest's plugin for `--pdb`. It would open in the frames of the search, so it gets only what this class passes on."""
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self) -> Generator[None, None, None]:
+        """Stop at each `breakpoint()` of a peer during a test."""
+        if self._config.pluginmanager.has_plugin(_POST_MORTEM):
+            self._post_mortem = self._config.pluginmanager.unregister(name=_POST_MORTEM)
+        try:
+            with debugging(Debugging(at_breakpoints=True, around_terminal=[self._terminal])):
+                return (yield)
+        except DebuggerQuit:
+            pytest.exit(_QUIT)
+        except NoTerminal as error:
+            reason = str(error)
+        pytest.fail(reason, pytrace=False)  # outside the handler, so that the report has no second error
+
+    def _stop_timers(self) -> None:
+        """Tell other plugins of the debugger. pytest-timeout and the fault handler then do not end the test."""
+        self._config.hook.pytest_enter_pdb(config=self._config, pdb=pdb.Pdb(readrc=False))
+
+    @contextmanager
+    def _terminal(self) -> Iterator[None]:
+        """Suspend the capture, also of standard input."""
+        self._stop_timers()
+        capture: Any = self._config.pluginmanager.getplugin("capturemanager")
+        if capture is None:
+            yield
+            return
+        capture.suspend(in_=True)
+        try:
+            yield
+        finally:
+            capture.resume()
+
+    def pytest_exception_interact(self, node: pytest.Item, call: pytest.CallInfo[Any], report: Any) -> None:
+        """With `--pdb`, repeat the reported example, and open where its error is raised."""
+        if self._post_mortem is None or call.excinfo is None:
+            return
+        if not isinstance(call.excinfo.value, PropertyFailedError | ScenarioFailed):
+            self._post_mortem.pytest_exception_interact(node, call, report)
+        elif (cause := _cause_of(failure := call.excinfo.value.failure)) is None or isinstance(cause, ErrorStop):
+            self._open_in_peer(failure, cause, report)
+        else:
+            call.excinfo = pytest.ExceptionInfo.from_exception(cause)
+            self._post_mortem.pytest_exception_interact(node, call, report)
+
+    def pytest_internalerror(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
+        """Do what `--pdb` does without this plugin."""
+        if self._post_mortem is not None:
+            self._post_mortem.pytest_internalerror(excinfo)
+
+    def _open_in_peer(self, failure: Failure | None, stop: ErrorStop | None, report: pytest.TestReport) -> None:
+        """Print the report of a failure, then run its scenario with a debugger at its error."""
+        writer = self._config.get_terminal_writer()
+        setting = Debugging(error=stop)
+        capture: Any = self._config.pluginmanager.getplugin("capturemanager")
+        if capture is not None:  # as pytest does; the next phase of the test resumes it
+            capture.suspend_global_capture(in_=True)
+        writer.line()
+        report.toterminal(writer)
+        if failure is not None and stop is not None:
+            writer.sep(">", "entering PDB")
+            writer.flush()
+            self._stop_timers()
+            try:
+                with debugging(setting):
+                    _repeat(failure)
+            except DebuggerQuit:
+                pytest.exit(_QUIT)
+            except NoTerminal as error:
+                writer.line(f"simharness: {error}")
+                return
+        if not setting.has_opened:
+            writer.line(_NO_FRAME)
+
+
+def _repeat(failure: Failure) -> Run:
+    return simulate(failure.scenario, session_options.current().kinds, catch_abort=True, limits=failure.limits)
+
+
+def _cause_of(failure: Failure | None) -> BaseException | ErrorStop | None:
+    """Return the error behind a failure: that of a rule, an invariant or a host in this process, or that of a peer's program."""
+    if failure is None or not failure.shown_by_file:
+        return None
+    for claim in failure.scenario.assertions:
+        if isinstance(claim, RulesHold) and (step_error := claim.replayed(failure.scenario).error) is not None:
+            return step_error.error
+    run = _repeat(failure)
+    if run.abort is not None:
+        return run.abort.__cause__
+    # Whether an outage excuses an error is decided outside its peer. So the peer is told how many such errors come first.
+    earlier: Counter[tuple[str, str]] = Counter()
+    for record in run.records:
+        if isinstance(record, EventRecord) and record.event["kind"] in {PROGRAM_FAILED, PROGRAM_ERROR_TOLERATED}:
+            error = str(record.host_id), str(record.event.get("signature"))
+            if record.event["kind"] == PROGRAM_FAILED:
+                return ErrorStop(*error, earlier[error])
+            earlier[error] += 1
+    return None
