@@ -52,6 +52,15 @@ def test_an_unhandled_error_is_one_failure(run: Run, program: str) -> None:
     assert 'raise AssertionError("two leaders")' in ran.failures()[0]
 
 
+def test_an_error_inside_the_standard_library_names_the_line_that_started_it(run: Run) -> None:
+    """A callback, a timer, a thread, a job and a task each have their own line (ruling PG1)."""
+    first = inspect.getsourcelines(failing.only_standard_library)[1] + 3
+    ran = run("failing:only_standard_library")
+    places = sorted(signature.split()[2] for signature in signatures(ran))
+    assert places == [f"failing.py:{first + index}" for index in range(5)]
+    assert any('loop.call_soon(int, "callback")' in text for text in ran.failures())
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "program",

@@ -47,7 +47,7 @@ class Failures:
         Args:
             error: The error.
             context: A line that says where it appeared, if its traceback does not.
-            at: Its stack, if it has no traceback.
+            at: Its stack, if it has no traceback. Or the line that has started the code of its traceback.
             tolerated: Tolerate it, whatever the setting says.
         """
         if _RECORDED in vars(error):
@@ -137,8 +137,16 @@ def _leaf_exceptions(error: BaseException) -> list[BaseException]:
     return [error]
 
 
+def _start_of(error: BaseException, at: Sequence[SourceLine]) -> list[SourceLine]:
+    """Return the line that has started the failed code, if the traceback has only lines of the standard library."""
+    lines = frames.lines_of(error)
+    if not lines or frames.nearest(lines).origin < CodeOrigin.STANDARD_LIBRARY:
+        return []
+    return [line for line in at if line.origin < CodeOrigin.STANDARD_LIBRARY]
+
+
 def _signature(error: BaseException, at: Sequence[SourceLine]) -> str:
-    stack = frames.lines_of(error) or at
+    stack = [*_start_of(error, at), *frames.lines_of(error)] or at
     return type(error).__name__ + (f" at {frames.nearest(stack)}" if stack else "")
 
 
@@ -149,4 +157,5 @@ def _traceback(error: BaseException, at: Sequence[SourceLine]) -> str:
         described.stack = traceback.StackSummary.from_list([(*line, None) for line in at])
     while described.stack and SourceLine(described.stack[0].filename, 0, "").origin is CodeOrigin.SIMULATOR:
         del described.stack[0]
+    described.stack[:0] = traceback.StackSummary.from_list([(*line, None) for line in _start_of(error, at)])
     return "".join(described.format())

@@ -21,10 +21,11 @@ from collections.abc import Callable, Iterable
 from types import CoroutineType
 from typing import Any, Final
 
-from simharness.processes.python import frames, logged_errors, real
+from simharness.processes.python import frames, logged_errors, real, start_lines
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import SourceLine
 from simharness.processes.python.hooks import after_import, before, replace
+from simharness.processes.python.start_lines import started_at
 from simharness.processes.python.waiters import name_of
 
 _FUTURES: Final = (asyncio.Future, concurrent.futures.Future)
@@ -46,6 +47,7 @@ _NETWORK_ERRORS: Final = (OSError, EOFError)
 
 def install(failures: Failures) -> None:
     """Record the unhandled errors of this process from now on."""
+    start_lines.install()
     _watch_last_resorts(failures)
     _watch_coroutines(failures)
     logged_errors.install(failures)
@@ -59,7 +61,7 @@ def install(failures: Failures) -> None:
 
 def _watch_last_resorts(failures: Failures) -> None:
     def thread_failed(failure: threading.ExceptHookArgs) -> None:
-        failures.add_background_error(failure.exc_value)
+        failures.add_background_error(failure.exc_value, at=started_at(failure.thread))
 
     def unraisable(failure: Any) -> None:
         # The finalizers of libraries often fail after their event loop is closed. The program cannot prevent that.
@@ -71,7 +73,7 @@ def _watch_last_resorts(failures: Failures) -> None:
         if isinstance(future, asyncio.Future) and context.get("message", "").endswith("never retrieved"):
             _add_unread(failures, future, context.get("exception"))
         else:
-            failures.add_background_error(context.get("exception"))
+            failures.add_background_error(context.get("exception"), at=started_at(context.get("handle")))
 
     # The defaults are replaced too, because a hook of the program may call them.
     threading.excepthook = threading.__excepthook__ = thread_failed
@@ -225,13 +227,13 @@ def _add_unread(failures: Failures, future: Any, error: BaseException | None, **
     if error is None or not _is_reported(future):
         return
     if isinstance(future, asyncio.Task):
-        holder = name_of("the task", future.get_name())
+        holder, stack = name_of("the task", future.get_name()), started_at(future)
     elif hasattr(future, "failResult"):
         holder, stack = "a Deferred", logged_errors.stack_of_failure(future.failResult)
     elif not isinstance(future, _FUTURES):
         holder = "a pool's job"
     else:
-        holder, stack = "a future", [getattr(future, _SET_AT)]
+        holder, stack = "a future", [*started_at(future), getattr(future, _SET_AT)]
     failures.add_background_error(error, f"No code read this error of {holder}:", at=stack, **options)
 
 

@@ -411,6 +411,17 @@ async def read_after_an_answer():
         await asyncio.gather(lose_connection(), ask(), return_exceptions=True)
 
 
+async def only_standard_library():
+    """Each error has a traceback without a line of this file."""
+    loop = asyncio.get_running_loop()
+    loop.call_soon(int, "callback")
+    loop.call_later(0.1, os.rmdir, "timer")
+    threading.Thread(target=os.rmdir, args=("thread",)).start()
+    ThreadPoolExecutor().submit(int, "job")
+    asyncio.ensure_future(asyncio.wait_for(loop.create_future(), 0.2))  # noqa: RUF006  # its error must stay unread
+    await asyncio.sleep(1)
+
+
 async def own_exception_handler():
     asyncio.get_running_loop().set_exception_handler(lambda *_: None)
     asyncio.get_running_loop().call_soon(fail)
