@@ -57,7 +57,7 @@ def run(args: argparse.Namespace) -> int:
                 "failing": explanation.failing,
                 "certain_ns": explanation.certain_ns,
                 "over_time": [{"at_ns": at_ns, "failing": failing} for at_ns, failing in explanation.over_time],
-                "history": [{"at_ns": row.at_ns, "where": row.where, "text": row.text} for row in history],
+                "history": [{"at_ns": row.at_ns, "where": row.where, "text": row.text} for row in history.rows],
                 "view": printable(str(out)),
             }
         )

@@ -47,6 +47,12 @@ class Request(NamedTuple):
     """When the reply arrived. If the request needs none, when the request arrived."""
     closed: tuple[int, str] | None = None
     """The time of the first end of its connection, and who has closed or reset it."""
+    touches: tuple[str, ...] = ()
+    """The tables, rows, keys or paths that it reads or writes."""
+    keeps_locks: bool = False
+    """Whether a transaction of SQL is open after it."""
+    connection: int = 0
+    """The number of its connection, as in `Reading`."""
 
     @property
     def end_ns(self) -> int | None:
@@ -70,6 +76,10 @@ class Reading(NamedTuple):
     """Whether pictures leave it out: it carries no data, a part of a message that a later one completes, or a routine request."""
     requests: tuple[Request, ...] | None = None
     """The requests that it completes, or the failed attempt to connect that it begins. None outside of the known protocols."""
+    connection: int = 0
+    """The number of its TCP connection, from 1 on; 0 for a datagram."""
+    is_closing: bool = False
+    """Whether it closes or resets its connection."""
 
 
 class Message(Fields):

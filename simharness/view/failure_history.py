@@ -1,21 +1,28 @@
 """Lists what led to a failure, or may have prevented what never happened."""
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from heapq import nsmallest
 from itertools import islice
-from typing import Final, NamedTuple
+from textwrap import wrap
+from typing import Final, Literal, NamedTuple
 
 from simharness.model.call_trace import Message, Request
 from simharness.model.checks import Event
 from simharness.model.program_events import FAULT_EFFECTS, PROCESS_KINDS, PROGRAM_STALLED, is_routine
+from simharness.model.records import ENGINE_EVENTS
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
-from simharness.model.service_test import TEST_BEGAN
-from simharness.view.requests import MIN_REPEATS, groups_of, requests_of
+from simharness.model.service_test import TEST_BEGAN, is_test_event
+from simharness.view.half_open import half_open_connections
+from simharness.view.relevance import Ranked, Relevance, rank_requests
+from simharness.view.requests import MIN_REPEATS, Group, abbreviated, groups_of, requests_of
 from simharness.view.run_view import (
     CRASHED_RECEIVER,
+    MESSAGE_EVENTS,
     FailedCheck,
+    FaultSpan,
     RunView,
     content_of,
     describe_event,
@@ -30,13 +37,17 @@ from simharness.view.timeline import Influence, Timeline
 
 LISTED_INFLUENCES: Final = 20
 """How many of the influences the page lists, and highlights at first."""
-_MAX_REQUESTS: Final = 30
+_MAX_REQUESTS: Final = 36
 """The most rows of requests, with the events between them."""
 _MAX_OTHER_MESSAGES: Final = 6
 """The most messages of unknown protocols beside them."""
 _MAX_LINE_CHARS: Final = 170
+_WORD_CHARS: Final = 16
+"""About so much of a line stays empty if it ends between two words."""
 _MAX_FAULTS: Final = 8
 _MAX_LOST: Final = 3
+_MAX_HALF_OPEN: Final = 4
+_MAX_OVERLAPS: Final = 3
 _MAX_RELATED: Final = 5
 _MAX_SEARCHED: Final = 2_000
 _MIN_NAME_CHARS: Final = 3
@@ -50,26 +61,63 @@ class HistoryRow(NamedTuple):
     order: int
     where: str
     text: str
-    style: str = ""
+    style: Literal["", "write", "warning", "fault", "broken"] = ""
+    count: int = 1
+    """How many requests, messages, events or faults it stands for. It is 0 for what `left_out` does not count."""
 
 
-def history_lines(rows: Sequence[HistoryRow]) -> list[str]:
-    """Return rows for a terminal, in columns. A long request and its reply are cut separately, so both show."""
+class History(NamedTuple):
+    """What led to a failure."""
+
+    rows: Sequence[HistoryRow] = ()
+    """In the order of time."""
+    left_out: int = 0
+    """How many requests, messages, events and faults up to the failure have no row."""
+
+    @property
+    def note(self) -> str:
+        """The sentence about what is left out."""
+        return f"{self.left_out} more {'row is' if self.left_out == 1 else 'rows are'} left out."
+
+
+def history_lines(history: History) -> list[str]:
+    """Return the rows for a terminal, and how many are left out."""
+    return _lines(history.rows) + ([f"({history.note} See the page of the run.)"] if history.left_out else [])
+
+
+def fault_lines(history: History) -> list[str]:
+    """Return the faults among the rows, for a terminal."""
+    return _lines([row for row in history.rows if row.style == "fault"])
+
+
+def _lines(rows: Sequence[HistoryRow]) -> list[str]:
+    """Return rows in columns."""
     time_width = max((len(seconds(row.at_ns)) for row in rows), default=0)
     width = max((len(row.where) for row in rows), default=0) + 1
     lines = []
     for row in rows:
         start = f"{seconds(row.at_ns):>{time_width}}  {printable(row.where) + ':':<{width}} "
-        request, arrow, reply = printable(row.text).partition(" -> ")
-        room = _MAX_LINE_CHARS - len(start) - len(arrow)
-        request = _cut(request, max(room // 2, room - len(reply)))
-        lines.append(f"{start}{request}{arrow}{_cut(reply, room - len(request))}")
+        first, *rest = _fitted(row, max(_MAX_LINE_CHARS - len(start), _MAX_LINE_CHARS // 2))
+        lines += [start + first, *(" " * len(start) + line for line in rest)]
     return lines
 
 
-def fault_lines(rows: Sequence[HistoryRow]) -> list[str]:
-    """Return the faults among some rows, for a terminal."""
-    return history_lines([row for row in rows if row.style == "fault"])
+def _fitted(row: HistoryRow, room: int) -> list[str]:
+    """Return the text of a row in lines of a width. A long request and its reply are cut separately, so both show."""
+    text = printable(row.text)
+    request, arrow, reply = text.partition(" -> ")
+    if len(text) <= room:
+        return [text]
+    if row.style in (
+        "write",
+        "warning",
+    ):  # their payloads and errors explain most failures, so each part gets two lines
+        parts = [_cut(part, 2 * (room - _WORD_CHARS)) for part in (request, f"-> {reply}" if arrow else "")]
+        first, *rest = [line for part in parts for line in wrap(part, room - 2, break_on_hyphens=False)] or [""]
+        return [first, *(f"  {line}" for line in rest)]
+    room -= len(arrow)
+    request = _cut(request, max(room // 2, room - len(reply)))
+    return [f"{request}{arrow}{_cut(reply, room - len(request))}"]
 
 
 def _cut(text: str, width: int) -> str:
@@ -78,12 +126,12 @@ def _cut(text: str, width: int) -> str:
     return text if len(text) <= width else f"{text[:half]}...{text[-half:]}"
 
 
-def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedCheck) -> Sequence[HistoryRow]:
-    """Return the rows in the order of time.
+def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedCheck) -> History:
+    """Return what led to a failure.
 
-    These are the evidence, the most important events and messages that can have influenced it, and restarts. Then come the faults,
-    and the lost messages of the peers concerned, that are nearest in time. They may be later: if something never happened, they may
-    have prevented it. If the peers speak HTTP, PostgreSQL or Redis, their requests take the place of messages.
+    The rows are the evidence, the most important events and messages that can have influenced it, and restarts.
+    Then come half-open connections, and the faults and lost messages that are nearest in time. These may be later: if something
+    never happened, they may have prevented it. Requests of HTTP, PostgreSQL or Redis take the place of messages.
     """
     run = timeline.run
     failed_ns = run.end_ns if failure.at_ns is None else failure.at_ns
@@ -95,27 +143,52 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
         rows.update(_request_rows(timeline, requests, cited, failed_ns))
     else:
         rows.update(_related_rows(timeline, cited))
+    rows.update(
+        HistoryRow(gone.since_ns, len(run.trace.events), gone.peer, gone.text, "warning", 0)
+        for gone in half_open_connections(run, failed_ns)[:_MAX_HALF_OPEN]
+    )
     shown = [influence.record for influence in influences]
     crashes = [message for message in timeline.messages if message.crashed_receiver and _is_other_message(message)]
     nearest = nsmallest(_MAX_LOST, crashes, key=lambda message: abs(failed_ns - message.ended_at_ns))
     influences += [Influence(message) for message in nearest if message not in shown]
     rows |= {
         *(_row(timeline, influence) for influence in influences if influence.record not in cited),
-        *(
-            HistoryRow(event.at_ns, _order_of(event), event.host or "network", describe_event(event), "broken")
-            for event in cited
-        ),
+        *(_evidence_row(event) for event in cited),
+        *_last_packet_rows(timeline, cited),
         *_lost_rows(timeline, failure, failed_ns),
         *_fault_rows(run, failed_ns),
     }
     rows |= {
-        HistoryRow(at_ns, -2, peer, text, "fault") for at_ns, peer, text in samples.restarts() if at_ns <= failed_ns
+        HistoryRow(at_ns, -2, peer, text, "fault", 0) for at_ns, peer, text in samples.restarts() if at_ns <= failed_ns
     }
     names = peer_names(run.trace.scenario)
-    return [
+    named = [
         row._replace(where=" to ".join(names.get(peer, peer) for peer in row.where.split(" to ")))
         for row in sorted(rows)
     ]
+    listed = sum(row.count for row in rows if row.at_ns <= failed_ns)
+    return History(named, len(requests) + _count_records(timeline, failed_ns) - listed)
+
+
+def _count_records(timeline: Timeline, failed_ns: int) -> int:
+    """Return how many events, faults and messages of unknown protocols could have a row."""
+    times = [
+        *(event.at_ns for event in timeline.events if _is_counted(event)),
+        *(message.ended_at_ns for message in timeline.messages if _is_other_message(message)),
+        *(fault.start_ns for fault in _faults(timeline.run, failed_ns)),
+    ]
+    return sum(at_ns <= failed_ns for at_ns in times)
+
+
+def _is_counted(event: Event) -> bool:
+    """Tell whether a host has recorded an event about its own work. Messages are counted by themselves."""
+    is_own = event.kind not in (*ENGINE_EVENTS, *MESSAGE_EVENTS) and not is_test_event(event.kind)
+    return is_own and event.host is not None
+
+
+def _evidence_row(event: Event) -> HistoryRow:
+    where, text = event.host or "network", describe_event(event)
+    return HistoryRow(event.at_ns, _order_of(event), where, text, "broken", int(_is_counted(event)))
 
 
 def peer_names(scenario: Scenario) -> dict[str, str]:
@@ -143,7 +216,8 @@ def _row(timeline: Timeline, influence: Influence) -> HistoryRow:
         crash = CRASHED_RECEIVER if influence.record.crashed_receiver else ""
         text = f"{tag_of(influence.record)} arrived{went_back}{crash}: {content_of(influence.record, timeline.members)}"
     is_effect = isinstance(influence.record, Event) and influence.record.kind in FAULT_EFFECTS
-    return HistoryRow(influence.at_ns, order, where, text, "fault" if is_effect else "")
+    count = int(isinstance(influence.record, Message) or _is_counted(influence.record))
+    return HistoryRow(influence.at_ns, order, where, text, "fault" if is_effect else "", count)
 
 
 def _is_other_message(record: Event | Message) -> bool:
@@ -153,53 +227,91 @@ def _is_other_message(record: Event | Message) -> bool:
 
 def _request_rows(
     timeline: Timeline, requests: Sequence[Request], cited: Sequence[Event], failed_ns: int
-) -> Iterator[HistoryRow]:
-    """Yield the last request of the peer that failed, then the requests and events nearest to a fault or to the failure.
-
-    Polling comes last. A transaction is shown as a whole, or not at all.
-    """
+) -> list[HistoryRow]:
+    """Return the most relevant requests and events that fit. Requests that belong together are shown together, or not at all."""
     faults = [event.at_ns for event in timeline.run.trace.of_kind("Mutation")]
-    anchors = [*faults, *(fault.end_ns for fault in timeline.faults), failed_ns]
+    anchors = sorted([*faults, *(fault.end_ns for fault in timeline.faults), failed_ns])
     # Before a test function begins, the services start and the test asks whether they are ready.
     began_ns = next((event.at_ns for event in timeline.run.trace.of_kind(TEST_BEGAN)), 0)
-    groups = groups_of([request for request in requests if (request.end_ns or failed_ns) >= began_ns], min(anchors))
-    own = [group for group in groups if any(group.requests[0].client == event.host for event in cited)]
-    last = max(own, key=lambda group: group.times[-1], default=None)
-    order = {request: len(timeline.run.trace.events) + index for index, request in enumerate(requests)}
-    candidates: list[tuple[int, list[HistoryRow]]] = []
-    for group in groups:
-        rows = [
-            HistoryRow(request.sent_at_ns, order[request], f"{request.client} to {request.server}", text)
-            for request, text in group.texts()
-        ]
-        candidates.append((-1 if group is last else group.is_polling, rows[-_MAX_REQUESTS // 2 :]))
+    groups = groups_of([request for request in requests if (request.end_ns or failed_ns) >= began_ns], anchors[0])
+    order = {request: len(timeline.run.trace.events) + index for index, request in enumerate(requests, 1)}
+
+    def rows_of(group: Group) -> list[HistoryRow]:
+        rows = []
+        for (first, *others), text in group.texts():
+            where, count = f"{first.client} to {first.server}", len(group.times) * (1 + len(others))
+            writes = any(request.effect == "write" for request in (first, *others))
+            rows.append(HistoryRow(first.sent_at_ns, order[first], where, text, "write" if writes else "", count))
+        return rows[-_MAX_REQUESTS // 2 :]  # so two long transactions fit
+
+    def distance_ns(rows: Sequence[HistoryRow]) -> int:
+        start_ns, end_ns = min(rows).at_ns, max(rows).at_ns
+        index = bisect_left(anchors, start_ns)
+        return min(_distance_ns(at_ns, start_ns, end_ns) for at_ns in anchors[max(0, index - 1) : index + 1])
+
+    candidates = [
+        *((Ranked(Relevance.WARNING, ()), [row]) for row in _event_rows(timeline, cited, began_ns, failed_ns)),
+        *(
+            (ranked, [row for group in ranked.groups for row in rows_of(group)])
+            for ranked in rank_requests(groups, [event.host for event in cited])
+        ),
+    ]
+    # Time only decides between equals: of many writes to one key, those near a fault or the failure are shown.
+    candidates.sort(key=lambda pair: (pair[0].relevance, -len(pair[0].contested), distance_ns(pair[1])))
+    chosen = _fill(candidates)
+    shown = [ranked for ranked, rows in candidates if all(row.order in chosen for row in rows)]
+    overlaps = (row for ranked in shown for row in _overlap_rows(ranked, order))
+    return [*chosen.values(), *islice(overlaps, _MAX_OVERLAPS)]
+
+
+def _fill(candidates: Sequence[tuple[Ranked, Sequence[HistoryRow]]]) -> dict[int, HistoryRow]:
+    """Return the rows of the first candidates that fit, by their order.
+
+    In a first round, each relevance gets about half of the room at most. Otherwise one busy key could hide all errors.
+    Requests that touch no suspect only get what is left.
+    """
+    chosen: dict[int, HistoryRow] = {}
+    used = Counter[Relevance]()
+    for is_first_round in (True, False):
+        for ranked, rows in candidates:
+            new = {row.order: row for row in rows if row.order not in chosen}
+            has_had_its_share = used[ranked.relevance] > 0 and used[ranked.relevance] + len(new) > _MAX_REQUESTS // 2
+            has_to_wait = has_had_its_share or ranked.relevance >= Relevance.WRITES
+            if len(chosen) + len(new) <= _MAX_REQUESTS and not (is_first_round and has_to_wait):
+                chosen |= new
+                used[ranked.relevance] += len(new)
+    return chosen
+
+
+def _overlap_rows(ranked: Ranked, order: Mapping[Request, int]) -> Iterator[HistoryRow]:
+    """Yield a row that names two transactions that race. Their rows are interleaved, which is easy to miss."""
+    firsts = [group.requests[0] for group in ranked.groups]
+    if ranked.contested and all(request.keeps_locks for request in firsts):
+        earlier, later = firsts
+        text = (
+            f"tx{later.transaction} overlaps with tx{earlier.transaction} on {abbreviated(', '.join(ranked.contested))}"
+        )
+        yield HistoryRow(later.sent_at_ns, order[later], later.server, text, "warning", 0)
+
+
+def _event_rows(timeline: Timeline, cited: Sequence[Event], start_ns: int, end_ns: int) -> Iterator[HistoryRow]:
+    """Yield the warnings, errors and own events of programs. Repetitions are one row."""
     texts: dict[tuple[str, str], list[Event]] = {}
     for event in timeline.events:
         if (
-            began_ns <= event.at_ns <= failed_ns
+            start_ns <= event.at_ns <= end_ns
             and event.kind not in FAULT_EFFECTS
             and event not in cited
             and not is_routine(event.event)
         ):
-            text = describe_event(event).partition("\n")[0]
+            text = abbreviated(describe_event(event).partition("\n")[0])
             texts.setdefault((str(event.host), text), []).append(event)
     for (peer, text), events in texts.items():
-        repeated = f" ({len(events)} times, until {seconds(events[-1].at_ns)})" if len(events) >= MIN_REPEATS else ""
-        shown = events[:1] if repeated else events
-        candidates += [(0, [HistoryRow(event.at_ns, event.number, peer, text + repeated)]) for event in shown]
-    anchors.sort()
-
-    def distance_ns(rows: Sequence[HistoryRow]) -> int:
-        index = bisect_left(anchors, rows[0].at_ns)
-        return min(
-            _distance_ns(at_ns, rows[0].at_ns, rows[-1].at_ns) for at_ns in anchors[max(0, index - 1) : index + 1]
-        )
-
-    room = _MAX_REQUESTS
-    for _, rows in sorted(candidates, key=lambda candidate: (candidate[0], distance_ns(candidate[1]))):
-        if len(rows) <= room:
-            room -= len(rows)
-            yield from rows
+        if len(events) < MIN_REPEATS:
+            yield from (HistoryRow(event.at_ns, event.number, peer, text, "warning") for event in events)
+        else:
+            repeated = f"{text} ({len(events)} times, until {seconds(events[-1].at_ns)})"
+            yield HistoryRow(events[0].at_ns, events[0].number, peer, repeated, "warning", len(events))
 
 
 def _related_rows(timeline: Timeline, cited: Sequence[Event]) -> Iterator[HistoryRow]:
@@ -222,6 +334,14 @@ def _related_rows(timeline: Timeline, cited: Sequence[Event]) -> Iterator[Histor
     yield from islice((row for row in rows if any(name in row.text for name in names)), _MAX_RELATED)
 
 
+def _last_packet_rows(timeline: Timeline, cited: Sequence[Event]) -> Iterator[HistoryRow]:
+    """Yield a minor packet if a program failed when it arrived: the first part of a message, or the end of a connection."""
+    calls = {timeline.run.call_of[event.number] for event in cited if event.number in timeline.run.call_of}
+    for message in timeline.run.messages:
+        if message.received_by in calls and _is_other_message(message) and message.reading and message.reading.is_minor:
+            yield _row(timeline, Influence(message))._replace(count=0)
+
+
 def _lost_rows(timeline: Timeline, failure: FailedCheck, failed_ns: int) -> Iterator[HistoryRow]:
     peers = {event.host for event in failure.first_evidence if event.host is not None}
     lost = [
@@ -236,14 +356,16 @@ def _lost_rows(timeline: Timeline, failure: FailedCheck, failed_ns: int) -> Iter
         yield HistoryRow(message.ended_at_ns, -1, " to ".join(ends_of(message)), text)
 
 
-def _fault_rows(run: RunView, failed_ns: int) -> Iterator[HistoryRow]:
+def _faults(run: RunView, failed_ns: int) -> list[FaultSpan]:
+    """Return the faults without the stalls that have an event, which says more."""
     stalled = {event.host for event in run.trace.of_kind(PROGRAM_STALLED) if event.at_ns <= failed_ns}
-    # The event of a stall says more than its mutation.
-    faults = [
-        fault for fault in faults_of(run.trace, run.end_ns) if not (fault.label == "stall" and fault.peer in stalled)
-    ]
+    faults = faults_of(run.trace, run.end_ns)
+    return [fault for fault in faults if not (fault.label == "stall" and fault.peer in stalled)]
+
+
+def _fault_rows(run: RunView, failed_ns: int) -> Iterator[HistoryRow]:
     for fault in nsmallest(
-        _MAX_FAULTS, faults, key=lambda fault: _distance_ns(failed_ns, fault.start_ns, fault.end_ns)
+        _MAX_FAULTS, _faults(run, failed_ns), key=lambda fault: _distance_ns(failed_ns, fault.start_ns, fault.end_ns)
     ):
         text = f"{fault.label}, until {seconds(fault.end_ns)}"
         yield HistoryRow(fault.start_ns, -2, fault.peer or "network", text, "fault")

@@ -1,7 +1,6 @@
-"""Describes the requests of a run, and chooses those that explain a failure.
+"""Describes the requests of a run, and groups them into transactions and repetitions.
 
-After the damage, a test often polls for a long time, and so do workers. So repeated requests become one row, and the rows
-nearest to a fault or to the failure are chosen.
+After the damage, a test often polls for a long time, and so do workers. So repeated requests become one row.
 """
 
 import re
@@ -16,8 +15,13 @@ _LATE_NS: Final = 500 * NS_PER_MS
 """A row names a delay from this length on."""
 MIN_REPEATS: Final = 3
 """So many equal rows become one. Two stay apart, because the second may be the bug."""
-_COLUMNS: Final = re.compile(r"\bSELECT [\w.\", ]{30,}? FROM ")
-_NUMBER: Final = re.compile(r"\d+")
+_QUEUED: Final = "QUEUED"
+"""The reply of Redis to a command between `MULTI` and `EXEC`."""
+_COLUMNS: Final = re.compile(r"\bSELECT (?:(?!SELECT )[\w.\",() ]){30,}? FROM ")
+_TIME: Final = re.compile(r"\b1\d{9}(?:\d{3}){0,3}(?:\.\d+)?\b|\d\d:\d\d:\d\d(?:\.\d+)?")
+"""A Unix time in seconds or a smaller unit, or a time of day."""
+_LONG_ID: Final = re.compile(r"(?<![0-9a-f])(?:[0-9a-f]{8}(?:-[0-9a-f]{4}){4}[0-9a-f]{8}|(?=\d*[a-f])[0-9a-f]{24,})")
+"""A UUID or a hash."""
 
 
 class Group(NamedTuple):
@@ -26,6 +30,23 @@ class Group(NamedTuple):
     requests: Sequence[Request]
     times: list[int]
     """When each repetition began."""
+    end_ns: int | None
+    """When the first one ended; None if it never did."""
+
+    @property
+    def touches(self) -> list[str]:
+        """The tables, keys or paths that it reads or writes."""
+        return [name for request in self.requests for name in request.touches]
+
+    @property
+    def writes(self) -> list[str]:
+        """Those that it writes."""
+        return [name for request in self.requests if request.effect == "write" for name in request.touches]
+
+    @property
+    def is_one_read(self) -> bool:
+        """Whether it is one request that changes nothing."""
+        return len(self.requests) == 1 and not _writes(self.requests)
 
     @property
     def is_polling(self) -> bool:
@@ -36,14 +57,19 @@ class Group(NamedTuple):
             and not any(request.has_failed for request in self.requests)
         )
 
-    def texts(self) -> Iterator[tuple[Request, str]]:
-        """Yield each request with its text. A transaction with one read needs no number."""
-        is_plain = len(self.requests) == 1 and not _writes(self.requests)
+    def texts(self) -> Iterator[tuple[Sequence[Request], str]]:
+        """Yield the requests of each row, with its text."""
         repeated = f" ({len(self.times)} times, until {seconds(self.times[-1])})" if len(self.times) > 1 else ""
+        *queued, last = self.requests
+        if queued and all(request.reply == _QUEUED for request in queued):  # Redis runs them as one step
+            text = f"MULTI {'; '.join(request.text for request in self.requests)}"
+            yield self.requests, abbreviated(describe_request(last._replace(text=text, transaction=0))) + repeated
+            return
+        is_plain = self.is_one_read and self.end_ns is not None  # then the number of its transaction says nothing
         for request in self.requests:
             text = without_columns(request.text)
             short = request._replace(text=text, transaction=0 if is_plain else request.transaction)
-            yield request, describe_request(short) + repeated
+            yield (request,), abbreviated(describe_request(short)) + repeated
 
 
 def requests_of(messages: Iterable[Message]) -> list[Request]:
@@ -53,7 +79,12 @@ def requests_of(messages: Iterable[Message]) -> list[Request]:
 
 def without_columns(text: str) -> str:
     """Leave a long list of columns out of a query. Its result names them."""
-    return _COLUMNS.sub("SELECT ... FROM ", text, count=1)
+    return _COLUMNS.sub("SELECT ... FROM ", text)
+
+
+def abbreviated(text: str) -> str:
+    """Shorten each UUID and hash. Both ends stay, because some ids begin with the time and others end with the machine."""
+    return _LONG_ID.sub(lambda found: f"{found[0][:4]}..{found[0][-4:]}", text)
 
 
 def describe_request(request: Request) -> str:
@@ -84,25 +115,25 @@ def _writes(requests: Iterable[Request]) -> bool:
 
 
 def groups_of(requests: Sequence[Request], first_fault_ns: int) -> list[Group]:
-    """Return the transactions and other requests that a reader needs. Repetitions with the same replies are one group."""
+    """Return the transactions and other requests in the order of their start. Repetitions with the same replies are one group."""
     groups: list[list[Group]] = []
     latest: dict[object, list[Group]] = {}
-    for unit in _units(requests, first_fault_ns):
-        writes = _writes(unit)
-        # A query that finds nothing may have the time in it.
-        texts = [item.text if writes or not item.reply.endswith(" 0") else _NUMBER.sub("", item.text) for item in unit]
-        key = unit[0].client, unit[0].server, *texts
-        earlier, group = latest.get(key), Group(unit, [unit[0].sent_at_ns])
+    for group in _single_groups(requests, first_fault_ns):
+        unit = group.requests
+        # Polls and heartbeats often have the current time in them.
+        key = unit[0].client, unit[0].server, *(_TIME.sub("", item.text) for item in unit)
+        earlier = latest.get(key)
         if earlier and _replies(earlier[0].requests) == _replies(unit):
             earlier.append(group)
         elif not (earlier and _is_waiting(unit[-1]) and earlier[0].requests[-1].effect == "read"):  # the last poll
             latest[key] = [group]
             groups.append(latest[key])
-    return [
+    merged = [
         group
         for same in groups
-        for group in (same if len(same) < MIN_REPEATS else [Group(same[0].requests, [item.times[0] for item in same])])
+        for group in (same if len(same) < MIN_REPEATS else [same[0]._replace(times=[item.times[0] for item in same])])
     ]
+    return sorted(merged, key=lambda group: group.times[0])
 
 
 def _replies(unit: Sequence[Request]) -> list[tuple[str, bool]]:
@@ -113,15 +144,17 @@ def _is_waiting(request: Request) -> bool:
     return request.arrived_at_ns is not None and not request.reply and request.closed is None
 
 
-def _units(requests: Sequence[Request], first_fault_ns: int) -> Iterator[Sequence[Request]]:
+def _single_groups(requests: Sequence[Request], first_fault_ns: int) -> Iterator[Group]:
     """Yield each transaction, and each other request, without what drivers send by themselves.
 
-    That stays if it fails, except while a server starts. The end of a transaction stays if that has written.
+    That stays if it is the first to fail on its connection, except while a server starts.
+    The end of a transaction stays if that has written.
     """
     started = {request.server for request in requests if not request.has_failed}
     units: dict[int, list[Request]] = {}
     for index, request in enumerate(requests):
         units.setdefault(request.transaction or -index, []).append(request)
+    first_failed = {request.connection: request for request in reversed(requests) if request.has_failed}
     for unit in units.values():
         shown = ("read", "write", "end") if _writes(unit) else ("read",)
         kept = [
@@ -130,8 +163,11 @@ def _units(requests: Sequence[Request], first_fault_ns: int) -> Iterator[Sequenc
             if request.effect in shown
             or (
                 request.has_failed
+                and (request.effect != "routine" or request.is_error or first_failed[request.connection] is request)
                 and not (request.server in started and (request.end_ns or first_fault_ns) < first_fault_ns)
             )
         ]
         if kept:
-            yield kept
+            last = unit[-1]  # a transaction without an end lasts as long as its connection
+            end_ns = (last.closed[0] if last.closed else None) if last.keeps_locks else last.end_ns
+            yield Group(kept, [kept[0].sent_at_ns], end_ns)

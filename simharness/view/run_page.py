@@ -8,7 +8,7 @@ from simharness.model.kind import KindRegistry
 from simharness.shrink.causes import REDRAWN_RUNS, Explanation, causes_of
 from simharness.view import causes
 from simharness.view.charts import BarChart, Palette, TimeAxis, operation_chart, state_chart
-from simharness.view.failure_history import LISTED_INFLUENCES, HistoryRow, failure_history, peer_names
+from simharness.view.failure_history import LISTED_INFLUENCES, History, failure_history, peer_names
 from simharness.view.lanes import window_picture, zoomable_picture
 from simharness.view.requests import describe_request, requests_of
 from simharness.view.run_view import RunView, describe_event, faults_of, is_command, seconds
@@ -60,10 +60,10 @@ def draw_run(
     return render_page(timeline, window, samples, states, fields, explanation)
 
 
-def history_of(run: RunView, kinds: KindRegistry) -> Sequence[HistoryRow]:
-    """Return the rows that the page lists under "What led to it"; none if nothing has failed."""
+def history_of(run: RunView, kinds: KindRegistry) -> History:
+    """Return what the page lists under "What led to it". It is empty if nothing has failed."""
     if run.first_failure is None:
-        return ()
+        return History()
     timeline = Timeline(run)
     window = timeline.around(None, None)
     return failure_history(timeline, sample_states(run, kinds, window.start_ns, window.end_ns), run.first_failure)

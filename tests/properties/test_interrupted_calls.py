@@ -110,7 +110,7 @@ mutations = [{{ at_ns = 0, kind = "disk_crash", peer = "b", nth = 1, duration_ns
 def test_the_message_of_an_interrupted_call_has_arrived(kind):
     kinds = Kinds()
     view, _ = record_run(loads(crash_in_handler(kind), kinds), kinds, "")
-    (text,) = [row.text for row in history_of(view, kinds) if row.where == "a to b"]
+    (text,) = [row.text for row in history_of(view, kinds).rows if row.where == "a to b"]
     assert "arrived, and the host crashed while handling it" in text
 
 

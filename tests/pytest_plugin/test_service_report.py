@@ -26,6 +26,7 @@ def test_status(world, path):
 def test_a_failure_has_the_assert_the_arguments_the_faults_and_the_requests(tmp_path):
     done = run_pytest(project(tmp_path, test_site=TEST), "-q")
     report = done.stdout.partition("_ test_status _")[2].partition("scenario:")[0]
+    report = re.sub(r"\d+ more rows", "N more rows", report)
     assert [
         re.sub(r"\d\.\d{3} s", "T", " ".join(line.split())).partition(" 200 OK")[0] for line in report.splitlines()[1:]
     ] == [
@@ -43,6 +44,7 @@ def test_a_failure_has_the_assert_the_arguments_the_faults_and_the_requests(tmp_
         "T web: paused, until T",
         "T test to web: GET /?page=1 ->",
         "T test: assert 200 == 201",
+        "(N more rows are left out. See the page of the run.)",
         "",
     ]
     assert "(4 times, until" in report

@@ -30,7 +30,7 @@ def test_a_drop_at_another_server_is_listed() -> None:
         end_ns=len(lines),
         replay="",
     )
-    rows = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0])
+    rows = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0]).rows
     assert [row.text for row in rows] == ["Ordered order=a-7", "Dropped order=a-7", "Answered order=a-7"]
 
 
@@ -48,8 +48,9 @@ def test_rare_events_are_listed_among_many_later_ones() -> None:
         end_ns=len(lines),
         replay="",
     )
-    rows = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0])
+    rows, left_out = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0])
     assert [row.text for row in rows[:2]] == ["Elected term=1", "Elected term=2"]
+    assert left_out == len(said) - len(rows) > 0
 
 
 def test_peers_are_named_after_their_kind() -> None:

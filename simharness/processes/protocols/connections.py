@@ -118,8 +118,8 @@ class _Stream:
 class _Connection:
     """Both directions of a TCP connection, from its first packet on."""
 
-    def __init__(self, opening: Message, port: int, own_decoders: Mapping[str, Decoder]) -> None:
-        self.opening, self.address = opening, (opening.target, port)
+    def __init__(self, number: int, opening: Message, port: int, own_decoders: Mapping[str, Decoder]) -> None:
+        self.number, self.opening, self.address = number, opening, (opening.target, port)
         self.sent, self.received = _Stream(own_decoders.get(opening.source)), _Stream(own_decoders.get(opening.target))
         self.messages: list[Message] = []
         self.closed: tuple[int, str] | None = None
@@ -164,6 +164,9 @@ class _Connection:
             arrived_at_ns=arrived_at_ns,
             replied_at_ns=replied_at_ns if exchange.expects_reply else arrived_at_ns,
             closed=self.closed,
+            touches=exchange.touches,
+            keeps_locks=exchange.keeps_locks,
+            connection=self.number,
         )
 
     def failed_attempt(self) -> tuple[Request, ...]:
@@ -171,7 +174,7 @@ class _Connection:
         if self.received.start is not None:
             return ()
         opening, text = self.opening, f"connect to port {self.address[1]}"
-        attempt = Request(opening.source, opening.target, opening.sent_at_ns, text, "routine")
+        attempt = Request(opening.source, opening.target, opening.sent_at_ns, text, "routine", connection=self.number)
         if self.closed is None:
             return (attempt,)
         return (
@@ -231,8 +234,10 @@ def _connections(messages: Iterable[Message], own_decoders: Mapping[str, Decoder
         message.reading = Reading(*ends, text, is_minor=not packet.flags & RST)
         is_opening = packet.flags & (SYN | ACK) == SYN
         if is_opening and (ends not in current or current[ends].sent.start != packet.sequence + 1):
-            connections.append(_Connection(message, packet.target_port, own_decoders))
+            connections.append(_Connection(len(connections) + 1, message, packet.target_port, own_decoders))
             current[ends] = connections[-1]
         if connection := current.get(ends) or current.get((ends[1], ends[0])):
+            is_closing = bool(packet.flags & (FIN | RST))
+            message.reading = message.reading._replace(connection=connection.number, is_closing=is_closing)
             connection.add(message, packet, is_from_client=ends in current)
     return connections

@@ -21,6 +21,9 @@ class Exchange(NamedTuple):
     transaction: int = 0
     """The number of its transaction in this connection, from 1 on; 0 outside of one."""
     expects_reply: bool = True
+    touches: tuple[str, ...] = ()
+    """This and the next field are those of `Request`."""
+    keeps_locks: bool = False
 
 
 class Intent(NamedTuple):

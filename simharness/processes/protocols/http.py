@@ -58,6 +58,7 @@ def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]
             reply.frame if reply and is_final else None,
             "read" if line[1] in _SAFE_METHODS else "write",
             is_error=code >= b"500",
+            touches=(line[2].decode("latin-1").partition("?")[0],),
         )
         request_at = len(sent) if request.is_last else request.frame.end
 

@@ -16,7 +16,7 @@ from simharness.model.call_trace import Effect
 from simharness.processes.protocols.exchange import Describe, Exchange, Intent
 from simharness.processes.protocols.payloads import PayloadFrame
 from simharness.processes.protocols.postgres_values import literal
-from simharness.processes.protocols.sql import BEGINS, ENDS, Transaction, effect_of
+from simharness.processes.protocols.sql import BEGINS, ENDS, Transaction, effect_of, touched_by
 
 _ASKS_FOR_ENCRYPTION: Final = re.compile(rb"\0\0\0\x08\x04\xd2\x16[\x2f\x30]")
 _START_BYTES: Final = 8
@@ -32,7 +32,8 @@ _ONE_WAY: Final[Mapping[str, str]] = MappingProxyType(
 )
 _PARAMETER: Final = re.compile(r"'[^']*'|\$(\d{1,5})(?:::\w+(?: WITH(?:OUT)? TIME ZONE)?(?![\w(\[]))?")
 """A parameter with the cast that drivers add to it. A quoted text has no parameters."""
-_SPACE: Final = re.compile(r"('[^']*')|\s+")
+_SPACE: Final = re.compile(r"('[^']*')|(?:\s|--[^\n]*)+")
+"""Spaces and comments outside of quotes. On one line, a comment would seem to include the rest of the statement."""
 _NO_ROW_CHANGED: Final = ("UPDATE 0", "DELETE 0", "INSERT 0 0")
 _MAX_ROWS: Final = 3
 _MAX_COLUMNS: Final = 8
@@ -223,9 +224,9 @@ class _Session:
         sql = portal.sql.removesuffix(";") or ("(empty statement)" if is_run else "(end of a batch)")
         effect = _effect(portal.sql, results) if is_run else "routine"
         expects_reply = bool(answers) or not self._skips
-        return Exchange(
-            PayloadFrame(start, end, sql), reply, effect, is_error, self._transaction(sql, answers), expects_reply
-        )
+        transaction = self._transaction(sql, answers)
+        exchange = Exchange(PayloadFrame(start, end, sql), reply, effect, is_error, transaction, expects_reply)
+        return exchange._replace(touches=touched_by(sql) if is_run else (), keeps_locks=self._in_transaction)
 
     def _take(self, last_tags: str) -> list[_Message]:
         taken: list[_Message] = []

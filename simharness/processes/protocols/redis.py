@@ -15,13 +15,22 @@ _MAX_ITEMS: Final = 12
 _ROUTINE: Final = re.compile(r"AUTH|CLIENT|COMMAND|HELLO|INFO|PING|QUIT|REPLCONF|SCRIPT|SELECT|MULTI|UNWATCH")
 _READS: Final = re.compile(
     r"[MH]?GET|H(MGET|GETALL|KEYS|VALS)|.?(EXISTS|SCAN|CARD|COUNT)|(.|STR)LEN|.(REV)?RANGE(BY.+)?|P?TTL|S(MEMBERS|M?ISMEMBER)"
-    r"|Z(SCORE|RANK)|X(READ|PENDING|INFO)|LINDEX|LPOS|KEYS|TYPE|TIME|WATCH|DBSIZE"
+    r"|Z(SCORE|RANK)|X(READ|PENDING|INFO)|LINDEX|LPOS|KEYS|TYPE|TIME|WATCH|DBSIZE|ECHO|\w+_RO"
 )
 _SUBSCRIPTION: Final = re.compile(r"[PS]?(UN)?SUBSCRIBE")
 _PUSHED: Final = re.compile(rb"[ps]?(message|(un)?subscribe)")
 _OTHER_PROTOCOL: Final = ("SYNC", "PSYNC", "MONITOR")
 """After these commands, replies no longer belong to requests."""
-_SCRIPTS: Final = ("EVAL", "EVALSHA", "FCALL")
+_SCRIPTS: Final = ("EVAL", "EVALSHA", "FCALL", "EVAL_RO", "EVALSHA_RO", "FCALL_RO")
+_KEYS: Final = (
+    (re.compile(r"DEL|UNLINK|EXISTS|TOUCH|WATCH|MGET|S(DIFF|INTER|UNION)(STORE)?|[PS]?(UN)?SUBSCRIBE"), slice(None)),
+    (re.compile(r"B[LR]POP|BZPOP(MIN|MAX)"), slice(-1)),  # the last argument is the timeout
+    (re.compile(r"B?RPOPLPUSH|B?LMOVE|SMOVE|RENAME(NX)?|COPY"), slice(2)),
+    (re.compile(r"MSET(NX)?"), slice(None, None, 2)),
+    (re.compile(r"XGROUP|XINFO|OBJECT"), slice(1, 2)),
+    (re.compile(r"SCAN|CONFIG|WAIT"), slice(0)),
+)
+"""Which arguments of a command are keys or channels. For other commands it is the first."""
 _NAME: Final = re.compile(rb"[A-Za-z][\w.]{0,40}")
 _NOTHING: Final = ("nil", "[]")
 
@@ -74,11 +83,11 @@ def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]
     for command in _values(sent):
         if not (isinstance(command.content, list) and command.content):
             return
-        name, *arguments = _items(command.content, describe)
-        name = name.upper()
-        request = PayloadFrame(command.start, command.end, " ".join((name, *arguments)))
+        name, arguments = _text(command.content[0], describe).upper(), command.content[1:]
+        keys = tuple(_raw(key) for key in _keys(name, arguments))
+        request = PayloadFrame(command.start, command.end, _command_text(name, arguments, describe))
         if _SUBSCRIPTION.fullmatch(name) or name in _OTHER_PROTOCOL:
-            yield Exchange(request, None, "read", expects_reply=False)
+            yield Exchange(request, None, "read", expects_reply=False, touches=keys)
             if name in _OTHER_PROTOCOL:
                 return
             has_subscribed = True
@@ -88,17 +97,48 @@ def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]
         if name == "MULTI":
             transactions, is_open = transactions + 1, True
         reply = frame(value) if value else None
-        # Clients try `CLIENT SETINFO` and the like, and expect that an older server refuses it.
-        is_error = value is not None and value.marker in b"-!" and name != "CLIENT"
-        yield Exchange(request, reply, _effect(name, reply), is_error, transactions * is_open)
+        # Clients expect two refusals: of `CLIENT SETINFO` by an older server, and of a script that they then load.
+        is_probe = name == "CLIENT" or (reply is not None and reply.text.startswith("NOSCRIPT "))
+        is_error = value is not None and value.marker in b"-!" and not is_probe
+        effect = "routine" if is_probe else _effect(name, reply)
+        yield Exchange(request, reply, effect, is_error, transactions * is_open, touches=keys)
         is_open &= name not in ("EXEC", "DISCARD")
     yield from (Exchange(None, frame(value)) for value in replies)
+
+
+def _keys(name: str, arguments: list[Any]) -> list[Any]:
+    """Return the keys among the arguments of a command."""
+    if _ROUTINE.fullmatch(name):
+        return []
+    if name in _SCRIPTS:  # the script, the number of keys, the keys, and other arguments
+        count = _raw(arguments[1]) if len(arguments) > 1 else ""
+        return arguments[2 : 2 + int(count)] if count.isdecimal() else []
+    words = [_raw(argument).upper() for argument in arguments] if name.startswith("XREAD") else []
+    if "STREAMS" in words:  # the keys, then an id for each
+        rest = arguments[words.index("STREAMS") + 1 :]
+        return rest[: len(rest) // 2]
+    return arguments[next((part for names, part in _KEYS if names.fullmatch(name)), slice(1))]
+
+
+def _command_text(name: str, arguments: list[Any], describe: Describe) -> str:
+    """Return a command as text. A script has its keys in brackets, and then its other arguments."""
+    if name not in _SCRIPTS:
+        return " ".join((name, *_items(arguments, describe)))
+    keys = _keys(name, arguments)
+    script = [] if name.startswith("EVALSHA") else _items(arguments[:1], describe)  # a hash tells a reader nothing
+    return " ".join((name, *script, _text(keys, describe), *_items(arguments[2 + len(keys) :], describe)))
+
+
+def _raw(content: Any) -> str:
+    return content.decode(errors="backslashreplace") if isinstance(content, bytes) else str(content)
 
 
 def _effect(name: str, reply: PayloadFrame | None) -> Effect:
     if _ROUTINE.fullmatch(name):
         return "routine"
-    return "read" if _READS.fullmatch(name) or (reply and reply.text in _NOTHING) else "write"
+    # A script without `return` replies nil, whatever it has written.
+    nothing = ("[]",) if name in _SCRIPTS else _NOTHING
+    return "read" if _READS.fullmatch(name) or (reply and reply.text in nothing) else "write"
 
 
 def _values(data: bytes) -> Iterator[_Value]:

@@ -30,6 +30,15 @@ _FUNCTION: Final = re.compile(
     re.IGNORECASE,
 )
 """A call of a function as the purpose of a query. Job queues keep their writes in stored functions."""
+_TABLE: Final = re.compile(
+    rf"\b(?:FROM|JOIN|INTO|TRUNCATE|(?<!FOR )(?<!KEY )(?<!DO )UPDATE) (?!LATERAL\b)(?:TABLE )?{_NAME}", re.IGNORECASE
+)
+"""`FOR UPDATE`, `FOR NO KEY UPDATE` and `DO UPDATE` name no table."""
+_FROM_OF_A_VALUE: Final = re.compile(r"\b(?:DISTINCT|EXTRACT ?\( ?\w+) FROM\b", re.IGNORECASE)
+_SUBQUERY: Final = re.compile(rf"{_NAME}(?: ?\([^()]*\))? AS (?:(?:NOT )?MATERIALIZED )?\(", re.IGNORECASE)
+"""A name that `WITH` defines."""
+_ROW: Final = re.compile(r"""\bWHERE \(?(?:[\w"]+\.)*"?(\w+)"? ?= ?('[^']*'|\d+\b)""", re.IGNORECASE)
+"""A condition that begins with a column and its value. That is nearly always the key of a row."""
 _VERB: Final = re.compile(r"(CREATE|ALTER|DROP) [A-Z]+|ROLLBACK TO|[A-Z]+", re.IGNORECASE)
 
 
@@ -46,6 +55,21 @@ def statements_of(sql: str) -> list[str]:
     """Return the statements of a query, without comments and quoted texts, and with single spaces."""
     statements = [" ".join(part.split()) for part in _NOT_CODE.sub(" ", sql).split(";")]
     return [statement for statement in statements if statement] or [""]
+
+
+def touched_by(sql: str) -> tuple[str, ...]:
+    """Return the tables of a query whose spaces are single. With one table, also the rows that it names, as `orders[id=1]`.
+
+    A stored function counts as a table, because its own tables are unknown.
+    """
+    names: list[str] = []
+    for statement in statements_of(sql):
+        code = _FROM_OF_A_VALUE.sub("", statement)
+        subqueries = _SUBQUERY.findall(code)
+        names += [name for name in (*_TABLE.findall(code), *_FUNCTION.findall(code)) if name not in subqueries]
+    tables = [*dict.fromkeys(_unquoted(name).lower().removeprefix("public.") for name in names)]
+    rows = [f"{tables[0]}[{column}={value}]" for column, value in _ROW.findall(sql)] if len(tables) == 1 else []
+    return (*tables, *dict.fromkeys(rows))
 
 
 class Transaction:

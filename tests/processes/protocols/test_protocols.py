@@ -9,6 +9,8 @@ import pytest
 
 from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
 from simharness.processes.protocols.connections import read_packets
+from simharness.processes.protocols.sql import touched_by
+from simharness.view.requests import requests_of
 from tests.processes.protocols.support import described, packet, packets
 
 S = 1_000_000_000
@@ -102,6 +104,61 @@ def test_a_published_message_is_no_reply(name):
     messages = packets(sent + b"*1\r\n$4\r\nPING\r\n", received + b"+PONG\r\n")
     assert described(messages)[-1] == "PING -> PONG"
     assert "[message, news, hello]" in messages[-2].reading.text
+
+
+def commands(*texts):
+    """Return commands of Redis as bytes."""
+    words = [text.encode().split() for text in texts]
+    return b"".join(b"*%d\r\n" % len(one) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in one) for one in words)
+
+
+def test_a_script_shows_its_keys_and_arguments():
+    """The first call only finds that the server does not know the script. A script may write and return nothing."""
+    call = f"EVALSHA {'ab' * 20} 2 jobs acks push 7"
+    messages = packets(commands(call, call), b"-NOSCRIPT No matching script.\r\n$-1\r\n")
+    assert described(messages)[1] == "EVALSHA [jobs, acks] push 7 -> nil"
+    assert [(one.effect, one.has_failed) for one in requests_of(messages)] == [("routine", False), ("write", False)]
+
+
+@pytest.mark.parametrize(
+    ("sent", "touches"),
+    [
+        (b"PUT /orders/1?force=1 HTTP/1.1\r\n\r\n", ("/orders/1",)),
+        (commands("HSET user name ann"), ("user",)),
+        (commands("BRPOP high low 1"), ("high", "low")),
+        (commands("MSET a 1 b 2"), ("a", "b")),
+        (commands("XREADGROUP GROUP g c STREAMS a b > >"), ("a", "b")),
+        (commands("EVAL source 1 lock token"), ("lock",)),
+        (commands("SELECT 1"), ()),
+    ],
+)
+def test_the_paths_and_keys_of_a_request(sent, touches):
+    messages = packets(sent, b"")
+    read_packets(messages, {})
+    assert requests_of(messages)[0].touches == touches
+
+
+@pytest.mark.parametrize(
+    ("sql", "touches"),
+    [
+        ("SELECT * FROM stock WHERE stock.name = 'mug' FOR UPDATE SKIP LOCKED", ("stock", "stock[name='mug']")),
+        ('UPDATE public."Stock" SET n = 1 WHERE id = 7', ("stock", "stock[id=7]")),
+        ("INSERT INTO a VALUES ('from b') ON CONFLICT (id) DO UPDATE SET n = 2", ("a",)),
+        ("WITH due AS (SELECT extract(epoch FROM t) FROM a) DELETE FROM b USING due JOIN due ON true", ("a", "b")),
+        ("SELECT fetch_job(1)", ("fetch_job",)),
+    ],
+)
+def test_the_tables_and_rows_of_a_query(sql, touches):
+    assert touched_by(sql) == touches
+
+
+def test_a_transaction_keeps_its_locks_until_its_end():
+    messages = packets(*STREAMS["psycopg"])
+    read_packets(messages, {})
+    first = [
+        (one.touches, one.keeps_locks) for one in requests_of(messages) if one.text.startswith(("INSERT", "COMMIT"))
+    ]
+    assert first[:3] == [(("t",), True), (("t",), True), ((), False)]
 
 
 def test_a_picture_has_one_arrow_for_a_message():
