@@ -62,7 +62,7 @@ class HistoryRow(NamedTuple):
     where: str
     text: str
     style: Literal["", "write", "warning", "fault", "broken"] = ""
-    count: int = 1
+    records: int = 1
     """How many requests, messages, events or faults it stands for. It is 0 for what `left_out` does not count."""
 
 
@@ -166,7 +166,7 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
         row._replace(where=" to ".join(names.get(peer, peer) for peer in row.where.split(" to ")))
         for row in sorted(rows)
     ]
-    listed = sum(row.count for row in rows if row.at_ns <= failed_ns)
+    listed = sum(row.records for row in rows if row.at_ns <= failed_ns)
     return History(named, len(requests) + _count_records(timeline, failed_ns) - listed)
 
 
@@ -339,7 +339,7 @@ def _last_packet_rows(timeline: Timeline, cited: Sequence[Event]) -> Iterator[Hi
     calls = {timeline.run.call_of[event.number] for event in cited if event.number in timeline.run.call_of}
     for message in timeline.run.messages:
         if message.received_by in calls and _is_other_message(message) and message.reading and message.reading.is_minor:
-            yield _row(timeline, Influence(message))._replace(count=0)
+            yield _row(timeline, Influence(message))._replace(records=0)
 
 
 def _lost_rows(timeline: Timeline, failure: FailedCheck, failed_ns: int) -> Iterator[HistoryRow]:

@@ -222,7 +222,7 @@ def _add_requests(message: Message, requests: Sequence[Request]) -> None:
 def _connections(messages: Iterable[Message], own_decoders: Mapping[str, Decoder]) -> list[_Connection]:
     """Describe datagrams and the flags of segments. Return the connections."""
     current: dict[tuple[str, str], _Connection] = {}
-    connections = []
+    connections: list[_Connection] = []
     for message in messages:
         packet = decode_packet(message.wire.tag.encode() + message.wire.payload[ADDRESS_LENGTH:])
         ends = f"{message.source}:{packet.source_port}", f"{message.target}:{packet.target_port}"
