@@ -127,11 +127,12 @@ class CallTrace:
 def read_messages(messages: Sequence[Message], scenario: Scenario) -> Sequence[Message]:
     """Set the `reading` of the messages whose codec has a method `read_messages`. Return all messages."""
     configs = {peer.id: peer.kind_config for peer in scenario.peers}
-    for tag, kind in {message.kind.kind_tag: message.kind for message in messages}.items():
-        if hasattr(kind.codec, "read_messages"):
-            of_kind = [message for message in messages if message.kind.kind_tag == tag]
-            error = _guarded(kind.codec.read_messages, of_kind, configs)
-            for message in of_kind if isinstance(error, str) else ():
+    # By class, not by kind: a program and an executable each receive only one direction of their connection.
+    for codec_class, codec in {type(message.kind.codec): message.kind.codec for message in messages}.items():
+        if hasattr(codec, "read_messages"):
+            of_class = [message for message in messages if type(message.kind.codec) is codec_class]
+            error = _guarded(codec.read_messages, of_class, configs)
+            for message in of_class if isinstance(error, str) else ():
                 message.reading = message.reading or Reading(message.source, message.target, error)
     return messages
 

@@ -359,7 +359,7 @@ class Codec(Protocol):
     its fields alone are hard to read. `peers` are the ids of all peers.
 
     If a message can only be read together with others, the codec has `read_messages(messages, configs)` instead. It sets the
-    `reading` of all messages of a run. `configs` holds the `kind_config` of each peer.
+    `reading` of all messages to kinds with that class of codec. `configs` holds the `kind_config` of each peer.
 
     Example:
         >>> class CounterCodec:

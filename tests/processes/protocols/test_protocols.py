@@ -7,11 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from simharness.model.call_trace import read_messages
 from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
 from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.sql import touched_by
+from simharness.processes.traced.kind import KIND as EXECUTABLE
 from simharness.view.requests import requests_of
 from tests.processes.protocols.support import described, packet, packets
+from tests.processes.traced.support import scenario_of
 
 S = 1_000_000_000
 STREAMS = {
@@ -205,6 +208,14 @@ def test_what_became_of_a_request(later, outcome):
     opening = [Segment(9, 80, 0, 0, SYN, 0), Segment(80, 9, 0, 1, SYN | ACK, 0), Segment(9, 80, 1, 1, ACK, 0, _GET)]
     messages = [*map(packet, opening), *(packet(segment, second * S) for second, segment in later)]
     assert described(messages) == [f"GET / -> {outcome}"]
+
+
+def test_a_connection_between_a_program_and_an_executable_has_both_directions():
+    messages = packets(_GET, _OK)
+    for message in messages:
+        message.kind = EXECUTABLE if message.target == "b" else message.kind
+    read_messages(messages, scenario_of({peer: {"entry": "os:getpid"} for peer in "ab"}, seconds=1))
+    assert [request.reply for request in requests_of(messages)] == ["204 OK"]
 
 
 def test_a_refused_connection_to_a_known_service():
