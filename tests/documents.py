@@ -125,7 +125,8 @@ def play(text: str, directory: Path, package_root: Path = ROOT) -> Path:
             outcome = subprocess.run(
                 ["sh", "-c", line.command],
                 cwd=directory,
-                env={"PATH": path, "PYTHONPATH": str(package_root)},
+                # The pages show shrunk files, which must be the same on a slow machine.
+                env={"PATH": path, "PYTHONPATH": str(package_root), "PYTEST_ADDOPTS": "--sim-shrink-seconds=86400"},
                 check=False,
                 capture_output=True,
                 text=True,

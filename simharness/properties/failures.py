@@ -8,7 +8,6 @@ from textwrap import shorten
 from typing import Any, Final
 
 import msgspec
-from hypothesis.errors import FailedHealthCheck
 
 from simharness.bundle.event_encoding import encode_line
 from simharness.checks.claims import RULES_HOLD, claim_of, forbids_program_failures, milliseconds
@@ -44,7 +43,8 @@ _MAX_GROUPS: Final = 4
 _MAX_COMMENT: Final = 150
 _LINK: Final = ("latency_ns", "jitter_stddev_ns", "loss_prob_ppm", "reorder_prob_ppm")
 """The settings of links that a report shows."""
-_CAN_SHRINK_MORE: Final = "note:     shrinking stopped at its limit; `simharness shrink` on this file continues it"
+_CAN_SHRINK_MORE: Final = "note:     shrinking stopped early. To go on: simharness shrink {}"
+_SHRINK_SECONDS: Final = "          a search shrinks for at most {} s; --sim-shrink-seconds changes that"
 _KNOWN: Final = (
     "known:    found earlier; this is the saved file, with the settings, arguments, faults and assertions of that time.\n"
     "          It runs first until it passes, even if the test no longer allows them. To forget it, remove {}"
@@ -78,7 +78,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     runtime: str = ""
     """For a service test: the runtime that was chosen for it, and why."""
     can_shrink_more: bool = False
-    """Whether shrinking stopped at its limit."""
+    """Whether a limit or Ctrl-C has stopped shrinking."""
     differs: tuple[str, ...] = ()
     """Lines that say how an example of the property differs between processes; empty if none is known to."""
     machine: str = ""
@@ -123,22 +123,18 @@ class PropertyFailedError(AssertionError):
 
 
 @cache
-def failed_class(kind: str, *, ends_search: bool = False) -> type[PropertyFailedError]:
-    """Return the exception type of a failure kind, so that pytest's summary names the kind.
-
-    With `ends_search`, Hypothesis passes it on at once, as it does a failed health check. It does not run the example again.
-    """
+def failed_class(kind: str) -> type[PropertyFailedError]:
+    """Return the exception type of a failure kind, so that pytest's summary names the kind."""
     name = "".join(part.capitalize() for part in kind.rpartition(":")[2].split("_")) + "Failed"
-    bases = (PropertyFailedError, FailedHealthCheck) if ends_search else (PropertyFailedError,)
-    return type(name, bases, {"__doc__": f"The failure kind `{kind}`.", "__module__": __name__})
+    return type(name, (PropertyFailedError,), {"__doc__": f"The failure kind `{kind}`.", "__module__": __name__})
 
 
-def failure_error(failure: Failure, session: Session, *, ends_search: bool = False) -> PropertyFailedError:
+def failure_error(failure: Failure, session: Session) -> PropertyFailedError:
     """Return the exception that reports a failure."""
-    return failed_class(failure.kind, ends_search=ends_search)(failure, describe(failure, session))
+    return failed_class(failure.kind)(failure, describe(failure, session))
 
 
-def describe(failure: Failure, session: Session, history: Sequence[str] = ()) -> str:
+def describe(failure: Failure, session: Session, history: Sequence[str] = (), *, has_page: bool = True) -> str:
     """Return the text of a failure: the claim, the evidence, the steps as Python, its `history`, its file, how to replay it."""
     scenario, file = failure.scenario, f"{folder(failure, session)}/scenario.toml"
     numbers = {"peers": len(scenario.peers), **mutation_counts(scenario)}
@@ -158,12 +154,17 @@ def describe(failure: Failure, session: Session, history: Sequence[str] = ()) ->
         f"scenario: {file}  ({size}, seed {scenario.seed})",
         *([f"runtime:  {failure.runtime}"] if failure.runtime else []),
         *([_KNOWN.format(failure.known_from)] if failure.known_from else []),
-        *([_CAN_SHRINK_MORE] if failure.can_shrink_more else []),
+        *(_how_to_shrink_more(file, session) if failure.can_shrink_more else []),
         *(f"{'' if index else 'warning:':<10}{line}" for index, line in enumerate(failure.differs)),
         *(f"replay:   {line}" for line in (*replay_lines(failure, session), failure.blob) if line),
-        *(f"look at:  {line}" for line in look_lines(failure, session)),
+        *(f"look at:  {line}" for line in look_lines(failure, session, has_page=has_page)),
     ]
     return without_controls("\n".join(lines))
+
+
+def _how_to_shrink_more(file: str, session: Session) -> list[str]:
+    seconds = session.options.shrink_seconds
+    return [_CAN_SHRINK_MORE.format(shlex.quote(file)), *([_SHRINK_SECONDS.format(seconds)] if seconds else [])]
 
 
 def _error_lines(replayed: Replayed | None) -> list[str]:
@@ -222,10 +223,11 @@ def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
     return *run, with_hash_seed(search, failure.hash_seeds if failure.shown_by_file else ())
 
 
-def look_lines(failure: Failure, session: Session) -> tuple[str, ...]:
-    """Return the page of the run, or further commands for a failure that one run of the file does not show."""
+def look_lines(failure: Failure, session: Session, *, has_page: bool = True) -> tuple[str, ...]:
+    """Return the page of the run or the command that draws it; or commands for a failure that one run does not show."""
     if failure.shown_by_file:
-        return (f"{folder(failure, session)}/{VIEW}",)
+        place = folder(failure, session)
+        return (f"{place}/{VIEW}" if has_page else shlex.join(("simharness", "view", f"{place}/scenario.toml")),)
     if not failure.test_id or failure.kind == SHARED_STATE:
         return ()
     path = shlex.quote(f"{folder(failure, session)}/bundle")

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from simharness.checks.typo_hint import bounded_kind, recordable
 from simharness.model.debugging import debugging
-from simharness.model.execution import Limits
 from simharness.model.interrupts import runner_exceptions
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
@@ -17,10 +16,16 @@ from simharness.properties import _hypothesis
 from simharness.properties.failures import Failure, failure_error
 from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.goals import CLAIM
-from simharness.properties.judge_run import Example, ExampleResult, add_to_stats, judge_example
+from simharness.properties.judge_run import (
+    Example,
+    ExampleResult,
+    add_to_stats,
+    check_second_run,
+    judge_first_run,
+    without_debugger,
+)
 from simharness.properties.session_options import PropertyStats, Session
-from simharness.properties.shrinking import shrink_failure
-from simharness.scenario.emit import emit
+from simharness.properties.shrinking import shrink_failure, with_steps
 from simharness.shrink.origin import Origin
 
 
@@ -38,13 +43,15 @@ class Judge:
     """Whether the report of a failure has a line with `@reproduce_failure`."""
     machine: str = ""
     """The name of the class, for the code in the report of a failure."""
+    runtime: str = ""
+    """For the report of a service test: the runtime that was chosen for it, and why."""
 
     @property
     def _stats(self) -> PropertyStats:
         return self.session.stats(self.name)
 
     def judge(self, example: Example, origin: Callable[[], Origin], *, twice: bool = False) -> None:
-        """Add a finished example to the statistics. If it has failed, shrink it and raise its failure.
+        """Add a finished example to the statistics. If it has failed, report it, shrink it and raise its failure.
 
         Args:
             example: The run, with its goals.
@@ -55,26 +62,33 @@ class Judge:
             PropertyFailedError: If the example fails.
         """
         __tracebackhide__ = True
+        example = without_debugger(example, self.session.kinds, example.run.scenario)
         session, stats, run = self.session, self._stats, example.run
-        twice |= session.options.twice or stats.diverged or stats.examples == 0
+        twice |= session.options.twice or stats.examples == 0
         if run.abort is None:
             stats.reruns += twice
             stats.records += len(run.records)
             stats.largest = max(stats.largest, (len(run.records), run.scenario), key=itemgetter(0))
-        result = judge_example(example, session.kinds, twice=twice, test_id=session.test_id)
-        failure = result.failure
-        # Hypothesis repeats a failure; it counts once.
-        if failure is None or emit(failure.scenario) not in stats.shrunk:
-            self._count(example, result)
+        result = judge_first_run(example, session.kinds, test_id=session.test_id)
+        if result.failure is None:
+            result = replace(result, failure=self._divergence(example, result, twice=twice))
+        self._count(example, result)
         for counter in result.counters:
             if counter in FAULTS:
                 event(f"{counter} had an effect")
-        if failure is not None:
-            with runner_exceptions():  # a smaller example that skips the test must not hide the failure
-                small = self._shrunk(failure, origin, example.limits)
-            # Hypothesis would repeat a nondeterministic example, and report it as flaky in place of our evidence.
-            raise failure_error(small, session, ends_search=failure.kind == "nondeterminism") from None
-        session.observer.searching(self.name, self.max_examples, stats)
+        if result.failure is None:
+            session.observer.searching(self.name, self.max_examples, stats)
+            return
+        # Each further run of a real system takes seconds. So the user gets the report first, and a better one replaces it.
+        source = origin()
+        with runner_exceptions(), debugging(None):  # no later run may skip the test, or stop at a breakpoint
+            failure = self._report(result.failure, source)
+            if (divergence := self._divergence(example, result, twice=True)) is not None:
+                failure = self._report(divergence, source)
+            if self.shrinks:
+                failure = shrink_failure(failure, source, session, example.limits)
+                stats.failures = {failure.kind: failure}
+        raise failure_error(failure, session) from None
 
     def abandon(self) -> None:
         """Count an example that `assume` has ended."""
@@ -104,20 +118,21 @@ class Judge:
                 before, all_known = bounded.get(kind, ((), True))
                 bounded[kind] = tuple(dict.fromkeys((*before, *known))), all_known and complete
 
-    @debugging(None)
-    def _shrunk(self, failure: Failure, get_origin: Callable[[], Origin], limits: Limits) -> Failure:
-        """Report a failure at once, then return it with the smallest scenario that is found."""
-        stats, text = self._stats, emit(failure.scenario)
-        if text not in stats.shrunk:
-            origin = get_origin()
-            failure = replace(
-                failure,
-                scenario=origin.with_limits(failure.scenario),
-                machine=self.machine,
-                blob=_hypothesis.reproduce_failure_line() if self.prints_blob else "",
-                examples=stats.examples,
-            )
-            self.session.observer.failed(failure)
-            stats.shrunk[text] = shrink_failure(failure, origin, self.session, limits, shrinks=self.shrinks)
-        stats.failures[failure.kind] = small = stats.shrunk[text]
-        return small  # type: ignore[no-any-return]  # a `Failure`
+    def _divergence(self, example: Example, result: ExampleResult, *, twice: bool) -> Failure | None:
+        return check_second_run(example.run, result, self.session.kinds, twice=twice, test_id=self.session.test_id)
+
+    def _report(self, failure: Failure, origin: Origin) -> Failure:
+        """Complete the failure of an example, and hand it to the observer."""
+        failure = replace(
+            failure,
+            scenario=origin.with_limits(failure.scenario),
+            machine=self.machine,
+            runtime=self.runtime,
+            blob=_hypothesis.reproduce_failure_line() if self.prints_blob else "",
+            examples=self._stats.examples,
+        )
+        self._stats.failures = {failure.kind: failure}
+        self.session.observer.found(failure)
+        self._stats.failures[failure.kind] = failure = with_steps(failure, origin, failure.scenario)
+        self.session.observer.failed(failure)
+        return failure

@@ -80,16 +80,16 @@ def without_debugger(example: Example, kinds: KindRegistry, scenario: Scenario) 
 
 
 def judge_example(example: Example, kinds: KindRegistry, *, twice: bool, test_id: str = "") -> ExampleResult:
-    """Judge one example. Properties, sweeps, scenario files as tests and known failures all use this function.
-
-    A failing example runs a second time, because a failure that does not repeat is lost determinism. With `twice`, any does.
-    """
+    """Judge one example, with its second run if it needs one. A search takes the two steps itself, and reports between them."""
     example = without_debugger(example, kinds, example.run.scenario)
-    with debugging(None):
-        return _judge(example, kinds, twice=twice, test_id=test_id)
+    result = judge_first_run(example, kinds, test_id=test_id)
+    divergence = check_second_run(example.run, result, kinds, twice=twice, test_id=test_id)
+    return result if divergence is None else msgspec.structs.replace(result, failure=divergence)
 
 
-def _judge(example: Example, kinds: KindRegistry, *, twice: bool, test_id: str) -> ExampleResult:
+@debugging(None)
+def judge_first_run(example: Example, kinds: KindRegistry, *, test_id: str = "") -> ExampleResult:
+    """Judge an example without running it again. Properties, sweeps, scenario files and known failures all use this function."""
     run = example.run
     scenario = run.scenario
     abort = run.abort or _abort_of_checkers(run)
@@ -105,11 +105,23 @@ def _judge(example: Example, kinds: KindRegistry, *, twice: bool, test_id: str) 
         failure = divergence_failure(
             scenario, (example.step_error, f"the same steps passed when they ran again; {advice}"), test_id=test_id
         )
-    elif twice or failure is not None:
-        difference = rerun_and_diff(run, kinds)
-        if difference is not None:
-            failure = divergence_failure(scenario, tuple(difference.splitlines()), test_id=test_id)
     return ExampleResult(run.verdicts, counters, goals_of_run(run, counters, example.goals, kinds), failure)
+
+
+@debugging(None)
+def check_second_run(
+    run: Run, result: ExampleResult, kinds: KindRegistry, *, twice: bool, test_id: str = ""
+) -> Failure | None:
+    """Return the failure of an example whose second run differs from the first.
+
+    A failing example runs a second time, because a failure that does not repeat is lost determinism. With `twice`, any does.
+    """
+    if result.outcome in ("Abort", "Diverged") or not (twice or result.failure):
+        return None
+    difference = rerun_and_diff(run, kinds)
+    if difference is None:
+        return None
+    return divergence_failure(run.scenario, tuple(difference.splitlines()), test_id=test_id)
 
 
 def label_of_run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> str:
@@ -177,4 +189,3 @@ def add_to_stats(stats: PropertyStats, seed: int, result: ExampleResult) -> None
         if worst_outcome(result.verdicts) != "Fail":  # an abort, or lost determinism
             stats.outcomes["Fail"] += 1
         stats.failures[result.failure.kind] = result.failure
-        stats.diverged |= result.failure.kind == "nondeterminism"

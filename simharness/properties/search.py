@@ -11,6 +11,7 @@ from simharness.model.execution import Limits
 from simharness.model.interrupts import handlers_interrupting, is_interrupt
 from simharness.model.scenario import Scenario
 from simharness.properties import _hypothesis, session_options
+from simharness.properties.failures import PropertyFailedError
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example
@@ -76,11 +77,11 @@ def search(test: Searchable) -> None:
 
 
 class _SearchEnded(BaseException):
-    """Ends a search, because its time is up or by an `interrupt`. Hypothesis passes a `BaseException` on at once."""
+    """Ends a search with a failure or an interrupt, or because its time is up. Hypothesis passes a `BaseException` on at once."""
 
-    def __init__(self, interrupt: BaseException | None = None) -> None:
+    def __init__(self, error: BaseException | None = None) -> None:
         super().__init__()
-        self.interrupt = interrupt
+        self.error = error
 
 
 def run_examples(test: Searchable) -> None:
@@ -99,6 +100,7 @@ def run_examples(test: Searchable) -> None:
         shrinks=chosen.shrinks,
         prints_blob=chosen.prints_blob,
         machine=test.class_name,
+        runtime=test.runtime,
     )
     run_example, has_failed = test.runner(judge, chosen.hypothesis), False
     is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
@@ -108,6 +110,9 @@ def run_examples(test: Searchable) -> None:
         nonlocal has_failed
         try:
             run_example(data)
+        except PropertyFailedError as error:
+            # The judge has repeated and shrunk it. Hypothesis would run it twice more, and call lost determinism flaky.
+            raise _SearchEnded(error) from None
         except BaseException as error:
             if has_failed and is_skip(error):  # Hypothesis tries other examples after a failure; they must not hide it
                 hypothesis.reject()
@@ -115,7 +120,7 @@ def run_examples(test: Searchable) -> None:
                 raise _SearchEnded(error) from None
             has_failed |= not isinstance(error, _hypothesis.REJECTED)
             raise
-        # Hypothesis repeats a failing example before it reports it. If that passes, it must still report the first run.
+        # Hypothesis repeats an example with another error. If that passes, it must still report the first run.
         if not has_failed and is_time_up():
             raise _SearchEnded
 
@@ -128,6 +133,6 @@ def run_examples(test: Searchable) -> None:
         loop = hypothesis.reproduce_failure(*test.settings.reproduce_failure)(loop)
     try:
         loop()
-    except _SearchEnded as ended:
-        if ended.interrupt is not None:
-            raise ended.interrupt from None
+    except _SearchEnded as end:
+        if end.error is not None:
+            raise end.error from None

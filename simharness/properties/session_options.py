@@ -79,6 +79,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """`--sim-seconds`: each property searches for this long on the wall clock, in place of its number of examples."""
     examples: int | None = None
     """`--sim-examples`: the number of examples of each property, in place of its own."""
+    shrink_seconds: int | None = None
+    """`--sim-shrink-seconds`: the real time after which shrinking stops. Only pytest has a clock, so only it sets one."""
     twice: bool = False
     """Run every example twice and compare the digests."""
     coverage: bool = False
@@ -116,8 +118,6 @@ class PropertyStats:
     def __init__(self) -> None:
         self.examples = 0
         self.reruns = 0
-        self.diverged = False
-        """Whether two runs of one example differed. After that every example runs twice."""
         self.outcomes: Counter[str] = Counter()
         self.counters: Counter[str] = Counter()
         self.goals: Goals = {}
@@ -127,8 +127,6 @@ class PropertyStats:
         """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""
         self.failures: dict[str, Any] = {}
         """The last `Failure` of each failure kind, after shrinking."""
-        self.shrunk: dict[str, Any] = {}
-        """The shrunk `Failure` of each failing scenario file. Hypothesis runs a failing example again to report it."""
         self.virtual_ns = 0
         """The virtual time of all examples."""
         self.records = 0
@@ -156,14 +154,20 @@ class Observer:
     def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
         """Handle the end of one example."""
 
+    def found(self, failure: Any) -> None:
+        """Handle a failing example, before anything runs again."""
+
     def failed(self, failure: Any) -> None:
-        """Handle the first failing example, before it shrinks."""
+        """Handle the same failure with the code of its steps, before its second run and before it shrinks."""
 
     def shrinking(self, failure: Any, percent: int) -> None:
         """Handle one run of a shrink: the smallest failure so far, and how much of the limit is used."""
 
-    def interrupted(self, failure: Any) -> None:
-        """Handle Ctrl-C during a shrink."""
+    def interrupted(self) -> None:
+        """Handle Ctrl-C during a shrink that has found a smaller failure. `shrunk` follows."""
+
+    def shrunk(self, failure: Any) -> None:
+        """Handle the result of a shrink."""
 
 
 class Session:

@@ -32,6 +32,7 @@ from simharness.model.mutations import (
     kind_of,
     mutation_of,
 )
+from simharness.model.process import ended_by_signals
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import Draws, draw_from, shrink_choices
@@ -50,7 +51,7 @@ from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate
 from simharness.shrink import passes
 from simharness.shrink.origin import Candidate, Choices, Origin
-from simharness.shrink.shrinker import Progress, Shrinker
+from simharness.shrink.shrinker import Progress, Shrinker, Shrunk
 
 _NUMBERS: Final = {
     "duration_ns": "duration_ms",
@@ -350,29 +351,38 @@ def runs_differ(scenario: Scenario, kinds: KindRegistry) -> bool:
     return any(rerun_and_diff(simulate(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
 
 
-def shrink_failure(
-    failure: Failure, origin: Origin, session: Session, limits: Limits, *, shrinks: bool = True
-) -> Failure:
+def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: Limits) -> Failure:
     """Return the failure with a smaller scenario, as far as the limits allow. The observer gets every smaller one.
 
     Args:
         failure: The failing example.
         origin: The source of other scenarios that the property could have drawn.
-        session: Its observer is notified.
+        session: Its observer is notified, and its options limit the real time.
         limits: The property's limits of one run.
-        shrinks: False only adds the code of the steps.
     """
-    kinds, best = session.kinds, failure
+    kinds, observer, seconds, best = session.kinds, session.observer, session.options.shrink_seconds, failure
 
     def update(progress: Progress) -> None:
         nonlocal best
         if progress.best != best.scenario:
             # New evidence would cost one more run for each step. Only the last scenario gets it.
             best = structs.replace(best, scenario=progress.best, evidence=(), digest="")
-        session.observer.shrinking(best, progress.percent)
+        observer.shrinking(best, progress.percent)
 
-    if not shrinks:
-        return structs.replace(failure, replayed=_replayed(origin, failure.scenario))
+    def finish(shrunk: Shrunk) -> Failure:
+        small = structs.replace(
+            _failure_of(shrunk.scenario, failure, kinds, limits),
+            machine=failure.machine,
+            runtime=failure.runtime,
+            blob=failure.blob,
+            examples=failure.examples,
+            can_shrink_more=failure.shown_by_file and not shrunk.complete,
+        )
+        # The steps run once more, outside Hypothesis' shrinker, which drops the notes.
+        small = with_steps(small, shrinker.best.origin, shrinker.best.scenario)
+        observer.shrunk(small)
+        return small
+
     try:
         shrinker = Shrinker(
             failure.scenario,
@@ -380,30 +390,31 @@ def shrink_failure(
             origin=origin,
             max_runs=MAX_RUNS,
             max_total_dispatches=MAX_TOTAL_DISPATCHES,
+            is_time_up=observer.stopwatch(seconds) if seconds else None,
             limits=limits,
             differs=partial(runs_differ, kinds=kinds) if failure.kind == "nondeterminism" else None,
             progress=update,
         )
-        shrunk = shrinker.run()
     except InputError:  # one run of the file does not show the failure
         return failure
+    first = shrinker.so_far().scenario
+    try:
+        shrunk = shrinker.run()
+    except InputError:  # a candidate cannot run at all
+        return failure
     except KeyboardInterrupt:
-        session.observer.interrupted(best)
+        if shrinker.so_far().scenario != first:
+            with ended_by_signals():  # a second Ctrl-C ends these runs too; the earlier report then stays
+                observer.interrupted()
+                finish(shrinker.so_far())
         raise
-    small, last = _failure_of(shrunk.scenario, failure, kinds, limits), shrinker.best
-    # Once more, outside Hypothesis' shrinker, which drops the notes.
-    replayed = _replayed(last.origin, last.scenario)
-    return structs.replace(
-        small,
-        replayed=replayed,
-        machine=failure.machine,
-        blob=failure.blob,
-        can_shrink_more=small.shown_by_file and not shrunk.complete,
-    )
+    return finish(shrunk)
 
 
-def _replayed(origin: Origin, scenario: Scenario) -> Replayed | None:
-    return origin.replayed_in(scenario) if isinstance(origin, MachineOrigin) else None
+def with_steps(failure: Failure, origin: Origin, scenario: Scenario) -> Failure:
+    """Return a failure with the code of its steps, if it has any. They run again in `scenario` for that."""
+    replayed = origin.replayed_in(scenario) if isinstance(origin, MachineOrigin) else None
+    return structs.replace(failure, replayed=replayed)
 
 
 def _failure_of(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Limits) -> Failure:

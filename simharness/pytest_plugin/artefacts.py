@@ -12,7 +12,7 @@ from simharness.model.debugging import debugging
 from simharness.model.errors import EngineAbort, InputError, RefusedError
 from simharness.model.execution import MAX_MESSAGES
 from simharness.model.scenario import mutation_counts
-from simharness.properties.failures import VIEW, Failure, folder, folder_name, look_lines, replay_lines
+from simharness.properties.failures import VIEW, Failure, folder_name, look_lines, replay_lines
 from simharness.properties.session_options import Session
 from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
@@ -24,15 +24,6 @@ _REPORT: Final = "report.md"
 """It marks the folder of a failure."""
 
 
-def save_failure(failure: Failure, session: Session, *, with_bundle: bool = True) -> str:
-    """Write the folder of a failure if that is possible; return a line that says so, or why it was not written."""
-    try:
-        write_failure(failure, session, with_bundle=with_bundle)
-    except RefusedError as error:
-        return not_written(error)
-    return f"written: {folder(failure, session)}/"
-
-
 def attach_scenario(item: pytest.Item, file: str) -> None:
     """Name the scenario file of a failure in the JUnit report of a test.
 
@@ -42,11 +33,15 @@ def attach_scenario(item: pytest.Item, file: str) -> None:
     item.add_report_section("call", "stdout", f"[[ATTACHMENT|{file}]]\n")
 
 
+def path_of(failure: Failure, session: Session) -> Path:
+    """Return the folder of a failure."""
+    return Path(session.root, "failures", folder_name(failure))
+
+
 def is_written(failure: Failure, session: Session) -> bool:
     """Tell whether the folder of a failure has its scenario file already."""
     with suppress(OSError):
-        file = Path(session.root, "failures", folder_name(failure), "scenario.toml")
-        return file.read_bytes() == failure.toml().encode()
+        return path_of(failure, session).joinpath("scenario.toml").read_bytes() == failure.toml().encode()
     return False
 
 
@@ -60,7 +55,7 @@ def not_written(error: RefusedError) -> str:
 def write_failure(failure: Failure, session: Session, *, with_bundle: bool = True) -> list[str]:
     """Write `failures/<test>/`: the scenario, a report, and the bundle and the page of its run.
 
-    The folder is written completely or not at all.
+    The folder is written completely or not at all. Without `with_bundle` nothing runs, and the report names no page.
 
     Returns:
         What the page lists under "What led to it", as lines for a terminal. There are none without a page.
@@ -92,11 +87,21 @@ def write_failure(failure: Failure, session: Session, *, with_bundle: bool = Tru
                 max_messages=MAX_MESSAGES,
             )
         except EngineAbort:
-            assert failure.kind == "engine_abort" or not failure.shown_by_file, "a run that ended once ends again"
+            pass  # the bundle has the run up to there. If the first run was not aborted, the judge reports the difference
+        folder.joinpath(_REPORT).write_bytes(report(failure, session, history).encode())
 
-    files = {"scenario.toml": failure.toml().encode(), _REPORT: report(failure, session).encode()}
-    put_folder(Path(session.root, "failures", folder_name(failure)), files, add_bundle if with_bundle else None)
+    files = {"scenario.toml": failure.toml().encode(), _REPORT: report(failure, session, has_page=False).encode()}
+    put_folder(path_of(failure, session), files, add_bundle if with_bundle else None)
     return history
+
+
+def rewrite_report(failure: Failure, session: Session, history: Sequence[str]) -> None:
+    """Replace only the report in the complete folder of a failure.
+
+    Raises:
+        InputError: If it cannot be written.
+    """
+    write_file(path_of(failure, session).joinpath(_REPORT), report(failure, session, history).encode())
 
 
 def put_folder(final: Path, files: Mapping[str, bytes], fill: Callable[[Path], object] | None = None) -> None:
@@ -118,8 +123,8 @@ def _check_report(final: Path) -> None:
         raise InputError(file=str(final), field="out", rule=rule)
 
 
-def report(failure: Failure, session: Session) -> str:
-    """Return the report: what failed, the evidence, how to replay it."""
+def report(failure: Failure, session: Session, history: Sequence[str] = (), *, has_page: bool = True) -> str:
+    """Return the report: what failed, the evidence, what led to it, how to replay it."""
     scenario = failure.scenario
     lines = [
         f"# {failure.property_name}: {failure.kind}",
@@ -131,12 +136,13 @@ def report(failure: Failure, session: Session) -> str:
         "",
         *(f"    {line}" for line in failure.evidence or ("none but the scenario itself",)),
         "",
+        *_section("History", history),
         "## Replay",
         "",
         *(f"    {line}" for line in replay_lines(failure, session)),
         "",
         *_section("Lost determinism", failure.differs),
-        *_section("What happened", look_lines(failure, session)),
+        *_section("What happened", look_lines(failure, session, has_page=has_page)),
         "## Scenario",
         "",
         f"- peers: {len(scenario.peers)}",

@@ -10,12 +10,12 @@ from simharness.model.errors import RefusedError, UnavailableError
 from simharness.model.safe_repr import printable
 from simharness.properties import session_options
 from simharness.properties.coverage import check_counter
-from simharness.properties.failures import Failure, describe
+from simharness.properties.failures import Failure
 from simharness.properties.judge_run import ExampleResult, judge_example, run_example
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.scenario_header import Header, header_of
 from simharness.properties.session_options import with_session_options
-from simharness.pytest_plugin.artefacts import save_failure
+from simharness.pytest_plugin.reports import Reports
 from simharness.scenario.loader import load
 from simharness.scenario.requirements import unmet_requirements
 
@@ -99,7 +99,8 @@ class ScenarioItem(pytest.Item):
             note = f": {printable(verdict.note)}" if verdict.note and verdict.outcome == "Inconclusive" else ""
             lines.append(f"  {verdict.outcome:12} {verdict.name} {verdict.kind}{note}")
         if (failure := result.failure) is not None:
-            lines += ["", describe(failure, now), save_failure(failure, now)]
+            saved = Reports(now).save(failure)
+            lines += ["", saved.text(now), saved.files]
         return "\n".join(lines)
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from simharness.bundle.files import write_file
 from simharness.model.errors import InputError, RefusedError
 from simharness.properties.failures import Failure, PropertyFailedError, failure_error, file_name
-from simharness.properties.judge_run import add_to_stats, judge_example, run_example
+from simharness.properties.judge_run import add_to_stats, judge_first_run, run_example, without_debugger
 from simharness.properties.search import Searchable, run_examples
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session
 from simharness.properties.settings import choose_settings
@@ -26,6 +26,11 @@ from simharness.scenario.loader import loads
 
 _SWITCHED_OFF: Final = "`@seed`, `@reproduce_failure`, `database` or `phases` switches the record off"
 _FORGOTTEN: Final = "that search passed, so the known failure is forgotten"
+_REPEATED_AND_FORGOTTEN: Final = "this search includes the one that failed earlier, so the known failure is forgotten"
+_STAYS: Final = (
+    "the known failure {} stays: its file does not fail, but {} has left out the search that found it. "
+    "A session without that option repeats it: {}"
+)
 
 
 class _Record(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,13 +103,16 @@ class KnownFailures:
         self._stats = session.stats(name)
         self._repeated: list[Options] = []
         """The searches of the records whose file did not fail."""
+        self._left_out: dict[_Record, str] = {}
+        """The records whose search `--sim-examples` or `--sim-seconds` leaves no room for, each with its note."""
+        self._examples_before = 0
         self.expected: Failure | None = None
         """A known failure that still fails, as the marker expects. It must not hide others, so the search runs too."""
         if not self._remembers and os.path.exists(self._path):  # noqa: PTH110  # `Path.exists` can raise
             self._stats.notes.append(f"the known failure {self._shown_path} did not run: {_SWITCHED_OFF}")
 
     def run(self, announce: Callable[[str], None]) -> None:
-        """Run each record: its scenario file and, unless that fails, its search.
+        """Run each record: its scenario file and, unless that fails, its search. A limit on the command line allows no such search.
 
         Args:
             announce: Shows a line before an additional search.
@@ -114,10 +122,14 @@ class KnownFailures:
         """
         __tracebackhide__ = True
         session, own = self._session, self._session.options
+        passed: list[_Record] = []
         for record in self._records:
             session.options = record.search_options(own)  # the report says how to find the failure again
-            if not self._still_fails(record) and session.options not in self._repeated:
-                self._repeated.append(session.options)
+            passed += [] if self._still_fails(record) else [record]
+        if own.examples or own.seconds:
+            session.options = self._within_limit(passed, own)
+            return
+        self._repeated = list(dict.fromkeys(record.search_options(own) for record in passed))
         # If any seed will do, the session takes that of a failure, and saves one search.
         if own.seed == own.random_seed and self._expects is None:
             own = next((other for other in self._repeated if replace(other, seed=own.seed) == own), own)
@@ -133,6 +145,26 @@ class KnownFailures:
                     self._raise_unless_expected(error)
         session.options = own
 
+    def _within_limit(self, passed: list[_Record], own: Options) -> Options:
+        """Return the options of the only search of a session with a limit, and note the searches that are left out."""
+        limit = "--sim-seconds" if own.seconds else "--sim-examples"
+        for record in passed:
+            words = " ".join(record.search_options(own).words())
+            self._left_out[record] = _STAYS.format(self._shown_path, limit, words)
+        self._stats.notes += dict.fromkeys(self._left_out.values())
+        self._examples_before = self._stats.examples
+        # If any seed will do, take that of a search that may fit. With one that cannot, each session would run the same examples.
+        fitting = [record for record in passed if not own.examples or own.examples >= self._size(record)]
+        if fitting and own.seed == own.random_seed and self._expects is None:
+            return replace(own, seed=fitting[0].seed)
+        return own
+
+    def _size(self, record: _Record) -> int:
+        """Return the number of examples of a record's search."""
+        return choose_settings(
+            self._test.settings, record.search_options(self._session.options)
+        ).hypothesis.max_examples
+
     def _still_fails(self, record: _Record) -> bool:
         """Run the scenario file of a record. Raise a failure that is not expected."""
         __tracebackhide__ = True
@@ -144,7 +176,9 @@ class KnownFailures:
             example = run_example(scenario, session.kinds, self._test.limits)
         except RefusedError:  # it names code or a setting that is gone, so the seed decides
             return False
-        result = judge_example(example, session.kinds, twice=False, test_id=session.test_id)
+        example = without_debugger(example, session.kinds, example.run.scenario)
+        # A second run would add nothing: if the file fails, it has failed in two processes.
+        result = judge_first_run(example, session.kinds, test_id=session.test_id)
         if result.failure is None:
             return False
         failure = replace(result.failure, known_from=self._shown_path, machine=self._test.class_name)
@@ -181,9 +215,18 @@ class KnownFailures:
             write_file(self._path, msgspec.json.encode(list(dict.fromkeys((*self._records, record)))))
 
     def forget(self) -> None:
-        """Remove the records, after all of them and the whole search have passed."""
-        if self._repeated:
-            self._stats.notes.append(_FORGOTTEN)
-        if self._records:
-            with suppress(OSError):
+        """Remove the records whose file and search have passed, after the session's own search has passed too."""
+        options, stats = self._session.options, self._stats
+        examples = options.examples or stats.examples - self._examples_before
+        # The session's own search has repeated that of a record if it has the same seed, and at least as many examples.
+        kept = [record for record in self._left_out if record.seed != options.seed or examples < self._size(record)]
+        outdated = [note for record, note in self._left_out.items() if record not in kept]
+        stats.notes = [note for note in stats.notes if note not in outdated]
+        if len(kept) == len(self._records):
+            return
+        stats.notes.append(_FORGOTTEN if self._repeated else _REPEATED_AND_FORGOTTEN)
+        with suppress(OSError, RefusedError):
+            if kept:
+                write_file(self._path, msgspec.json.encode(kept))
+            else:
                 self._path.unlink()

@@ -51,7 +51,8 @@ def pytest_configure(config: pytest.Config) -> None:
             raise pytest.UsageError(f"{SCENARIOS}: {path} does not exist. Correct the path, or remove it")
     if config.getini(SCENARIOS):
         config.pluginmanager.register(Fixtures(), "simharness-fixtures")
-    if any(option(config, name) is not None for name in OPTIONS):
+    # A limit needs no further check, and may be set for all sessions, also for those without a property.
+    if any(option(config, name) is not None for name in OPTIONS if name != "--sim-shrink-seconds"):
         load_recorder(config)
 
 

@@ -3,12 +3,13 @@
 A terminal has a status line. A log gets a line after a fixed amount of work, so it is the same on every machine.
 The time of programs is not proportional to any such amount. So their log has each step up to the first example, then a
 line every ten seconds.
-Each new failure is printed at once.
+The whole report of a new failure is printed at once.
 """
 
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
+from textwrap import indent
 from typing import TYPE_CHECKING, Any, Final, TextIO
 
 import pytest
@@ -20,9 +21,9 @@ from simharness.model.safe_repr import without_controls
 from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.service_test import is_test_event
 from simharness.model.units import NS_PER_S
-from simharness.properties.failures import Failure, folder
+from simharness.properties.failures import Failure
 from simharness.properties.session_options import Observer, PropertyStats, Session
-from simharness.pytest_plugin import artefacts
+from simharness.pytest_plugin.reports import Reports
 
 if TYPE_CHECKING:
     from simharness.pytest_plugin.known_failures import KnownFailures
@@ -38,11 +39,13 @@ _CLEAR: Final = "\r\x1b[K"
 
 
 class TerminalObserver(Observer):
-    """Writes the files of each new failure at once, and again for each smaller scenario."""
+    """Shows progress. Prints and saves each new failure at once, and saves the smaller one in its place."""
 
     def __init__(self, config: pytest.Config, session: Session) -> None:
         self._config, self._session = config, session
         self._written: Scenario | None = None
+        self.reports = Reports(session)
+        """Those of the running test."""
         self.known: KnownFailures | None = None
         """Where the running test remembers its failure, also if it is interrupted."""
         self._has_terminal = True
@@ -50,6 +53,7 @@ class TerminalObserver(Observer):
         self._searched: tuple[PropertyStats | None, int] = None, 0
         """The running property, and the number of its lines in a log."""
         self._shrink_lines = 0
+        self._shrink_began: float | None = None
         self._clock = Progress(auto_refresh=False, get_time=real_seconds)
         self._shrink = self._clock.add_task("", total=100)
         self._name = ""
@@ -94,18 +98,32 @@ class TerminalObserver(Observer):
             self._searched = stats, lines
             self.announce(text)
 
+    def found(self, failure: Failure) -> None:
+        """Save the scenario file of a failure. If the process is killed from now on, the failure is not lost."""
+        self._shrink_lines, self._shrink_began, self._is_first_example = 0, None, False
+        self._remember(failure)
+        self.reports.save(failure, may_run=False)
+        self._show(f"{failure.property_name}: an example has failed; writing its report", is_due=True)
+
     def failed(self, failure: Failure) -> None:
-        """Write the scenario file of a failure, and print its path."""
-        self._written, self._shrink_lines, self._is_first_example = None, 0, False
-        self._clock.reset(self._shrink)
-        self.announce(f"failed (before shrinking): {failure.headline}\n  {self._write(failure)}")
+        """Save and print the whole report of a failure."""
+        report = self.reports.save(failure)
+        headline, _, rest = report.text(self._session).partition("\n")
+        body = indent(f"{rest}\n{report.files}", "  ", lambda _: True)  # also empty lines, so that it is one block
+        self.announce(f"failed (before shrinking): {headline}\n{body}")
 
     def shrinking(self, failure: Failure, percent: int) -> None:
-        """Write the smallest scenario so far, and show its size and the time that is left."""
+        """Save the smallest scenario so far, and show its size and the time that is left."""
         if failure.scenario != self._written:
-            self._write(failure)
+            self._remember(failure)
+            self.reports.save_smaller(failure)
+        if self._shrink_began is None:
+            self._shrink_began = self._clock.get_time()
+            self._clock.reset(self._shrink)
         self._clock.update(self._shrink, completed=percent)
-        left = self._clock.tasks[0].time_remaining
+        left, limit = self._clock.tasks[0].time_remaining, self._session.options.shrink_seconds
+        if limit:
+            left = max(0, min(left or limit, limit - (self._clock.get_time() - self._shrink_began)))
         seconds = "" if left is None else f", at most {left:.0f} s left"
         text = f"shrinking {failure.property_name}: {_size(failure.scenario)}, {percent}% of the limit used"
         self._show(f"shrinking: {_size(failure.scenario)}{seconds}", line=text)
@@ -117,16 +135,20 @@ class TerminalObserver(Observer):
         """Show that an example runs in new processes. With real servers that takes a while."""
         self._show(f"{name}: repeating an example in new processes")
 
-    def interrupted(self, failure: Failure) -> None:
-        """Print where the smallest scenario is, and how to go on."""
-        path = f"{folder(failure, self._session)}/scenario.toml"
-        self.announce(f"interrupted: {_size(failure.scenario)} left\n  go on with: simharness shrink {path}")
+    def interrupted(self) -> None:
+        """Say why pytest does not stop at once."""
+        self.announce("interrupted; writing the report of the smallest example so far. Ctrl-C again skips that")
 
-    def _write(self, failure: Failure) -> str:
+    def shrunk(self, failure: Failure) -> None:
+        """Replace the saved report. pytest prints this one at the end of the session."""
+        self._remember(failure)
+        self._show(f"{failure.property_name}: writing the report of the smaller example")
+        self.announce(f"shrunk to {_size(failure.scenario)}\n  {self.reports.save(failure).files}")
+
+    def _remember(self, failure: Failure) -> None:
         self._written = failure.scenario
         if self.known is not None:
             self.known.remember(failure)
-        return artefacts.save_failure(failure, self._session, with_bundle=False)
 
     def announce(self, text: str) -> None:
         """Print a line at once, on a terminal and in a log."""

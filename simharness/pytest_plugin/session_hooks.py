@@ -21,7 +21,7 @@ from simharness.model.safe_repr import file_and_line, responsible_frame, without
 from simharness.model.scenario import Scenario
 from simharness.overrides import Overrides
 from simharness.properties import session_options
-from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, describe, failure_error, folder
+from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, failure_error, folder
 from simharness.properties.faults.allowed import ENDS
 from simharness.properties.judge_run import divergence_failure
 from simharness.properties.machine import SimulationMachine
@@ -41,16 +41,18 @@ from simharness.pytest_plugin.collect import (
 )
 from simharness.pytest_plugin.known_failures import KnownFailures, failed_tests
 from simharness.pytest_plugin.progress import TerminalObserver
+from simharness.pytest_plugin.reports import SMALLER, Report, Reports
 from simharness.run import Run, simulate
 from simharness.scenario.loader import load
-from simharness.sweep.process_comparison import Comparison, compare_processes
+from simharness.sweep.process_comparison import Comparison, compare_processes, uses_own_hosts
 
 _APPLIED: Final = "_simharness_applied"
 """The attribute of a test report that lists the bugs and options that the test has applied."""
 _REFUSALS: Final = (RefusedError, InvalidArgument, FailedHealthCheck)
 _NOT_ASYNC: Final = "ignore:The test .* is marked with '@pytest.mark.asyncio' but:pytest.PytestWarning"
 """pytest-asyncio sees only the plain wrapper of an async service test. Its peer has the event loop, so the marker does no harm."""
-_KEPT: Final = "kept: {0}/. Its page shows the earlier run; `simharness view {0}/scenario.toml` shows this one"
+_INTERRUPTED: Final = "_simharness_interrupted"
+"""The attribute that marks the report of a search that Ctrl-C has ended before any failure."""
 _NO_EXAMPLE: Final = "no example was judged. `phases` of Hypothesis' loaded profile must have `Phase.generate`"
 
 
@@ -85,6 +87,7 @@ def options_of(config: pytest.Config) -> Options:
         has_profile=given("--sim-profile") is not None,
         seconds=given("--sim-seconds"),
         examples=given("--sim-examples"),
+        shrink_seconds=given("--sim-shrink-seconds") or session_state.SHRINK_SECONDS,
         twice=bool(given("--sim-check-determinism")),
         coverage=bool(given("--sim-coverage")),
         overrides=overrides,
@@ -111,6 +114,7 @@ class Recorder:
         session_options.start(self._session)
         self._config = config
         self._item: pytest.Item | None = None
+        """The running test, until the report of its call is made."""
         self._searches: list[Searchable] = []
         """The searches of the running test."""
         self._is_worker = hasattr(config, "workerinput")
@@ -162,6 +166,7 @@ class Recorder:
         session_options.start(self._session)
         self._session.test_id, self._session.options = item.nodeid, self._seeded_options(OwnSettings())
         self._item, self._searches = item, []
+        self._observer.reports = Reports(self._session)
         self._session.applied_overrides.clear()
 
     @pytest.hookimpl(wrapper=True)
@@ -181,7 +186,8 @@ class Recorder:
         """Enclose a search, and show the slow steps of its runs."""
         __tracebackhide__ = True
         self._observer.begin(test.name)
-        with listening(self._observer.step), self._around_search(test):
+        # A CI service cancels a job with SIGTERM. That gets the same report as Ctrl-C.
+        with ended_by_signals(), listening(self._observer.step), self._around_search(test):
             yield
 
     @contextmanager
@@ -209,7 +215,8 @@ class Recorder:
             else:
                 failure = self._judge_passed(test) or known.expected
             if failure is not None:
-                stats.failures[failure.kind] = failure = replace(failure, runtime=test.runtime)
+                failure = replace(failure, runtime=test.runtime)
+                stats.failures = {failure.kind: failure}
                 raise failure_error(failure, session)  # noqa: TRY301  # it is remembered like any other
         except Exception as error:
             if not (is_interrupt(error) or isinstance(error, UnavailableError)):
@@ -258,9 +265,13 @@ class Recorder:
         return comparison
 
     def _with_difference(self, test: Searchable, failure: Failure) -> Failure:
-        """Return a failure that says if its scenario differs between processes, or else the largest example, with larger sets."""
+        """Return a failure that says if its scenario differs between processes, or else the largest example, with larger sets.
+
+        The replay of own hosts may need a hash seed, which only this finds. Programs always have the same one. To compare them
+        would delay the report by the start of their servers, so that is left to the session in which the test passes.
+        """
         largest = self._session.stats(test.name).largest[1]
-        if largest is None:
+        if largest is None or not (uses_own_hosts(failure.scenario) or uses_own_hosts(largest)):
             return failure
         comparison = self._compare(test, failure.scenario, has_failed=failure.shown_by_file)
         if comparison.lines or comparison.left_out or largest == failure.scenario:
@@ -283,24 +294,17 @@ class Recorder:
             and (self._searches or session_state.service_test_of(getattr(item, "function", None)))
         ):
             report.longrepr = self.refusal_text(error)
-        by_name = self._session.close_test() if call.when == "call" else {}
-        histories: dict[str, Sequence[str]] = {}
+        by_name = self._session.open_stats() if call.when == "call" else {}
         collected = _machine_of(getattr(item, "cls", None))
         if collected is not None and isinstance(report.longrepr, tuple):  # a skip would name a line of Hypothesis
             report.longrepr = (*definition_of(collected), report.longrepr[2])
         if by_name and not isinstance(error, UnavailableError):
-            searched, summaries = {test.name: test for test in self._searches}, []
-            for name, stats in by_name.items():
-                with ended_by_signals():
-                    report.sections += self._write(name, stats, histories, is_shared=collected is None)
-                test = searched.get(name)
-                requires = () if test is None else test.required_counters
-                # The quiet phase ends all faults, also with mutations that the property does not name.
-                unused = () if test is None else ENDS.difference(test.faults.kinds, requires)
-                summaries.append(summary.summary_of(name, stats, requires, unused, is_green=report.passed))
-            if isinstance(error, PropertyFailedError):
-                report.longrepr = describe(error.failure, self._session, histories.get(error.failure.headline, ()))
-            setattr(report, session_state.REPORTED, msgspec.to_builtins(summaries))
+            with ended_by_signals():
+                self._write_files(report, error, is_shared=collected is None)
+            setattr(report, session_state.REPORTED, msgspec.to_builtins(self._summaries(is_green=report.passed)))
+        if call.when == "call" or not report.passed:  # only now, because Ctrl-C may come while a page is drawn
+            self._session.close_test()
+            self._item = None
         if report.failed:
             self._attach(item, error)
         if self._options.overrides.settings:
@@ -309,6 +313,58 @@ class Recorder:
             in_examples = [index for scenario in examples for index in self._options.overrides.applied_in(scenario)]
             setattr(report, _APPLIED, sorted({*self._session.applied_overrides, *in_examples}))
         return report
+
+    def _summaries(self, *, is_green: bool) -> list[summary.PropertySummary]:
+        """Return the summary of each property of the running test."""
+        searched, summaries = {test.name: test for test in self._searches}, []
+        for name, stats in self._session.open_stats().items():
+            test = searched.get(name)
+            requires = () if test is None else test.required_counters
+            # The quiet phase ends all faults, also with mutations that the property does not name.
+            unused = () if test is None else ENDS.difference(test.faults.kinds, requires)
+            summaries.append(summary.summary_of(name, stats, requires, unused, is_green=is_green))
+        return summaries
+
+    def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
+        """Report the search that Ctrl-C has ended: its best failure so far, and its examples. pytest would drop the test."""
+        item, by_name = self._item, self._session.open_stats()
+        if item is None or not excinfo.errisinstance(KeyboardInterrupt):  # `pytest.exit` comes here too
+            return
+        is_search = _machine_of(getattr(item, "cls", None)) or session_state.service_test_of(
+            getattr(item, "function", None)
+        )
+        if not (by_name or is_search):
+            return
+        failures = [failure for stats in by_name.values() for failure in stats.failures.values()]
+        text = "\n\n".join(self._interrupted_text(self._observer.reports.best_so_far(failure)) for failure in failures)
+        summaries = self._summaries(is_green=False)
+        examples = sum(stats.examples for stats in by_name.values())
+        reason = (
+            f"interrupted after {examples} example{'s' * (examples != 1)}{'' if failures else ', without a verdict'}"
+        )
+        if self._is_worker:  # the controller of pytest-xdist is interrupted too, and reads no more reports
+            table = summary.table(summaries, width=0, colour=False)
+            self._observer.announce("\n".join(filter(None, (f"{item.nodeid}: {reason}", text, table))))
+            return
+        self._observer.announce(f"{item.nodeid}: {reason}")
+        outcome: Any = "failed" if failures else "skipped"
+        longrepr = text or (str(item.path), (item.location[1] or 0) + 1, reason)
+        report = pytest.TestReport(item.nodeid, item.location, {}, outcome, longrepr, "call")
+        setattr(report, session_state.REPORTED, msgspec.to_builtins(summaries))
+        setattr(report, _INTERRUPTED, not failures)
+        item.ihook.pytest_runtest_logreport(report=report)
+
+    def _interrupted_text(self, report: Report) -> str:
+        """Return a report, and the smaller scenario that has no report yet, if there is one."""
+        lines = [report.text(self._session), report.files]
+        if artefacts.path_of(report.failure, self._session).joinpath(SMALLER).exists():
+            lines.append(f"go on:    simharness shrink {folder(report.failure, self._session)}/{SMALLER}")
+        return "\n".join(lines)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_report_teststatus(self, report: pytest.TestReport) -> tuple[str, str, str] | None:
+        """Count an interrupted search as such. JUnit reports have no such outcome, so there it is skipped."""
+        return ("interrupted", "!", "INTERRUPTED") if getattr(report, _INTERRUPTED, False) else None
 
     def _attach(self, item: pytest.Item, error: BaseException | None) -> None:
         """Name the scenario file of a failed test in its JUnit report, if there is such a file."""
@@ -321,28 +377,22 @@ class Recorder:
         """Collect the bugs and options that a test has applied. With pytest-xdist, the controller gets all reports."""
         self._applied_overrides.update(getattr(report, _APPLIED, ()))
 
-    def _write(
-        self, name: str, stats: session_options.PropertyStats, histories: dict[str, Sequence[str]], *, is_shared: bool
-    ) -> Iterator[tuple[str, str]]:
-        """Write failures and rows; yield a report section for each failure, and for the first file that cannot be written.
-
-        `histories` gets what led to each failure, by its headline.
-        """
+    def _write_files(self, report: pytest.TestReport, error: BaseException | None, *, is_shared: bool) -> None:
+        """Write the failures and the verdicts of the running test. Its report gets the text of its failure, and the paths."""
         session = self._session
-        try:
+        for name, stats in session.open_stats().items():
             for failure in stats.failures.values():
-                if failure.known_from and artefacts.is_written(failure, session):
-                    # Drawing the page again would take several times as long as the rest of the session.
-                    yield "simharness", _KEPT.format(folder(failure, session))
-                    continue
-                histories[failure.headline] = artefacts.write_failure(failure, session)
-                yield "simharness", f"written: {folder(failure, session)}/"
+                saved = self._observer.reports.save(failure)
+                report.sections.append(("simharness", saved.files))
+                if isinstance(error, PropertyFailedError) and error.failure is failure:
+                    report.longrepr = saved.text(session)
             shared = is_shared or name in self._shared_names
-            artefacts.write_rows(
-                f"{name}-{session_options.short(session.test_id)}" if shared else name, stats.rows, session
-            )
-        except RefusedError as error:
-            yield "simharness", artefacts.not_written(error)
+            try:
+                artefacts.write_rows(
+                    f"{name}-{session_options.short(session.test_id)}" if shared else name, stats.rows, session
+                )
+            except RefusedError as refusal:
+                report.sections += [] if stats.failures else [("simharness", artefacts.not_written(refusal))]
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:

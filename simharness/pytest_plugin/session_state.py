@@ -15,6 +15,8 @@ REPORTED: Final = "_simharness"
 
 
 SENT_SEED: Final = "simharness_seed"
+SHRINK_SECONDS: Final = 60
+"""The default limit. A small protocol shrinks in seconds; with real servers the limit of runs alone allows many minutes."""
 _MAX_DIGITS: Final = 12
 
 
@@ -30,6 +32,11 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--sim-profile": {"metavar": "NAME", "help": "size of the search: fix, dev, ci or nightly (default: dev)"},
     "--sim-seconds": {"metavar": "N", "type": _positive, "help": "search each property for N seconds of real time"},
     "--sim-examples": {"metavar": "N", "type": _positive, "help": "run N examples of each property"},
+    "--sim-shrink-seconds": {
+        "metavar": "N",
+        "type": _positive,
+        "help": f"shrink a failure for at most N seconds of real time (default: {SHRINK_SECONDS})",
+    },
     "--sim-check-determinism": {"action": "store_true", "help": "run every example twice to check determinism"},
     "--sim-coverage": {"action": "store_true", "help": "fail if a required fault or event never occurs"},
     "--sim-no-skip": {"action": "store_true", "help": "fail, not skip, a test whose server or package is missing"},

@@ -117,6 +117,7 @@ class Shrinker:
         origin: The property that drew the scenario. None for a file.
         max_runs: Stop after this many candidate runs.
         max_total_dispatches: Stop after this many dispatches in all candidate runs. Those of expensive kinds count several times.
+        is_time_up: Stop once this returns True. The result then depends on the speed of the machine.
         limits: The limits after which a candidate run is aborted.
         differs: Tells whether two runs of a scenario differ. If given, this is the failure, and not an assertion.
         progress: Called after every candidate run.
@@ -133,12 +134,13 @@ class Shrinker:
         origin: Origin | None = None,
         max_runs: int = 5_000,
         max_total_dispatches: int = 1 << 62,
+        is_time_up: Callable[[], bool] | None = None,
         limits: Limits = DEFAULT_LIMITS,
         differs: Callable[[Scenario], bool] | None = None,
         progress: Callable[[Progress], None] | None = None,
     ) -> None:
         self._kinds, self._limits, self._differs, self._progress = kinds, limits, differs, progress
-        self._max_runs, self._max_total_dispatches = max_runs, max_total_dispatches
+        self._max_runs, self._max_total_dispatches, self._is_time_up = max_runs, max_total_dispatches, is_time_up
         self._runs = self._dispatches = 0
         self._cost = max(kind.dispatch_cost for kind in kinds_of(scenario, kinds).values())
         self._known: dict[str, Reproduction | None] = {}
@@ -403,6 +405,8 @@ class Shrinker:
     @property
     def _runs_left(self) -> int:
         """How many more runs the limits allow, if they take as many dispatches as those before."""
+        if self._is_time_up is not None and self._is_time_up():
+            return 0
         by_dispatches = (self._max_total_dispatches - self._dispatches) * self._runs // max(1, self._dispatches)
         return max(0, min(self._max_runs - _RUNS_TO_TRIM - self._runs, by_dispatches))
 

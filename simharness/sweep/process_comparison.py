@@ -56,6 +56,11 @@ class _Run(NamedTuple):
     fails: bool
 
 
+def uses_own_hosts(scenario: Scenario) -> bool:
+    """Tell whether a user's code runs in the process of the engine. Only then can its hash seed change a run."""
+    return not all(KINDS.is_built_in(peer.kind) for peer in scenario.peers)
+
+
 def compare_processes(
     scenario: Scenario, limits: Limits, *, has_failed: bool, fixtures: Iterable[str] = ()
 ) -> Comparison:
@@ -67,7 +72,7 @@ def compare_processes(
         has_failed: Whether it has failed in some process. Then more hash seeds are tried, until it fails with one.
         fixtures: The names of the test's own fixtures. They may replace code of the hosts, which a new process would run.
     """
-    has_own_hosts = not all(KINDS.is_built_in(peer.kind) for peer in scenario.peers)
+    has_own_hosts = uses_own_hosts(scenario)
     if not has_own_hosts and all(peer.kind not in PROCESS_KINDS for peer in scenario.peers):
         return Comparison()
     if has_own_hosts and (names := ", ".join(fixtures)):

@@ -26,6 +26,7 @@ from simharness.registry import Kinds
 from simharness.scenario.loader import load
 from simharness.shrink.passes import faults_with_ends
 from simharness.systems.raft.planted_bugs import BUGS
+from tests.properties.running import ANY_SHRINK_TIME
 
 ROOT: Final = str(Path(__file__).parents[2])
 WITH_BUG: Final = '''
@@ -104,7 +105,8 @@ def search(target: str, seed: int) -> Search | None:
         Path("test_target.py").write_text(text, encoding="utf-8")
         with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
             pytest.main(
-                ["-q", "-p", "no:cacheprovider", f"--hypothesis-seed={seed}", "test_target.py"], plugins=[first]
+                ["-q", "-p", "no:cacheprovider", ANY_SHRINK_TIME, f"--hypothesis-seed={seed}", "test_target.py"],
+                plugins=[first],
             )
         ended_s = processor_seconds()
         if first.at_s is None:

@@ -2,6 +2,7 @@
 
 `python -m tests.benchmarks.shop bugs [--seeds N] [--bug NAME] [--shrink N]` tells how soon each bug is found, and how small its
 file gets. It exits with 1 if a bug is found with less than four in five seeds.
+`python -m tests.benchmarks.shop report [--bug NAME] [--seed N]` tells how long after the failing example its report is printed.
 `python -m tests.benchmarks.shop correct [--examples N] [--seed N]` searches in the correct shop, and exits with 1 if that fails.
 
 Each search is a run of pytest with default settings. Times are processor seconds of all its processes, since its start.
@@ -16,6 +17,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
@@ -39,17 +41,20 @@ BUGS: Final = sorted(patch.stem for patch in SHOP.glob("bugs/*.patch"))
 
 
 class Search:
-    """A plugin of pytest that measures one search. It ends pytest when a failure is small; without `shrinks` when it is found."""
+    """A plugin of pytest that measures one search. Without `shrinks` it ends pytest at the first report."""
 
     def __init__(self, *, shrinks: bool) -> None:
         self.shrinks = shrinks
         self.examples = self.shrink_runs = self.status = 0
         self.first_example_s = self.last_example_s = self.failed_s = self.ended_s = 0.0
+        self.report_s = self.report_real_s = 0.0
+        """The time from the failing example until its report is printed."""
         self.output = self.failure = ""
 
     def pytest_collection_finish(self) -> None:
         observer = session_options.current().observer
         show_example, show_failure, show_shrink = observer.searching, observer.failed, observer.shrinking
+        save_failure = observer.found
 
         def searching(*arguments) -> None:
             show_example(*arguments)
@@ -57,9 +62,14 @@ class Search:
             self.last_example_s = processor_seconds()
             self.first_example_s = self.first_example_s or self.last_example_s
 
+        def found(failure) -> None:
+            self.examples, self.failed_s, self.report_real_s = failure.examples, processor_seconds(), -time.monotonic()
+            save_failure(failure)
+
         def failed(failure) -> None:
             show_failure(failure)
-            self.examples, self.failed_s = failure.examples, processor_seconds()
+            self.report_s = processor_seconds() - self.failed_s
+            self.report_real_s += time.monotonic()
             if not self.shrinks:
                 pytest.exit("found")
 
@@ -67,16 +77,7 @@ class Search:
             show_shrink(*arguments)
             self.shrink_runs += 1
 
-        def comparing(_name: str) -> None:
-            if self.failed_s:
-                pytest.exit("shrunk")
-
-        observer.searching, observer.failed, observer.shrinking, observer.comparing = (
-            searching,
-            failed,
-            shrinking,
-            comparing,
-        )
+        observer.searching, observer.found, observer.failed, observer.shrinking = searching, found, failed, shrinking
 
 
 def describe(file: Path) -> str:
@@ -145,6 +146,16 @@ def find(bug: str, seeds: range, shrunk: int) -> bool:
     return 5 * len(times) >= 4 * len(seeds)
 
 
+def time_report(bug: str, seed: int) -> bool:
+    """Print how long the first report takes, and tell whether the search has found the bug."""
+    with shop_with(bug) as shop:
+        search = run_search(shop, f"--hypothesis-seed={seed}", shrinks=False)
+    times = f"its report {search.report_s:.1f} s later ({search.report_real_s:.1f} s of real time)"
+    result = f"example {search.examples} fails after {search.failed_s:.0f} s, {times}"
+    say(f"{bug}, seed {seed}: {result if search.failed_s else 'not found'}")
+    return bool(search.failed_s)
+
+
 def correct(examples: int, seed: int) -> bool:
     """Print the speed of a search in the correct shop, and tell whether it passes."""
     with shop_with(None) as shop:
@@ -160,7 +171,7 @@ def correct(examples: int, seed: int) -> bool:
 def main(arguments: Sequence[str]) -> int:
     """Return the exit status."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("what", choices=["bugs", "correct"])
+    parser.add_argument("what", choices=["bugs", "report", "correct"])
     parser.add_argument("--bug", choices=BUGS, action="append", help="only this bug")
     parser.add_argument("--seed", type=int, default=0, help="the first seed of Hypothesis (0)")
     parser.add_argument("--seeds", type=int, default=5, help="searches for each bug (5)")
@@ -169,6 +180,9 @@ def main(arguments: Sequence[str]) -> int:
     options = parser.parse_args(arguments)
     if options.what == "correct":
         return 0 if correct(options.examples, options.seed) else 1
+    if options.what == "report":
+        reported = [time_report(bug, options.seed) for bug in options.bug or BUGS]
+        return 0 if all(reported) else 1
     seeds = range(options.seed, options.seed + options.seeds)
     found = [find(bug, seeds, options.shrink) for bug in options.bug or BUGS]
     return 0 if all(found) else 1

@@ -14,6 +14,8 @@ from simharness.properties.session_options import DEV, Options, PropertyStats
 from simharness.properties.settings import SearchSettings, choose_settings
 
 REPO = Path(__file__).parents[2]
+ANY_SHRINK_TIME = "--sim-shrink-seconds=86400"
+"""With this option of pytest, a shrunk file is the same on a slow machine."""
 
 
 def explore(machine, *, profile=DEV, **options) -> tuple[PropertyStats, PropertyFailedError | None]:
@@ -45,7 +47,7 @@ def run_pytest(project: Path, *args: str, env: dict[str, str] | None = None) -> 
     return subprocess.run(
         pytest_command(*args),
         cwd=project,
-        env={**clean, "PYTHONPATH": str(REPO), **(env or {})},
+        env={**clean, "PYTHONPATH": str(REPO), "PYTEST_ADDOPTS": ANY_SHRINK_TIME, **(env or {})},
         capture_output=True,
         text=True,
         check=False,

@@ -267,7 +267,7 @@ def test_nondeterminism_is_found_and_shown():
     """Law 3: the first example of a property runs twice; a difference names the first divergent record."""
     stats, error = explore(Leaks)
     assert error.failure.kind == "nondeterminism"
-    assert stats.diverged
+    assert list(stats.failures) == ["nondeterminism"]
     assert any('first run:  {"virtual_time_ns":' in line for line in error.failure.evidence)
     assert any('"kind":"Serial"' in line for line in error.failure.evidence)
 

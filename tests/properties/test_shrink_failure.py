@@ -1,12 +1,14 @@
 """A failing example is reported at once, then shrunk as a scenario file."""
 
+from collections.abc import Callable
+
 import pytest
 from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 
 from simharness import LOSS_BURST, SimulationMachine, faults, meshes
 from simharness.checks.counts import EventCount
-from simharness.properties import session_options, shrinking
+from simharness.properties import judge, judge_run, session_options, shrinking
 from simharness.properties.failures import Failure, PropertyFailedError, folder_name
 from simharness.properties.session_options import Observer, Options
 from tests.properties.running import explore
@@ -42,14 +44,18 @@ class Recording(Observer):
         if len(self.calls) == self.runs:
             raise KeyboardInterrupt
 
-    def interrupted(self, failure: Failure) -> None:
+    def shrunk(self, failure: Failure) -> None:
         """Store the call."""
-        self.calls.append(("interrupted", failure))
+        self.calls.append(("shrunk", failure))
+
+    def stopwatch(self, seconds: int) -> Callable[[], bool]:
+        """Let each call take a second."""
+        return lambda: len(self.calls) >= seconds
 
 
-def search(observer: Observer) -> None:
+def search(observer: Observer, shrink_seconds: int | None = None) -> None:
     """Run the property with an observer."""
-    with session_options.using(Options(seed=0)) as own:
+    with session_options.using(Options(seed=0, shrink_seconds=shrink_seconds)) as own:
         own.observer = observer
         with_seed(0)(Lossy)
         Lossy.TestCase("runTest").runTest()
@@ -61,7 +67,7 @@ def test_a_failure_is_reported_before_it_shrinks() -> None:
     with pytest.raises(PropertyFailedError) as caught:
         search(observer)
     names = [name for name, _ in observer.calls]
-    assert names == ["failed", *["shrinking"] * (len(names) - 1)]
+    assert names == ["failed", *["shrinking"] * (len(names) - 2), "shrunk"]
     first, last = observer.calls[0][1].scenario, caught.value.failure.scenario
     assert len(last.mutations) + len(last.triggered) == 1
     assert len(last.peers) == 2 < len(first.peers)
@@ -73,25 +79,47 @@ def test_shrinking_says_when_it_stops_at_its_limit(
     monkeypatch: pytest.MonkeyPatch, max_runs: int, is_stopped: bool
 ) -> None:
     monkeypatch.setattr(shrinking, "MAX_RUNS", max_runs)
-    assert ("shrinking stopped at its limit" in str(explore(Lossy)[1])) == is_stopped
+    assert ("shrinking stopped early" in str(explore(Lossy)[1])) == is_stopped
 
 
-def test_a_failing_example_counts_once() -> None:
-    """Hypothesis runs it again to report it."""
-    stats, _ = explore(Lossy)
-    assert stats.outcomes["Fail"] == len(stats.shrunk) == 1
-    assert stats.examples == stats.outcomes.total()
+def test_shrinking_stops_when_its_time_is_up() -> None:
+    """The report says how to go on. Only the last step, which ends the run at its failure, comes after the limit."""
+    observer = Recording(runs=0)
+    with pytest.raises(PropertyFailedError, match=r"To go on: simharness shrink \S+\n.* 5 s; --sim-shrink-seconds"):
+        search(observer, shrink_seconds=5)
+    assert 5 < len(observer.calls) <= 9
+
+
+def test_a_failure_is_reported_before_its_second_run_and_hypothesis_repeats_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    observer = Recording(runs=0)
+
+    def record(module: object, name: str) -> None:
+        real = getattr(module, name)
+        monkeypatch.setattr(
+            module, name, lambda *args, **more: observer.calls.append((name, None)) or real(*args, **more)
+        )
+
+    record(judge, "judge_first_run")
+    record(judge_run, "rerun_and_diff")
+    with pytest.raises(PropertyFailedError) as caught:
+        search(observer)
+    names = [name for name, _ in observer.calls if name != "shrinking"]
+    assert names[-4:] == ["judge_first_run", "failed", "rerun_and_diff", "shrunk"]
+    assert names.count("judge_first_run") == caught.value.failure.examples
 
 
 def test_ctrl_c_keeps_the_smallest_scenario() -> None:
-    """The observer gets the smallest scenario so far before the session ends."""
+    """The observer gets the smallest scenario so far, with its own evidence, before the session ends."""
     observer = Recording(runs=12)
     with pytest.raises(KeyboardInterrupt):
         search(observer)
     (before, best), (last, kept) = observer.calls[-2:]
-    assert (before, last) == ("shrinking", "interrupted")
-    assert kept == best
-    assert len(kept.scenario.peers) <= 4
+    assert (before, last) == ("shrinking", "shrunk")
+    assert len(kept.scenario.mutations) <= len(best.scenario.mutations)
+    assert kept.scenario != observer.calls[0][1].scenario
+    assert (bool(kept.evidence), kept.can_shrink_more) == (True, True)
 
 
 def test_two_properties_of_one_test_have_two_folders() -> None:

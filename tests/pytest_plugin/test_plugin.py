@@ -362,7 +362,7 @@ def slowly(final, files, fill=None):
         if "Slow" in final.name:
             print("writing", flush=True)
             time.sleep(60)
-    real(final, files, held)
+    real(final, files, fill and held)
 
 artefacts.put_folder = slowly
 """
@@ -378,7 +378,7 @@ def test_sigterm_interrupts_while_a_report_is_written():
 @pytest.mark.slow
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_session_leaves_nothing_half_written(tmp_path, how):
-    """Ctrl-C and SIGTERM: the folder that was finished stays whole, the one being written is gone, no temporary file is left."""
+    """Ctrl-C and SIGTERM: the folder that was finished stays whole, the other has only its scenario, no temporary file is left."""
     place = project(tmp_path, test_slow=SLOW.format(property=STREAM_PROPERTY))
     process = subprocess.Popen(
         pytest_command("-s", "-q"),
@@ -396,9 +396,9 @@ def test_an_interrupted_session_leaves_nothing_half_written(tmp_path, how):
     process.communicate(timeout=60)
     left = sorted(path.relative_to(place).as_posix() for path in (place / ".simharness").rglob("*"))
     names = [path for path in left if re.fullmatch(r"\.simharness/failures/[^/]+", path)]
-    assert len(names) == 1
-    assert "NoGap" in names[0]
-    assert f"{names[0]}/bundle/verdicts.json" in left
+    whole, first = names
+    assert f"{whole}/bundle/verdicts.json" in left
+    assert [path for path in left if path.startswith(f"{first}/")] == [f"{first}/report.md", f"{first}/scenario.toml"]
     assert not [path for path in left if "partial" in path or path.endswith(".fresh")]
 
 

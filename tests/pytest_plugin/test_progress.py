@@ -43,15 +43,17 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     failure = Failure(property_name="p", kind="event_count", headline="it failed", scenario=scenario, test_id="t.py::T")
 
     observer.searching("p", 100, stats)
-    observer.failed(failure)
+    observer.found(failure)
     place = tmp_path / folder(failure, session) / "scenario.toml"
     assert place.read_text("utf-8") == failure.toml()
+    assert "view.html" not in place.with_name("report.md").read_text("utf-8")
+    observer.failed(failure)
+    assert place.with_name("view.html").exists()
     observer.shrinking(failure, 10)
-    observer.interrupted(failure)
 
     text = screen.getvalue()
-    assert f"failed (before shrinking): it failed\n  written: {folder(failure, session)}/" in text
-    assert f"go on with: simharness shrink {folder(failure, session)}/scenario.toml" in text
+    assert "failed (before shrinking): it failed\n  scenario: " in text
+    assert f"/view.html\n  written: {folder(failure, session)}/\n" in text
     assert ("p: 7 of 100 examples, 9 s of virtual time; BecameLeader 2, Voted 5"[:79] in text) is is_terminal
     assert ("shrinking: 2 peers, 0 faults" in text) is is_terminal
 

@@ -47,5 +47,7 @@ def test_a_failure_has_the_assert_the_arguments_the_faults_and_the_requests(tmp_
         "(N more rows are left out. See the page of the run.)",
         "",
     ]
+    first = done.stderr.partition("failed (before shrinking): ")[2].partition("scenario:")[0]
+    assert first.split() == report.partition("\n")[2].split()
     assert "(4 times, until" in report
     assert "test_status: starting web, test\nsimharness: test_status: web is ready\n" in done.stderr

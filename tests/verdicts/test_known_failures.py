@@ -155,6 +155,21 @@ def test_an_edit_of_a_rule_does_not_hide_the_failure_of_another_profile(tmp_path
     assert (code, known(tmp_path), "in 11 examples" in text, "is forgotten" in text) == (0, [], True, True), text
 
 
+def test_a_limit_on_the_command_line_leaves_out_the_search_that_failed(tmp_path: Path) -> None:
+    """The record stays until a search has its seed and its size. A session that needs no seed of its own takes that one."""
+    change = _NIGHTLY_BUG.format("")
+    assert session(tmp_path, change, "--sim-profile=nightly", "--hypothesis-seed=5", "--sim-examples=8")[0] == 1
+    for options in (("--hypothesis-seed=5", "--sim-examples=7"), ("--hypothesis-seed=6", "--sim-seconds=1")):
+        _, text = session(tmp_path, change, *options, FIXED="1")
+        assert (len(known(tmp_path)), "repeats the search" in text) == (1, False), text
+        assert re.search(
+            r"known failure \S+ stays: .* --hypothesis-seed=5 --sim-profile=nightly --sim-examples=8", text
+        )
+        assert "--sim-seconds=1" in options or "in 7 examples" in text
+    code, text = session(tmp_path, change, "--sim-examples=9", FIXED="1")
+    assert (code, known(tmp_path), "in 9 examples" in text, "stays" in text) == (0, [], True, False), text
+
+
 def test_a_file_that_passes_is_not_enough(tmp_path: Path) -> None:
     """The file passes in the second session, although the bug remains. Each report names the search that finds it."""
     change, ci = (

@@ -1,0 +1,75 @@
+"""The best report so far of each failure of the running test. It always matches the folder of that failure (ruling V27)."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from simharness.bundle.files import write_file
+from simharness.model.errors import RefusedError
+from simharness.properties.failures import VIEW, Failure, describe, folder, folder_name, replay_lines
+from simharness.properties.session_options import Session
+from simharness.pytest_plugin import artefacts
+
+SMALLER: Final = "smaller.toml"
+"""The smallest scenario of a shrink that has not ended. It is in the folder of the failure that the shrink began with."""
+_KEPT: Final = "kept: {0}/. Its page shows the earlier run; `simharness view {0}/scenario.toml` shows this one"
+
+
+class Report(NamedTuple):
+    """A failure, and what its folder holds."""
+
+    failure: Failure
+    files: str
+    """A line that says where the files are, or why they were not written."""
+    history: Sequence[str] = ()
+    is_complete: bool = False
+    """Whether the folder has the bundle, and the page if one run shows the failure."""
+
+    def text(self, session: Session) -> str:
+        """Return the report for a terminal."""
+        return describe(self.failure, session, self.history, has_page=self.is_complete)
+
+
+class Reports:
+    """Writes the folders of the failures of one test. A later failure of a property replaces the earlier one."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._by_folder: dict[str, Report] = {}
+
+    def save(self, failure: Failure, *, may_run: bool = True) -> Report:
+        """Write the folder of a failure. The page and the bundle take a run each; without `may_run` they are left out."""
+        try:
+            report = self._write(failure, may_run=may_run)
+        except RefusedError as error:
+            report = Report(failure, artefacts.not_written(error))
+        self._by_folder[folder_name(failure)] = report
+        return report
+
+    def best_so_far(self, failure: Failure) -> Report:
+        """Return the last saved report of the property that has this failure. Nothing runs, so it suits Ctrl-C."""
+        return self._by_folder.get(folder_name(failure)) or self.save(failure, may_run=False)
+
+    def save_smaller(self, failure: Failure) -> None:
+        """Add the scenario of a running shrink to its folder. A page for each one would cost more than the shrink."""
+        place = artefacts.path_of(failure, self._session)
+        with suppress(RefusedError):  # the report says if nothing can be written
+            write_file(place.joinpath(SMALLER), failure.toml().encode())
+
+    def _write(self, failure: Failure, *, may_run: bool) -> Report:
+        session, earlier = self._session, self._by_folder.get(folder_name(failure))
+        place, shown = artefacts.path_of(failure, session), folder(failure, session)
+        if artefacts.is_written(failure, session):
+            # Drawing the page again would take several times as long as the rest of a short session.
+            if failure.known_from and place.joinpath(VIEW).exists():
+                return Report(failure, _KEPT.format(shown), is_complete=True)
+            if earlier and earlier.is_complete and self._has_same_page(earlier.failure, failure):
+                artefacts.rewrite_report(failure, session, earlier.history)
+                place.joinpath(SMALLER).unlink(missing_ok=True)
+                return earlier._replace(failure=failure)
+        history = artefacts.write_failure(failure, session, with_bundle=may_run)
+        return Report(failure, f"written: {shown}/", history, is_complete=may_run)
+
+    def _has_same_page(self, one: Failure, other: Failure) -> bool:
+        """Tell whether two failures with one scenario have one page. It shows the command that replays the file."""
+        return replay_lines(one, self._session)[0] == replay_lines(other, self._session)[0]

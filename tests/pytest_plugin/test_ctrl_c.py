@@ -1,0 +1,171 @@
+"""Ctrl-C in a terminal, in each phase of a search, loses nothing (ruling V27)."""
+
+import os
+import pty
+import re
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from simharness.model.errors import UnavailableError
+from tests.processes.traced.support import what_is_missing
+from tests.properties.running import ANY_SHRINK_TIME, REPO, STREAM_PROPERTY, project, pytest_command
+
+pytestmark = pytest.mark.slow
+
+_SERVICE_TEST = """
+import simharness as sim
+from hypothesis import strategies as st
+
+site = sim.system(web=sim.service("python web.py", ready="up"{options}))
+
+@sim.test(site, number=st.integers(7, 1000))
+def test_number(world, number):
+    assert {holds}
+"""
+_WEB = "import time\nprint('up', flush=True)\ntime.sleep(3600)\n"
+_HOLD = """
+import time
+from pathlib import Path
+from simharness.properties import judge_run
+from simharness.pytest_plugin import artefacts
+from simharness.pytest_plugin.progress import TerminalObserver as Observer
+from simharness.sweep.worker_process import WorkerProcess
+
+calls = []
+
+def watch(owner, name):
+    real = getattr(owner, name)
+
+    def watched(*args, **more):
+        result = real(*args, **more) if name == "send" else None
+        calls.append("ready" if name == "step" and args[1] == "web is ready" else name)
+        if "held" not in calls and ({when}):
+            calls.append("held")
+            Path("/dev/tty").write_text("HELD")
+            while True:  # Python may notice a signal only after the sleep that follows it
+                time.sleep(0.05)
+        return result if name == "send" else real(*args, **more)
+
+    setattr(owner, name, watched)
+
+for name in ("step", "searching", "failed", "shrinking", "shrunk"):
+    watch(Observer, name)
+watch(judge_run, "rerun_and_diff"), watch(artefacts, "draw_run"), watch(WorkerProcess, "send")
+"""
+"""Stops the session at a call, until Ctrl-C. At "ready", the services of a run are alive."""
+
+
+class Interrupted(NamedTuple):
+    before: str
+    """What the terminal showed before Ctrl-C."""
+    after: str
+
+
+def interrupt(place: Path, when: str, *options: str) -> Interrupted:
+    """Press Ctrl-C when an expression of `_HOLD` is true. Check what must hold after each interruption."""
+    place.joinpath("conftest.py").write_text(_HOLD.format(when=when))
+    ours, theirs = pty.openpty()
+    # The shell opens the terminal as the leader of a new session, so that it sends Ctrl-C to that session.
+    start = "sh", "-c", f'exec "$@" <>{os.ttyname(theirs)} >&0 2>&0', "sh"
+    process = subprocess.Popen(
+        [*start, *pytest_command("-q", "--color=no", "--hypothesis-seed=0", ANY_SHRINK_TIME, *options)],
+        cwd=place,
+        env={"PYTHONPATH": str(REPO), "PATH": os.environ["PATH"], "STARTED_IN": str(place)},
+        start_new_session=True,
+        pass_fds=[theirs],
+    )
+    os.close(theirs)
+    shown = b""
+    with process, open(ours, "r+b", buffering=0) as terminal, suppress(OSError):  # noqa: PTH123  # Linux ends with EIO
+        while part := terminal.read(4096):
+            if b"HELD" not in shown and b"HELD" in shown + part:
+                terminal.write(b"\x03")
+            shown += part
+    before, held, after = shown.decode().replace("\r\n", "\n").partition("HELD")
+    assert (held, process.returncode) == ("HELD", pytest.ExitCode.INTERRUPTED), before + after
+    assert "Traceback" not in after.replace("    Traceback", ""), after
+    assert _processes_in(place) == []
+    assert list(place.rglob("*.partial")) == []
+    for text in (after, *(path.read_text() for path in place.glob(".simharness/failures/*/report.md"))):
+        assert [page for page in re.findall(r"\S+/view\.html", text) if not place.joinpath(page).exists()] == []
+    return Interrupted(before, after)
+
+
+def _processes_in(place: Path) -> list[str]:
+    """Return the command lines of the processes that have the directory or the environment of a session."""
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it has ended, or belongs to another user
+            if (process / "cwd").readlink() == place or bytes(place) in (process / "environ").read_bytes():
+                found.append((process / "cmdline").read_text())
+    return found
+
+
+def service_project(place: Path, *, fails: bool, options: str = "") -> Path:
+    return project(
+        place, web=_WEB, test_site=_SERVICE_TEST.format(holds="number < 7" if fails else "number", options=options)
+    )
+
+
+@pytest.mark.parametrize(
+    ("when", "examples", "options"),
+    [
+        pytest.param("'ready' in calls", 0, (), id="start"),
+        pytest.param("calls.count('searching') == 2 and calls[-1] == 'ready'", 2, ("-s",), id="search"),
+        pytest.param("calls.count('send') == 4", 3, (), id="comparison"),
+    ],
+)
+def test_without_a_failure_the_table_has_the_examples_so_far(tmp_path, when, examples, options):
+    _, after = interrupt(service_project(tmp_path, fails=False), when, "--sim-examples=3", *options)
+    assert re.search(rf"\n +test_number +{examples} ", after), after
+    assert f"interrupted after {examples} examples, without a verdict" in after
+    assert "\n1 interrupted in " in after
+    assert list(tmp_path.glob(".simharness/known/*")) == []
+
+
+def test_an_interrupted_set_up_is_not_cached(tmp_path):
+    if reason := what_is_missing((), ()):
+        raise UnavailableError(reason)
+    place = service_project(tmp_path, fails=False, options=", executable=True, setup=['true', 'true']")
+    _, after = interrupt(place, "name == 'step' and 'step 2 of 2' in args[1]")
+    assert "\n1 interrupted in " in after
+    assert list(place.glob(".simharness/setup/*")) == []
+
+
+@pytest.mark.parametrize(
+    ("when", "has_page"),
+    [
+        pytest.param("'draw_run' in calls", False, id="page"),
+        pytest.param("'rerun_and_diff' in calls and calls[-1] == 'ready'", True, id="second run"),
+    ],
+)
+def test_the_first_failure_is_reported_and_known(tmp_path, when, has_page):
+    before, after = interrupt(service_project(tmp_path, fails=True), when)
+    assert re.search(r"(?s)_ test_number _.*number=7\n.*\n1 failed in ", after), after
+    assert [("what led to it:" in text, "/view.html" in text) for text in (before, after)] == [(has_page, has_page)] * 2
+    assert len(list(tmp_path.glob(".simharness/known/*"))) == 1
+
+
+@pytest.mark.parametrize(
+    ("when", "line"),
+    [
+        pytest.param("calls.count('shrinking') == 12", "shrinking stopped early. To go on:", id="shrinking"),
+        pytest.param("calls.count('draw_run') == 2", "/smaller.toml", id="second page"),
+    ],
+)
+def test_what_shrinking_has_found_is_kept(tmp_path, when, line):
+    before, after = interrupt(project(tmp_path, test_gap=STREAM_PROPERTY), when)
+    assert re.search(r"(?s)failed \(before shrinking\).*NoGap.from_file.*/view.html", before), before
+    assert (line in after, "/view.html" in after, "\n1 failed in " in after) == (True, True, True), after
+    assert tmp_path.joinpath(re.search(r"simharness shrink (\S+)", after)[1]).exists()
+
+
+def test_a_worker_of_xdist_prints_its_report_itself(tmp_path):
+    """The report of the first failure also arrives before the test ends."""
+    before, after = interrupt(service_project(tmp_path, fails=True), "'rerun_and_diff' in calls", "-n1")
+    assert ["number=7" in text and "/view.html" in text for text in (before, after)] == [True, True], before + after
+    assert re.search(r"\n +test_number +1 ", after), after
