@@ -110,13 +110,12 @@ def run_examples(test: Searchable) -> None:
         nonlocal has_failed
         try:
             run_example(data)
-        except PropertyFailedError as error:
-            # The judge has repeated and shrunk it. Hypothesis would run it twice more, and call lost determinism flaky.
-            raise _SearchEnded(error) from None
         except BaseException as error:
             if has_failed and is_skip(error):  # Hypothesis tries other examples after a failure; they must not hide it
                 hypothesis.reject()
-            if is_interrupt(error):  # Hypothesis would repeat and shrink `pytest.xfail` and `pytest.exit`
+            # The judge has repeated and shrunk a failure. Hypothesis would run it twice more, and call lost determinism flaky.
+            # It would also repeat and shrink `pytest.xfail` and `pytest.exit`.
+            if isinstance(error, PropertyFailedError) or is_interrupt(error):
                 raise _SearchEnded(error) from None
             has_failed |= not isinstance(error, _hypothesis.REJECTED)
             raise

@@ -382,6 +382,10 @@ class Recorder:
         session = self._session
         for name, stats in session.open_stats().items():
             for failure in stats.failures.values():
+                if error is not None and is_interrupt(error):  # a timeout of the test, so nothing may run again
+                    text = self._interrupted_text(self._observer.reports.best_so_far(failure))
+                    report.sections.append(("simharness", text))
+                    continue
                 saved = self._observer.reports.save(failure)
                 report.sections.append(("simharness", saved.files))
                 if isinstance(error, PropertyFailedError) and error.failure is failure:

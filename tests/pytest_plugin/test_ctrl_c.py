@@ -12,7 +12,7 @@ import pytest
 
 from simharness.model.errors import UnavailableError
 from tests.processes.traced.support import what_is_missing
-from tests.properties.running import ANY_SHRINK_TIME, REPO, STREAM_PROPERTY, project, pytest_command
+from tests.properties.running import ANY_SHRINK_TIME, REPO, STREAM_PROPERTY, project, pytest_command, run_pytest
 
 pytestmark = pytest.mark.slow
 
@@ -162,6 +162,20 @@ def test_what_shrinking_has_found_is_kept(tmp_path, when, line):
     assert re.search(r"(?s)failed \(before shrinking\).*NoGap.from_file.*/view.html", before), before
     assert (line in after, "/view.html" in after, "\n1 failed in " in after) == (True, True, True), after
     assert tmp_path.joinpath(re.search(r"simharness shrink (\S+)", after)[1]).exists()
+
+
+_ALARM = """
+import signal, pytest
+from simharness.pytest_plugin.progress import TerminalObserver
+
+signal.signal(signal.SIGALRM, lambda *_: pytest.fail("Timeout"))
+TerminalObserver.shrinking = lambda *_: signal.raise_signal(signal.SIGALRM)
+"""
+
+
+def test_a_timeout_during_shrinking_keeps_the_report(tmp_path):
+    text = run_pytest(project(tmp_path, test_gap=STREAM_PROPERTY, conftest=_ALARM), "--hypothesis-seed=0").stdout
+    assert re.search(r"(?s)Failed: Timeout.*- simharness -.*NoGap.from_file.*/view.html", text), text
 
 
 def test_a_worker_of_xdist_prints_its_report_itself(tmp_path):
