@@ -97,10 +97,10 @@ def test_a_message_in_several_segments(length: str) -> None:
     data = [segment(opening + 1 + start, (stream + b"\x09" * 9)[start:end]) for start, end in sent]
     opened, part, first, again, second, rest = read(tcp(segment(opening, flags=SYN), *data))
     assert opened == Reading("a:9", "b:80", "opens the connection", is_minor=True, connection=1)
-    assert part == Reading("a:9", "b:80", "part of number=0", is_minor=True)
-    assert first == Reading("a:9", "b:80", "number=0")
-    assert again == Reading("a:9", "b:80", "again: part of number=0")
-    assert second == Reading("a:9", "b:80", "number=1")
+    assert part == Reading("a:9", "b:80", "part of number=0", is_minor=True, connection=1)
+    assert first == Reading("a:9", "b:80", "number=0", connection=1)
+    assert again == Reading("a:9", "b:80", "again: part of number=0", connection=1)
+    assert second == Reading("a:9", "b:80", "number=1", connection=1)
     assert rest is not None
     assert "missing" in rest.text
 
