@@ -79,8 +79,8 @@ class FileSystem:
         """Makes the abstract names of Unix sockets private."""
         self.real_paths: dict[str, None] = {}
         """The real paths that guests have named. A directory that they have listed ends with a slash."""
-        self.cookies: dict[str, int] = {"": 0}
-        """The offset in a directory that stands for "after this name"."""
+        self.cookies: dict[str, dict[str, int]] = {}
+        """The offsets that stand for "after this name", for each real directory. The key of all private ones is empty."""
         self.generated: dict[str, str] = {}
         """What `system_files` has last written, by real path."""
         self.opening_fifos: dict[Thread, tuple[int, int]] = {}

@@ -322,3 +322,12 @@ def test_the_end_shows_waiting_tasks_and_unread_errors(project: Path) -> None:
         ["LookupError at tasks.py:3 (unread)"],
         ["LookupError at tasks.py:3 (unread)"],
     ]
+
+
+def test_offsets_of_a_directory_do_not_depend_on_real_ones_that_were_listed() -> None:
+    code = (
+        "import os, sys; sys.argv[1] and os.listdir(sys.argv[1]); os.makedirs('d/x'); directory = os.open('d', 0); "
+        "names = os.scandir(directory); next(names); print(os.lseek(directory, 0, os.SEEK_CUR))"
+    )
+    ran = run({"a": python("-c", code, ""), "b": python("-c", code, "/usr")})
+    assert ran.printed("a") == ran.printed("b") != []

@@ -329,10 +329,14 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
     """The names are sorted. The offset of the directory stands for the last name that was returned."""
     machine, copy = thread.machine, thread.process.copy_descriptor(descriptor)
     try:
-        cookies, offset = machine.files.cookies, os.lseek(copy, 0, os.SEEK_CUR)
+        link, offset = link_of(thread, descriptor), os.lseek(copy, 0, os.SEEK_CUR)
+        is_private = machine.files.is_private(link)
+        # A real directory numbers its own names, so other offsets do not depend on what it holds, or on whether it was listed.
+        # The private ones share one table, because they can be renamed during a listing.
+        cookies = machine.files.cookies.setdefault("" if is_private else link, {"": 0})
         last = list(cookies)[offset] if 0 < offset < len(cookies) else ""
         path = f"/proc/self/fd/{copy}"  # listing the descriptor itself would move its offset
-        if not (is_private := machine.files.is_private(link := link_of(thread, descriptor))):
+        if not is_private:
             machine.files.real_paths[f"{link}/"] = None
         hook = "" if is_private else machine.files.site_hook_in(link)
         added = [site_hook.NAME] if hook else []
