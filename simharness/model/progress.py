@@ -8,6 +8,7 @@ from typing import Final
 Listener = Callable[[str, bool], None]
 """Takes the text of a step, and whether each run repeats that step."""
 _LISTENER: Final[ContextVar[Listener | None]] = ContextVar("simharness_progress", default=None)
+_CHECKPOINT: Final[ContextVar[Callable[[str], None] | None]] = ContextVar("simharness_checkpoint", default=None)
 
 
 @contextmanager
@@ -24,3 +25,19 @@ def announce(text: str, *, in_each_run: bool = False) -> None:
     """Say which step comes next. An empty text says that the last one is over."""
     if (listener := _LISTENER.get()) is not None:
         listener(text, in_each_run)
+
+
+@contextmanager
+def at_checkpoints(function: Callable[[str], None] | None) -> Iterator[None]:
+    """Call a function after each turn of a process in a block, with its peer. It may abandon the run with an interrupt."""
+    token = _CHECKPOINT.set(function)
+    try:
+        yield
+    finally:
+        _CHECKPOINT.reset(token)
+
+
+def checkpoint(peer: str) -> None:
+    """Say that a peer has run."""
+    if (function := _CHECKPOINT.get()) is not None:
+        function(peer)

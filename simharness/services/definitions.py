@@ -221,7 +221,7 @@ def service(
 
 _SETTINGS: Final = (
     *("files", "tolerate", "power_loss", "stop_signal"),
-    *("preload", "writable", "thread_order", "turn_seconds", "decoder"),
+    *("preload", "writable", "thread_order", "turn_seconds", "max_busy_calls", "decoder"),
 )
 _COMPOSE_NAMES: Final = {"depends_on": "after", "environment": "env", "healthcheck": "ready", "volumes": "files"}
 
@@ -241,7 +241,7 @@ def system(
         env_file: A file with lines `NAME=value`. `env` wins over it.
         timeout_seconds: The test fails if its function has not returned after so many virtual seconds.
         test: Settings of the peer that runs the test function, with the names that `service` has for them: `env`, `env_file`,
-            `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds` and `decoder`.
+            `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls` and `decoder`.
         services: The results of `service`, `postgres`, `redis` or `etcd`.
 
     Raises:

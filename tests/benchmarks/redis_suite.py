@@ -96,7 +96,9 @@ def outside(source: Path, names: Sequence[str]) -> dict[str, str]:
 
 def inside(source: Path, names: Sequence[str]) -> dict[str, str]:
     """Return the same from a simulation."""
-    client = python(*_pytest(source, names, "redis:6379"), env=_environment(source), turn_seconds=600)
+    client = python(
+        *_pytest(source, names, "redis:6379"), env=_environment(source), turn_seconds=600, max_busy_calls=10**9
+    )
     ran = run({"redis": {"command": list(_SERVER)}, "client": client}, seconds=60 + 30 * len(names))
     outcomes = _outcomes(ran.printed("client"))
     if not outcomes:

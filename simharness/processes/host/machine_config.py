@@ -26,3 +26,5 @@ class MachineConfig(msgspec.Struct):
     """Failures that do not fail the run, such as `ConnectionError` with its subclasses, or `exit status 3`."""
     turn_seconds: Annotated[int, msgspec.Meta(ge=1, le=3600)] = 60
     """How long a thread may compute in real time without waiting."""
+    max_busy_calls: Annotated[int, msgspec.Meta(ge=1)] = 250_000
+    """How many system calls the peer may make in a burst. Each virtual second allows a fiftieth of them more."""

@@ -55,12 +55,13 @@ from simharness.model.program_events import (
     PROGRAM_WAITING,
     PROGRAM_WRITE_REFUSED,
 )
-from simharness.model.progress import announce
+from simharness.model.progress import announce, checkpoint
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.rng import Stream
-from simharness.model.units import PPM
+from simharness.model.units import NS_PER_MS, PPM
 from simharness.processes.host.module_search import extend_search_path
 from simharness.processes.host.terminal import answer_debugger
+from simharness.processes.host.workload import Workload
 from simharness.processes.net.packets import TAG_LENGTH, Addresses, Packet, PacketCodec
 from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
@@ -128,6 +129,7 @@ class Boots:
         """That of the `disk_crash` which has ended the last process."""
         self.boot_ns: int | None = None
         """The virtual time at which the steady clock was 0. None until the first process starts."""
+        self.workload: Workload | None = None
 
 
 class PowerCut(NamedTuple):
@@ -151,6 +153,7 @@ class MachineHost(ABC):
         self._context, self._boots, self._name = context, boots, name
         self._addresses = _addresses(tuple([peer.id for peer in context.peers]))
         self._is_rebooted, boots.epoch = context.disk.epoch != boots.epoch, context.disk.epoch
+        self._workload = boots.workload = boots.workload or Workload(context.config["max_busy_calls"])
         self._power_cut = self._take_power_cut()
         self._power_loss: PowerLostError | None = None
         """Set by `_exchange` if a `disk_crash` has ended the turn."""
@@ -273,6 +276,8 @@ class MachineHost(ABC):
         if end.ended and not self._ended:
             self._ended = True
             actions.append(Halt())
+        if not last:
+            self._count_work(end.calls, now_ns)
         return actions
 
     def _debug_at_ns(self) -> int | None:
@@ -282,6 +287,24 @@ class MachineHost(ABC):
 
     def _answer_debugger(self, request: DebuggerRequest) -> DebuggerAnswer:
         return answer_debugger(request, self.id, self._now_ns)
+
+    def _count_work(self, calls: int, now_ns: int) -> None:
+        """Show the progress of a busy peer, and abort the run if it does not calm down."""
+        workload = self._workload
+        if workload.add_turn(calls, now_ns):
+            announce(f"{self.id} is busy: {workload.calls:,} calls in {now_ns // NS_PER_MS:,} ms of virtual time")
+        checkpoint(self.id)
+        if workload.is_over_limit and not self._ended:
+            events = [
+                action.event for action in self.last_events(now_ns, is_killed=False) if isinstance(action, RecordEvent)
+            ]
+            places = [place for event in events if event["kind"] == PROGRAM_WAITING for place in event["places"]]
+            detail = (
+                f"{self.id} has made more than {self._context.config['max_busy_calls']:,} calls without a rest, "
+                f"since {workload.busy_since_ns // NS_PER_MS:,} ms. It is now here: {'; '.join(places) or 'unknown'}. "
+                "Look for a loop that retries or polls without a pause, or raise `max_busy_calls` for so much work"
+            )
+            raise self._abort("program-stays-busy", detail, now_ns)
 
     def _begun_faults(self, now_ns: int) -> tuple[HostFault, ...]:
         """Return the faults that have begun since the last turn. A single stall from before the start is not for this process."""

@@ -1,8 +1,6 @@
 """The host of a program: its process, its directory, and the reports on a process that hangs or leaves the simulation."""
 
-import linecache
 import os
-import re
 import select
 import shutil
 import sys
@@ -24,17 +22,16 @@ from simharness.model.program_events import PROGRAM_KIND, data_lost_event
 from simharness.processes.host.disk_calls import ProgramDisk
 from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
 from simharness.processes.host.permissions import project_directories
+from simharness.processes.host.stack_dump import location_in
 from simharness.processes.host.write_access import describe_escape
 from simharness.processes.patched.call_monitor import EscapeError
 from simharness.processes.patched.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
 from simharness.processes.patched.template_process import ProgramProcess, TemplateProcess
 
 _decode = msgspec.msgpack.Decoder(TurnEnd).decode
-_STACK_FRAME: Final = re.compile(r'  File "(?P<file>[^"]+)", line (?P<line>\d+) in (?P<function>.+)')
 _DUMP_START_MS: Final = 5_000
 _DUMP_SILENCE_MS: Final = 300
 """How long to wait for a dump of stack traces, and for each further part of it. A dump has no end marker."""
-_SIMULATOR_PATH: Final = "simharness/processes/"
 
 
 class PeerFiles:
@@ -190,20 +187,7 @@ def _read_location(process: ProgramProcess) -> str:
     with suppress(DisconnectedError):
         while poll.poll(_DUMP_SILENCE_MS if text else _DUMP_START_MS):
             text += process.channel.receive_text()
-    frame = _running_frame(text)
-    if frame is None:
-        return ""
-    source = linecache.getline(frame["file"], int(frame["line"])).strip()
-    return f" at {frame['file']}:{frame['line']} in {frame['function']}: `{source}`"
-
-
-def _running_frame(text: str) -> dict[str, str] | None:
-    """Return the innermost frame of the program's code, in the thread that is running."""
-    for thread in text.split("\n\n"):
-        frames = [match.groupdict() for match in _STACK_FRAME.finditer(thread)]
-        if frames and frames[0]["function"] != "_hand_over":
-            return next((frame for frame in frames if _SIMULATOR_PATH not in frame["file"]), None)
-    return None
+    return location_in(text)
 
 
 def _coverage_config() -> Any:

@@ -142,6 +142,8 @@ class TurnEnd(msgspec.Struct, array_like=True, gc=False):
     """An error in the code around the program."""
     debugger: DebuggerRequest | None = None
     """With this, the turn has not ended: the process waits for a `DebuggerAnswer`."""
+    calls: int = 0
+    """The system calls of this turn. A `program` counts its waits and polls."""
     escaped: str = ""
     """The report of a call that would have had an effect outside the simulation. The process has ended."""
 

@@ -39,6 +39,8 @@ class TimeSource(Protocol):
     """How often the program has waited."""
     pending_work_ns: int
     """Computing time that the program must still spend before it continues, because its machine is slow."""
+    calls: int
+    """The waits and polls since the turn has begun."""
 
     def wait(self, until_ns: int | None) -> None:
         """Wait until a condition may have changed, at most until `until_ns`."""
@@ -49,7 +51,7 @@ class NoEngine:
 
     def __init__(self) -> None:
         self.now_ns, self.wall_ns = _TEMPLATE_START_NS, WALL_START_NS
-        self.turns = self.pending_work_ns = 0
+        self.turns = self.pending_work_ns = self.calls = 0
 
     def wait(self, until_ns: int | None) -> None:
         """Set the time to `until_ns`."""
@@ -160,7 +162,8 @@ class ThreadScheduler:
 
     def count_reading(self) -> None:
         """Spend the time of a clock reading. The engine learns of it only at the next wait, because a turn is expensive."""
-        self.count_poll()
+        if self.count_round():
+            self.block(_always, None)
         self._last_reading_ns = self.now_ns() + READING_NS
         self.processor_ns += READING_NS
 
@@ -179,6 +182,7 @@ class ThreadScheduler:
 
     def count_poll(self) -> None:
         """Count a poll that needed no wait. Let other threads run after too many without progress of time."""
+        self.time_source.calls += 1
         if self.count_round():
             self.block(_always, None)
 
@@ -207,6 +211,7 @@ class ThreadScheduler:
 
     def block(self, ready: Callable[[], bool], deadline_ns: int | None) -> bool:
         """Suspend the running thread; see `blocking.block`."""
+        self.time_source.calls += 1
         self.count_round()
         if self.time_source.turns >= self._collect_at_turn:
             self._collect_at_turn += COLLECT_EVERY

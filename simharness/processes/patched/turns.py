@@ -42,7 +42,7 @@ class Turns:
         self._channel, self._stack, self._log, self._deliver_signal = channel, stack, log, deliver_signal
         self._origin_ns = origin_ns
         self.now_ns, self.wall_ns = origin_ns, WALL_START_NS
-        self.turns = 0
+        self.turns = self.calls = 0
         self.pending_work_ns = 0
         self._has_ended = False
         self.at_disconnect: Callable[[], None] = lambda: None
@@ -65,7 +65,8 @@ class Turns:
             self._wait_alone(self._turns_alone, until_ns)
             return
         wake_ns = None if until_ns is None else until_ns - self._origin_ns
-        self._channel.send(TurnEnd(packets, self._log.take(), wake_ns, ended=self._has_ended))
+        calls, self.calls = self.calls, 0
+        self._channel.send(TurnEnd(packets, self._log.take(), wake_ns, ended=self._has_ended, calls=calls))
         self.begin_turn()
 
     def end_by_power_loss(self) -> NoReturn:

@@ -18,6 +18,8 @@ CALL_GUEST = 63
 """The real-time signal by which the tracer makes a Python command run code of `warm/`."""
 INTERRUPT_GUEST = 62
 """The signal for an inspection of a main thread that waits. Its handler runs also if C code repeats the call."""
+DUMP_GUEST = 61
+"""The signal on which `faulthandler` writes the stack of a thread. It needs no GIL, and also works inside C code."""
 
 
 class ThreadState(NamedTuple):

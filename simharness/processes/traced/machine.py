@@ -146,6 +146,7 @@ class Machine:
             signals.notify(owner)
         if turn.signal and self.processes.alive:
             self._signal_from_scenario(turn.signal)
+        calls_before = scheduler.calls
         wake_ns = scheduler.run(now_ns + AHEAD_NS)
         self._is_idle = wake_ns != scheduler.now_ns  # else the next turn continues this one
         if not self.has_ended and not self._is_alive():
@@ -154,7 +155,8 @@ class Machine:
         packets, timer_ns = self.stack.take_outgoing(), self.stack.next_timer_ns()
         if timer_ns is not None and (wake_ns is None or timer_ns < wake_ns):
             wake_ns = timer_ns
-        return TurnEnd(packets, self.log.take(), None if wake_ns is None else wake_ns - origin_ns, ended=self.has_ended)
+        wake_ns = None if wake_ns is None else wake_ns - origin_ns
+        return TurnEnd(packets, self.log.take(), wake_ns, ended=self.has_ended, calls=scheduler.calls - calls_before)
 
     def _signal_from_scenario(self, number: int) -> None:
         self._sent_signal = number if number == signal.SIGKILL else self.start.stop_signal

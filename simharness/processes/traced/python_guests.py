@@ -2,17 +2,19 @@
 
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from simharness.model.program_events import PROGRAM_STALLED
 from simharness.processes.patched.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
 from simharness.processes.python.debugger_protocol import Action, DebuggerAnswer, DebuggerRequest
 from simharness.processes.traced.abi.random import GRND_INSECURE
-from simharness.processes.traced.abi.x86_64 import THREAD_POINTER
+from simharness.processes.traced.abi.x86_64 import CALL_NAMES, NUMBER, THREAD_POINTER
 from simharness.processes.traced.calls import signals
-from simharness.processes.traced.guest import CALL_GUEST, INTERRUPT_GUEST, ThreadState
+from simharness.processes.traced.guest import CALL_GUEST, DUMP_GUEST, INTERRUPT_GUEST, ThreadState
+from simharness.processes.traced.ptrace import CALL_STOP, system_call
 from simharness.processes.traced.threads import Process, Thread, Wait, signal_bit
 
 if TYPE_CHECKING:
@@ -33,6 +35,10 @@ _GIL_WAIT_NS: Final = 5_000_000
 """The timeout with which a thread waits for the GIL: Python's switch interval."""
 _ANSWER_NS, _ANSWER_STEP_NS = 20 * _GIL_WAIT_NS, 100_000
 """How long the tracer waits for an answer at the end of the run, and how often it looks."""
+
+
+class StuckError(Exception):
+    """Ends the turn of a machine that has not waited for `turn_seconds`."""
 
 
 @dataclass
@@ -62,7 +68,8 @@ class PythonGuests:
         self._questions: dict[Process, _Question] = {}
         self._hits: dict[Thread, StallHit] = {}
         self._places: dict[Process, list[str]] = {}
-        self._holds_errors = False
+        self._holds_errors = self.is_stack_asked = False
+        self.stack_dump = ""
 
     # --- imports and events ----------------------------------------------------------------------------------------------
 
@@ -164,6 +171,29 @@ class PythonGuests:
             delay_ns = hit.fault.length_ns([at_ns - scheduler.now_ns for at_ns in loop_timers_ns], needs_timer=True)
         self._machine.log.add(PROGRAM_STALLED, **fields, nth=hit.nth, delay_ns=delay_ns)
         return delay_ns
+
+    # --- a thread that does not wait -------------------------------------------------------------------------------------
+
+    def ask_for_stack(self, thread: Thread) -> None:
+        """Stop a thread that is running right now, so that the scheduler calls `read_stack`."""
+        if thread.process.is_warm:
+            self.is_stack_asked = True
+            with suppress(OSError):  # it has just ended
+                system_call("tkill", thread.tid, DUMP_GUEST)
+
+    def read_stack(self, thread: Thread) -> NoReturn:
+        """Run the handler of `DUMP_GUEST`, and take what it writes.
+
+        Raises:
+            StuckError: Always. The signal has come at a real time, so the run must not go on.
+        """
+        stop = thread.resume(DUMP_GUEST)
+        while stop == CALL_STOP and CALL_NAMES.get(thread.registers[NUMBER]) == "write":
+            _, address, size, *_ = thread.arguments
+            self.stack_dump += thread.read(address, size).decode(errors="replace")
+            thread.finish(size)
+            stop = thread.resume()
+        raise StuckError
 
     # --- the end ---------------------------------------------------------------------------------------------------------
 

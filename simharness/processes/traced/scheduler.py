@@ -14,6 +14,7 @@ from simharness.processes.traced.abi.x86_64 import CALL_NAMES, NUMBER
 from simharness.processes.traced.calls import signals
 from simharness.processes.traced.calls.action import DONE, DONE_FREE, RUN, RUN_FREE, Action
 from simharness.processes.traced.calls.handler import HANDLERS, NotSimulatedCallError
+from simharness.processes.traced.guest import DUMP_GUEST
 from simharness.processes.traced.output import trace_call
 from simharness.processes.traced.ptrace import CALL_STOP, ThreadEndedError
 from simharness.processes.traced.threads import CallInterruptedError, Process, Thread, Wait, Woken
@@ -187,6 +188,8 @@ class Scheduler:
             signal, thread.signal = thread.signal, 0
             stop = thread.resume(signal)
             if stop != CALL_STOP:
+                if stop == DUMP_GUEST and machine.python.is_stack_asked:
+                    machine.python.read_stack(thread)
                 if stop < NSIG and not instructions.emulate(thread, stop):
                     signals.deliver(thread, stop)
                 continue

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from simharness.model.disk import DiskFullError, PowerLostError, SyncFailedError, allow_change
 from simharness.model.program_events import data_lost_event
+from simharness.processes.host.stack_dump import location_in
 from simharness.processes.host.write_access import describe_escape
 from simharness.processes.patched.call_monitor import EscapeError
 from simharness.processes.patched.process_protocol import Channel, DisconnectedError, TurnEnd, TurnStart
@@ -39,6 +40,7 @@ from simharness.processes.traced.protocol import (
     Turn,
 )
 from simharness.processes.traced.ptrace import LIBC, Tracees, system_call
+from simharness.processes.traced.python_guests import StuckError
 from simharness.processes.traced.threads import Thread
 
 _MAX_TEMPLATES: Final = 16
@@ -121,6 +123,9 @@ class Tracer:
         except PowerLostError:
             machine.log.finish_lines()
             return TurnEnd(machine.stack.take_outgoing(), machine.log.take(), None)
+        except StuckError:
+            self._stuck += location_in(machine.python.stack_dump)
+            return TurnEnd([], [], None)
         except EscapeError as escape:
             return TurnEnd([], machine.log.take(), None, escaped=describe_escape(escape.call, "", escape.objection))
 
@@ -144,6 +149,10 @@ class Tracer:
             self._stuck = self._stuck or (
                 f"{thread.process.name}, after {thread.call_name}" if thread else "the tracer"
             )
+            if thread and not machine.python.is_stack_asked:
+                machine.python.ask_for_stack(thread)
+                if machine.python.is_stack_asked:
+                    return  # if it does not answer, it is killed in a second
             for process in machine.processes.alive:
                 with suppress(OSError):
                     system_call("pidfd_send_signal", process.pidfd, signal.SIGKILL)

@@ -10,6 +10,8 @@ import ssl
 import subprocess
 import tempfile
 import time
+import threading
+import re
 from pathlib import Path
 
 
@@ -115,6 +117,27 @@ def spins():
     time.sleep(1)
     while True:
         pass
+
+
+def retries_at_once():
+    time.sleep(1)
+    while True:
+        time.sleep(0.0001)
+
+
+def polls_forever():
+    async def poll():
+        while True:
+            await asyncio.sleep(0)
+
+    asyncio.run(poll())
+
+
+def spins_in_a_thread():
+    def spin():
+        re.match("(a*)*b", "a" * 100)
+
+    threading.Thread(target=spin).start()
 
 
 def waits_for_real():

@@ -3,6 +3,7 @@
 import atexit
 import builtins
 import ctypes
+import faulthandler
 import logging
 import os
 import runpy
@@ -24,7 +25,7 @@ from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import COMMAND_CODE
 from simharness.processes.python.hooks import before
 from simharness.processes.python.inspection import Inspection, Reason, inspect_process
-from simharness.processes.traced.guest import CALL_GUEST, INTERRUPT_GUEST, LIBC, ThreadState, request
+from simharness.processes.traced.guest import CALL_GUEST, DUMP_GUEST, INTERRUPT_GUEST, LIBC, ThreadState, request
 from simharness.processes.traced.warm import lock_holders, process_end
 from simharness.processes.traced.warm.guest_stalls import GuestStalls
 
@@ -85,6 +86,8 @@ class PythonProcess:
         # Python runs its own handlers only when a call returns to it. `sigwait` and libpq repeat the call instead.
         self._c_handler = ctypes.CFUNCTYPE(None, ctypes.c_int)(lambda number: self._on_signal(number, None))
         LIBC.signal(INTERRUPT_GUEST, self._c_handler)
+        # The tracer takes the text. With `chain` the handler then raises the signal again, and that call marks the end.
+        faulthandler.register(DUMP_GUEST, file=2, all_threads=False, chain=True)
 
     def _configure(self, start: Mapping[str, Any]) -> None:
         self._failures.tolerate = start["tolerate"]

@@ -1,0 +1,43 @@
+"""A run that would not end is stopped, with the peer and the line that is busy (ruling PG15)."""
+
+import pytest
+
+from simharness.model.errors import EngineAbort
+from simharness.model.progress import listening
+from simharness.processes.host import workload
+from simharness.processes.host.workload import Workload
+from tests.processes.runtimes import Run
+
+
+@pytest.mark.parametrize(
+    ("entry", "line"), [("retries_at_once", "time.sleep(0.0001)"), ("polls_forever", "asyncio.sleep(0)")]
+)
+def test_a_loop_without_a_pause_is_stopped_at_the_same_point_in_each_run(
+    run: Run, entry: str, line: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(workload, "_CALLS_PER_NOTE", 1_000)
+    aborts, notes = [], []
+    for _ in range(2):
+        with pytest.raises(EngineAbort) as raised, listening(lambda text, _: notes.append(text)):
+            run(f"storing:{entry}", max_busy_calls=2_000)
+        aborts.append(raised.value)
+    assert (aborts[0].rule, aborts[0].host_id, str(aborts[0])) == ("program-stays-busy", "a", str(aborts[1]))
+    assert line in aborts[0].detail
+    assert any(note.startswith("a is busy: ") for note in notes)
+
+
+def test_background_work_never_adds_up() -> None:
+    load = Workload(1_000)
+    for second in range(0, 10_000, 2):
+        load.add_turn(10, second * 10**9)
+        assert not load.is_over_limit
+    load.add_turn(1_000, 10_000 * 10**9)
+    assert (load.is_over_limit, load.busy_since_ns) == (True, 10_000 * 10**9)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("entry", "place"), [("spins", " in spins: `"), ("spins_in_a_thread", " in spin: `re.match(")])
+def test_a_loop_without_a_call_is_named_with_its_line(run: Run, entry: str, place: str) -> None:
+    with pytest.raises(EngineAbort) as raised:
+        run(f"storing:{entry}", turn_seconds=3)
+    assert (raised.value.rule, place in raised.value.detail) == ("program-does-not-wait", True), raised.value.detail
