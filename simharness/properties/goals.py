@@ -37,6 +37,8 @@ class GoalKind(StrEnum):
     """A kind of fault can apply."""
     EFFECT = auto()
     """Some fault has an effect."""
+    INJECTED = auto()
+    """The plan of a service test injects a fault. One that the test injects by hand has an effect, but is no search."""
 
 
 class Goal(NamedTuple):
@@ -62,3 +64,4 @@ Goals = dict[Goal, bool]
 KEY_PATTERN: Final = f"^({'|'.join(GoalKind)}):"
 CLAIM: Final = Goal(GoalKind.CLAIM)
 EFFECT: Final = Goal(GoalKind.EFFECT)
+INJECTED: Final = Goal(GoalKind.INJECTED)

@@ -14,6 +14,7 @@ from simharness.model.errors import ArgumentError, EngineAbort
 from simharness.model.execution import Limits
 from simharness.model.kind import KindRegistry
 from simharness.model.mutations import kind_of, mutation_of
+from simharness.model.progress import at_checkpoints
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS
@@ -161,7 +162,8 @@ class MachineExample:
         return example._replace(step_error=f"{error.function} raised {describe_exception(error.error)}")
 
     def _run(self, scenario: Scenario) -> Example:
-        return run_example(scenario, self._setup.kinds, self._setup.limits)
+        with at_checkpoints(None):  # this run repeats a failure, which the end of the search's time must not discard
+            return run_example(scenario, self._setup.kinds, self._setup.limits)
 
     def _hand_over(self, example: Example, judge: Judge | Keep) -> None:
         __tracebackhide__ = True

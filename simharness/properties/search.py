@@ -1,6 +1,8 @@
 """The search for a failure, which is the same for a property and for a service test."""
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -9,6 +11,7 @@ from hypothesis import strategies as st
 
 from simharness.model.execution import Limits
 from simharness.model.interrupts import handlers_interrupting, is_interrupt
+from simharness.model.progress import at_checkpoints
 from simharness.model.scenario import Scenario
 from simharness.properties import _hypothesis, session_options
 from simharness.properties.failures import PropertyFailedError
@@ -24,6 +27,8 @@ EXAMPLE_PENDING: Final = 10_000
 """The default limits of one example. With them, a system that floods itself fails, and does not stall the search."""
 RUNS_TWICE: Final = st.sampled_from((False,) * 19 + (True,))
 """Whether an example runs again, to check determinism. One in twenty does."""
+GRACE_SECONDS: Final = 60
+"""How long the last example may run on after `--sim-seconds`. In that time most examples end, and a busy peer reaches its limit."""
 
 ExampleRunner = Callable[[st.DataObject], object]
 """Draws one example and runs it."""
@@ -60,7 +65,8 @@ def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin
     """
     __tracebackhide__ = True
     if isinstance(judge, Judge):
-        judge.judge(example, origin, twice=twice)
+        with at_checkpoints(None):  # the example has ended, and may have failed. So it is not abandoned any more
+            judge.judge(example, origin, twice=twice)
     else:
         judge(example, origin)
 
@@ -76,12 +82,38 @@ def search(test: Searchable) -> None:
         run_examples(test)
 
 
+class _ExampleOverran(KeyboardInterrupt):
+    """Abandons the running example. As an interrupt, it passes through the engine without a verdict."""
+
+
 class _SearchEnded(BaseException):
     """Ends a search with a failure or an interrupt, or because its time is up. Hypothesis passes a `BaseException` on at once."""
 
     def __init__(self, error: BaseException | None = None) -> None:
         super().__init__()
         self.error = error
+
+
+@contextmanager
+def _abandoned_when(is_overrun: Callable[[], bool], notes: list[str]) -> Iterator[None]:
+    """End the search in the middle of an example, after a turn of a process. Hosts have `max_dispatches` instead."""
+    __tracebackhide__ = True
+    turns: Counter[str] = Counter()
+
+    def count_turn(peer: str) -> None:
+        turns[peer] += 1
+        if is_overrun():
+            raise _ExampleOverran
+
+    try:
+        with at_checkpoints(count_turn):
+            yield
+    except _ExampleOverran:
+        notes.append(
+            f"the last example was stopped without a verdict, {GRACE_SECONDS} s after the time was up. "
+            f"Its busiest peer was {turns.most_common(1)[0][0]}. Raise --sim-seconds to let it end"
+        )
+        raise _SearchEnded from None
 
 
 def run_examples(test: Searchable) -> None:
@@ -104,12 +136,14 @@ def run_examples(test: Searchable) -> None:
     )
     run_example, has_failed = test.runner(judge, chosen.hypothesis), False
     is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
+    is_overrun = session.observer.stopwatch(seconds + GRACE_SECONDS) if seconds else lambda: False
 
     def example(data: st.DataObject) -> None:
         __tracebackhide__ = True
         nonlocal has_failed
         try:
-            run_example(data)
+            with _abandoned_when(lambda: not has_failed and is_overrun(), session.stats(test.name).notes):
+                run_example(data)
         except BaseException as error:
             if has_failed and is_skip(error):  # Hypothesis tries other examples after a failure; they must not hide it
                 hypothesis.reject()

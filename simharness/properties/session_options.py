@@ -140,7 +140,7 @@ class PropertyStats:
         self.left_out = ""
         """Why no example was compared between processes, if that is so."""
         self.notes: list[str] = []
-        """Lines about known failures whose scenario file did not run."""
+        """Lines about known failures whose scenario file did not run, and about an example that was stopped."""
 
 
 class Observer:

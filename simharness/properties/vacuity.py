@@ -30,7 +30,7 @@ from simharness.properties.declared_assertions import Declared
 from simharness.properties.faults.allowed import ENDS, Faults
 from simharness.properties.faults.kinds import FAULTS, suited_to
 from simharness.properties.faults.state import FaultState
-from simharness.properties.goals import CLAIM, EFFECT, Goal, GoalKind, Goals
+from simharness.properties.goals import CLAIM, EFFECT, INJECTED, Goal, GoalKind, Goals
 from simharness.run import Run
 
 _INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
@@ -65,7 +65,14 @@ _MESSAGES: Final = {
         "Remove it"
     ),
     GoalKind.EFFECT: "no fault had an effect in any example. Choose faults that hit what the hosts do, or run more examples",
+    GoalKind.INJECTED: "no fault was injected in any example. Put more of the work inside `world.faults`, or run more examples",
 }
+_FEW_EXAMPLES: Final = 10
+"""Many examples have no fault, or one that hits nothing. So fewer examples than these say nothing about a test's faults."""
+_TOO_SHORT: Final = (
+    "the search was too short for any fault to have an effect: {}. Nothing has failed, but that is no Pass. "
+    "Raise the number of examples or the time (--sim-examples, --sim-seconds)"
+)
 
 
 def add_goals(total: Goals, goals: Mapping[Goal, bool]) -> None:
@@ -74,8 +81,11 @@ def add_goals(total: Goals, goals: Mapping[Goal, bool]) -> None:
         total[goal] = is_reached or total.get(goal, False)
 
 
-def missed_goals(total: Mapping[Goal, bool]) -> list[str]:
-    """Return a sentence with a remedy for each goal that no example has reached."""
+def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> list[str]:
+    """Return a sentence with a remedy for each goal that no example has reached. Few `examples` explain missing faults."""
+    if examples < _FEW_EXAMPLES and not (total.get(EFFECT, True) and total.get(INJECTED, True)):
+        count = "1 example" if examples == 1 else f"{examples} examples"
+        return [_TOO_SHORT.format(count), *missed_goals({**total, EFFECT: True, INJECTED: True})]
     occurred = [goal.subject for goal, is_reached in total.items() if is_reached and goal.kind is GoalKind.READ]
     return [
         _MESSAGES[kind].format(subject) + (_suggestion(subject, occurred) if kind is GoalKind.READ else "")

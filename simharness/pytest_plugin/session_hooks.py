@@ -54,6 +54,9 @@ _NOT_ASYNC: Final = "ignore:The test .* is marked with '@pytest.mark.asyncio' bu
 _INTERRUPTED: Final = "_simharness_interrupted"
 """The attribute that marks the report of a search that Ctrl-C has ended before any failure."""
 _NO_EXAMPLE: Final = "no example was judged. `phases` of Hypothesis' loaded profile must have `Phase.generate`"
+_NO_TIME: Final = (
+    "the search was too short: no example has ended. Nothing has failed, but that is no Pass. Raise --sim-seconds"
+)
 
 
 class VacuousError(pytest.fail.Exception):  # type: ignore[misc, name-defined]  # pytest shows it without a traceback
@@ -240,7 +243,11 @@ class Recorder:
         __tracebackhide__ = True
         name = test.name
         stats = self._session.stats(name)
-        missed = missed_goals(stats.goals) if stats.goals else [_NO_EXAMPLE]
+        missed = (
+            missed_goals(stats.goals, stats.examples)
+            if stats.goals
+            else [_NO_TIME if self._options.seconds else _NO_EXAMPLE]
+        )
         if missed:
             raise VacuousError(without_controls("\n".join(f"{name}: {line}" for line in missed)), pytrace=False)
         largest = stats.largest[1]

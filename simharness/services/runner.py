@@ -100,7 +100,7 @@ def main() -> None:
         _reject(Rejection.XFAIL, str(expected))
         return
     except _exception_of("exit") as exited:
-        record(TEST_REJECTED, cause=Rejection.EXIT, reason=str(exited), status=getattr(exited, "returncode", None))
+        _reject(Rejection.EXIT, str(exited))
         return
     except BaseException as error:
         for note in notes:

@@ -20,7 +20,7 @@ from simharness.model.service_test import FAULTS_BEGAN, TEST_IMPORTED, TEST_PEER
 from simharness.properties import _hypothesis, session_options
 from simharness.properties._hypothesis import Draws
 from simharness.properties.effects import Effects
-from simharness.properties.goals import EFFECT, Goal, GoalKind, Goals
+from simharness.properties.goals import EFFECT, INJECTED, Goal, GoalKind, Goals
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example, run_example, without_debugger
 from simharness.properties.search import (
@@ -188,7 +188,7 @@ def _end_if_rejected(run: Run, judge: Judge | Keep) -> None:
     for event in _events_of_test(run, TEST_REJECTED):
         cause = Rejection(event["cause"])
         if cause is Rejection.EXIT:
-            pytest.exit(event["reason"], event["status"])
+            pytest.exit(event["reason"])
         if cause is Rejection.XFAIL:
             pytest.xfail(event["reason"])
         if cause is Rejection.SKIP:
@@ -207,4 +207,4 @@ def _goals(run: Run, *, is_explicit: bool) -> Goals:
     goals = {Goal(GoalKind.FAULT, kind): True for block in blocks for kind in block["faults"]}
     if is_explicit:
         return goals
-    return goals | goals_of_reads(run) | ({EFFECT: False} if blocks else {})
+    return goals | goals_of_reads(run) | ({EFFECT: False, INJECTED: bool(run.scenario.triggered)} if blocks else {})

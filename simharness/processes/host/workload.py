@@ -1,4 +1,4 @@
-"""Stops a peer that stays busy without end, such as in a storm of reconnects (ruling PG15)."""
+"""Stops a peer that stays busy without end, such as in a storm of reconnects (ruling PG16)."""
 
 from typing import Final
 

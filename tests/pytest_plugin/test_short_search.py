@@ -1,0 +1,38 @@
+"""A search that ends too early says so. It gives neither a Fail nor a Pass (rulings K16, V21)."""
+
+from pathlib import Path
+
+import pytest
+
+from simharness.properties.goals import EFFECT, INJECTED, Goals
+from simharness.properties.vacuity import missed_goals
+from tests.properties.running import project, run_pytest
+
+_ENDLESS = """
+import time
+import simharness as sim
+from simharness.properties import search
+
+search.GRACE_SECONDS = 0
+system = sim.system(api=sim.service("python api.py", ready="up", max_busy_calls=10**12), timeout_seconds=3000)
+
+@sim.test(system)
+def test_waits(world):
+    time.sleep(2000)
+"""
+
+
+@pytest.mark.parametrize("goals", [{EFFECT: False}, {EFFECT: True, INJECTED: False}, {EFFECT: False, INJECTED: False}])
+def test_few_examples_without_a_fault_blame_the_search(goals: Goals) -> None:
+    [line] = missed_goals(goals, 2)
+    assert line.startswith("the search was too short for any fault to have an effect: 2 examples.")
+    assert missed_goals(goals, 100)[0].startswith("no fault")
+
+
+@pytest.mark.slow
+def test_an_example_that_overruns_the_time_gets_no_verdict(tmp_path: Path) -> None:
+    project(tmp_path, test_x=_ENDLESS, api="import time\nprint('up')\nwhile True: time.sleep(0.0001)")
+    done = run_pytest(tmp_path, "--sim-seconds=1")
+    assert (done.returncode, "too short: no example has ended" in done.stdout) == (1, True), done.stdout
+    assert "the last example was stopped without a verdict" in done.stdout
+    assert not list(tmp_path.glob(".simharness/**/*.toml"))
