@@ -28,6 +28,6 @@ def test_modules_of_cpython_pass(modules: str, tests: str, wrong: str) -> None:
     """As many tests run and fail as the table says."""
     done = []
     for module in re.findall(r"`(.+?)`", modules):
-        done += run("cpython:main", args=[module], seconds=3600).of("a", "Tested")
+        done += run("cpython:main", args=[module], seconds=3600, max_busy_calls=10**9).of("a", "Tested")
     assert sum(one["count"] for one in done) == int(tests)
     assert len({name for one in done for name in one["wrong"]}) == int(wrong), [one["wrong"] for one in done]

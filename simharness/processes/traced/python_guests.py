@@ -176,10 +176,9 @@ class PythonGuests:
 
     def ask_for_stack(self, thread: Thread) -> None:
         """Stop a thread that is running right now, so that the scheduler calls `read_stack`."""
-        if thread.process.is_warm:
-            self.is_stack_asked = True
-            with suppress(OSError):  # it has just ended
-                system_call("tkill", thread.tid, DUMP_GUEST)
+        self.is_stack_asked = True
+        with suppress(OSError):  # it has just ended
+            system_call("tkill", thread.tid, DUMP_GUEST)
 
     def read_stack(self, thread: Thread) -> NoReturn:
         """Run the handler of `DUMP_GUEST`, and take what it writes.

@@ -149,10 +149,9 @@ class Tracer:
             self._stuck = self._stuck or (
                 f"{thread.process.name}, after {thread.call_name}" if thread else "the tracer"
             )
-            if thread and not machine.python.is_stack_asked:
+            if thread and thread.process.is_warm and not machine.python.is_stack_asked:
                 machine.python.ask_for_stack(thread)
-                if machine.python.is_stack_asked:
-                    return  # if it does not answer, it is killed in a second
+                return  # if it does not answer, it is killed in a second
             for process in machine.processes.alive:
                 with suppress(OSError):
                     system_call("pidfd_send_signal", process.pidfd, signal.SIGKILL)
