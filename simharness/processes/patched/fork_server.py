@@ -38,7 +38,7 @@ from simharness.processes.patched.process_protocol import (
 )
 from simharness.processes.patched.program import Program
 from simharness.processes.patched.refusals import GUARD
-from simharness.processes.python import real
+from simharness.processes.python import line_recorder, real
 from simharness.processes.python.sharing import ImportWatch, progress_of_import
 
 _OWN_DESCRIPTORS_FROM: Final = 900
@@ -111,7 +111,11 @@ def _run_template(program: Program, watch: ImportWatch, descriptor: int) -> NoRe
         os.environ.update(setup.env)
         time.tzset()
         is_monitored = _confine(control, setup)
+        if setup.measured_packages is not None:
+            line_recorder.start(setup.measured_packages, program.arcs.append)
         _preload(channel, watch, setup)
+        channel.send(ImportResult(arcs=program.arcs))
+        program.arcs.clear()
         program.prepare()
         gc.collect()
         gc.freeze()
@@ -159,7 +163,6 @@ def _preload(channel: Channel, watch: ImportWatch, setup: TemplateSetup) -> None
                 error = _import(request)
             channel.send(ImportResult(error=error))
     GUARD.access = None
-    channel.send(ImportResult())
 
 
 def _import(request: ImportRequest) -> str:

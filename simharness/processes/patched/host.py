@@ -3,7 +3,6 @@
 import os
 import select
 import shutil
-import sys
 import tempfile
 import weakref
 from collections.abc import Callable
@@ -19,6 +18,7 @@ from simharness.model.host import (
     HostContext,
 )
 from simharness.model.program_events import PROGRAM_KIND, data_lost_event
+from simharness.processes.host import measured_coverage
 from simharness.processes.host.disk_calls import ProgramDisk
 from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
 from simharness.processes.host.permissions import project_directories
@@ -35,9 +35,9 @@ _DUMP_SILENCE_MS: Final = 300
 
 
 class PeerFiles:
-    """A real directory for the program, and one for its coverage data.
+    """A real directory for the program.
 
-    They are kept when its process ends, and deleted at the end of the run.
+    It is kept when its process ends, and deleted at the end of the run.
 
     Args:
         template: It removes all directories of its programs when this process ends.
@@ -48,9 +48,8 @@ class PeerFiles:
         self._template = template  # keeps the template alive as long as this object
         root = Path(tempfile.mkdtemp(prefix="peer-", dir=template.directory))
         weakref.finalize(disk, shutil.rmtree, root, ignore_errors=True)
-        self.directory, scratch, self.coverage = root / "files", root / "scratch", root / "coverage"
-        self.paths = str(self.directory), str(self.coverage)
-        for directory in (self.directory, scratch, self.coverage):
+        self.directory, scratch = root / "files", root / "scratch"
+        for directory in (self.directory, scratch):
             directory.mkdir()
             directory.chmod(0o755)  # whatever the umask of the shell is
         self.disk = ProgramDisk(self.directory, scratch)
@@ -73,7 +72,7 @@ class ProgramHost(MachineHost):
         if self._is_rebooted:
             log.restart()
         self._process, self._is_running = self._template.fork(config["turn_seconds"]), True
-        writable = (*self._files.paths, *self._template.paths)
+        writable = (str(self._files.directory), *self._template.paths)
         project = project_directories(config)
         self._template.monitor.allow(self._process.pid, writable, self._files.disk, project)
         start = ProgramStart(
@@ -93,7 +92,6 @@ class ProgramHost(MachineHost):
             project=project,
             python_path=tuple(map(os.path.abspath, config["python_path"])),
             debug_at_ns=self._debug_at_ns(),
-            coverage=_coverage_settings(self._files.coverage, f"{self.id}.{self._process.pid}"),
         )
         self._process.channel.send(start)
         return [data_lost_event(losses)] if losses else []
@@ -106,9 +104,6 @@ class ProgramHost(MachineHost):
         try:
             if not self._is_aborted:
                 self._template.monitor.settle(process.pid)
-            if _measures_coverage():
-                self._template.let_finish(process)
-                _collect_coverage(self._files.coverage)
         except EscapeError as escape:
             detail = describe_escape(escape.call, " in a thread of a C library", escape.objection)
             raise self._abort(ESCAPED, detail, self._now_ns) from None
@@ -132,6 +127,7 @@ class ProgramHost(MachineHost):
             raise self._abort("program-crashed", detail, now_ns) from None
         finally:
             self._files.disk.before_change = allow_change  # threads of C libraries run between turns, in real time
+        measured_coverage.store(end.arcs)
         self._refuse_unseen_disk(has_faults=before_change is not allow_change)
         # They come first: the error of such a call may have ended the program in this turn.
         end.events[:0] = [refusal.event() for refusal in self._template.monitor.refusals.pop(self._process.pid, ())]
@@ -188,41 +184,3 @@ def _read_location(process: ProgramProcess) -> str:
         while poll.poll(_DUMP_SILENCE_MS if text else _DUMP_START_MS):
             text += process.channel.receive_text()
     return location_in(text)
-
-
-def _coverage_config() -> Any:
-    """Return the settings of `coverage run` or pytest-cov in this process, or None. Programs inherit them."""
-    module = sys.modules.get("coverage")
-    measured = module.Coverage.current() if module else None
-    return None if measured is None else measured.config
-
-
-def _measures_coverage() -> bool:
-    """Return whether the coverage of this process is measured."""
-    return _coverage_config() is not None
-
-
-def _collect_coverage(directory: Path) -> None:
-    """Move the data files of a program to that of this process. A program may not write there itself."""
-    for path in sorted(directory.iterdir()):
-        target = Path(_coverage_config().data_file).with_name(path.name)
-        target.parent.mkdir(parents=True, exist_ok=True)
-        shutil.move(path, target)
-
-
-def _coverage_settings(directory: Path, suffix: str) -> dict[str, Any] | None:
-    """Return the arguments for `coverage.Coverage` in the process of a program. None if nothing is measured here.
-
-    Each process writes its own data file to `directory`, with a name that ends in `suffix`. `coverage combine` adds them up;
-    pytest-cov does so itself.
-    """
-    config = _coverage_config()
-    if config is None:
-        return None
-    return {
-        "data_file": str(directory / Path(config.data_file).name),
-        "data_suffix": suffix,
-        "config_file": str(Path(config.config_file).absolute()) if config.config_file else False,
-        "branch": config.branch,
-        "source": [str(Path(name).absolute()) if Path(name).is_dir() else name for name in config.source or ()] or None,
-    }

@@ -17,6 +17,7 @@ from simharness.model.kind import ConfigError, PeerFacts, Validated
 from simharness.model.program_events import (
     PROGRAM_KIND,
 )
+from simharness.processes.host import measured_coverage
 from simharness.processes.host.machine_config import MachineConfig
 from simharness.processes.host.machine_host import MachineKind, check_real_paths
 from simharness.processes.host.module_search import (
@@ -118,6 +119,7 @@ def _template_key(context: HostContext) -> TemplateKey:
         env=tuple((name, value) for name, value in env.items() if name not in differing),
         peer_variables=differing,
         writable=tuple(os.path.realpath(path) for path in config["writable"]),
+        measured_packages=measured_coverage.measured_packages(),
     )
 
 

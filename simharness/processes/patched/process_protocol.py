@@ -10,6 +10,7 @@ import msgspec
 
 from simharness.model.mutations import ConnectionFault, HostFault
 from simharness.processes.python.debugger_protocol import DebuggerRequest
+from simharness.processes.python.line_recorder import Arc
 
 COMMAND: Final = struct.Struct(">4sI")
 """A command of the engine to a template: `fork`, with a descriptor, or `kill` or `dump`, with a process id.
@@ -59,6 +60,8 @@ class TemplateSetup(msgspec.Struct, array_like=True, gc=False):
     """The paths that the template may change while it imports modules."""
     paths_of_programs: tuple[str, ...]
     """Covers all that its programs may change. A forked process can only give up rights."""
+    measured_packages: tuple[str, ...] | None
+    """The installed packages whose lines are recorded besides those of the project. None if coverage is not measured."""
 
 
 class ImportRequest(msgspec.Struct, array_like=True, gc=False):
@@ -79,6 +82,8 @@ class ImportResult(msgspec.Struct, array_like=True, gc=False):
     """The modules whose import was in progress at that moment."""
     finished: list[str] = []
     """The modules that this request had loaded by then."""
+    arcs: list[Arc] = []
+    """In the last answer: the lines that all imports have run, if coverage is measured."""
 
 
 class ProgramStart(msgspec.Struct, array_like=True, gc=False):
@@ -105,8 +110,6 @@ class ProgramStart(msgspec.Struct, array_like=True, gc=False):
     python_path: tuple[str, ...] = ()
     debug_at_ns: int | None = None
     """The virtual time from which a debugger opens at the next line of the program."""
-    coverage: dict[str, Any] | None = None
-    """Arguments for `coverage.Coverage`. None if the coverage of the program is not measured."""
 
 
 class TurnStart(msgspec.Struct, array_like=True, gc=False):
@@ -146,6 +149,8 @@ class TurnEnd(msgspec.Struct, array_like=True, gc=False):
     """The system calls of this turn. A `program` counts its waits and polls."""
     escaped: str = ""
     """The report of a call that would have had an effect outside the simulation. The process has ended."""
+    arcs: list[Arc] = []
+    """The lines that have run for the first time, if coverage is measured."""
 
 
 class DisconnectedError(Exception):

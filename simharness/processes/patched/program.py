@@ -25,12 +25,21 @@ from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
 from simharness.processes.patched import file_locks, file_times, machine, networking, refusals, sandbox, signals
 from simharness.processes.patched.kernel import KERNEL
-from simharness.processes.patched.measured_coverage import start_measuring
 from simharness.processes.patched.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 from simharness.processes.patched.program_stalls import ProgramStalls
 from simharness.processes.patched.scheduler import ThreadScheduler
 from simharness.processes.patched.turns import Turns
-from simharness.processes.python import deadlocks, frames, object_hashes, output, randomness, real, unhandled, waiters
+from simharness.processes.python import (
+    deadlocks,
+    frames,
+    line_recorder,
+    object_hashes,
+    output,
+    randomness,
+    real,
+    unhandled,
+    waiters,
+)
 from simharness.processes.python.debugger import Debugger
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import CodeOrigin, SourceLine
@@ -54,10 +63,12 @@ class Program:
         system_signals: signals.Signals,
         source: randomness.SystemRandomness,
     ) -> None:
-        self.randomness = source
+        self._randomness = source
         self._scheduler, self._machine, self._signals = scheduler, virtual_machine, system_signals
         self._signals.end = self._end_by_signal
         self.log = EventLog()
+        self.arcs: list[line_recorder.Arc] = []
+        """The recorded lines that the engine has not got yet."""
         self._end_is_explained = False
         """Whether the program has raised an error, or exits in its handler of a signal of the scenario."""
         self._exits_after_bug = False
@@ -80,14 +91,14 @@ class Program:
         stack = Stack.of_process(start.peer, start.peers, start.now_ns - start.boot_ns, start.seed)
         networking.install(stack)
         KERNEL.socket_faults = SocketFaults(self.log.add)
-        self._turns = Turns(channel, stack, self.log, self._deliver_from_scenario, -start.boot_ns)
+        self._turns = Turns(channel, stack, self.log, self.arcs, self._deliver_from_scenario, -start.boot_ns)
         self._scheduler.start_clock(self._turns)
         machine.set_up(self._machine, start)
         self._signals.pid = self._machine.pid
         sandbox.POWER_FAILURE.action = self._turns.end_by_power_loss
         file_locks.allow(start.directory)
         file_times.FILE_TIMES.start(start.directory, lambda: self._turns.wall_ns)
-        self.randomness.reseed(start.seed)
+        self._randomness.reseed(start.seed)
         if start.thread_order == "drawn":
             order = _random.Random(start.seed)
             self._scheduler.draw = lambda count: order.getrandbits(32) % count
@@ -102,8 +113,6 @@ class Program:
         )
         refusals.confine_peer(start, channel, self.log, self._failures.add_error)
         self._turns.begin_turn()
-        if start.coverage is not None:
-            self._turns.at_disconnect = start_measuring(start.coverage, self._scheduler, self.randomness, self.log)
         self._install_debugger(start)
         try:
             main = _load(start.entry)

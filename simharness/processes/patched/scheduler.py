@@ -6,9 +6,10 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from simharness.processes.patched.process_protocol import WALL_START_NS
+from simharness.processes.python import line_recorder
 
 _allocate_lock: Final = _thread.allocate_lock
 _start_thread: Final = _thread.start_new_thread
@@ -124,8 +125,6 @@ class ThreadScheduler:
         """Signal handlers that the main thread must run before it continues."""
         self.on_resume: Callable[[], None] | None = None
         """Called in a thread when it starts, when it has started another, and when time may have passed."""
-        self.thread_tracer: Any = None
-        """The trace function of each new thread. `threading` would set it later, in place of the one that finds stalls."""
         self.main = self.current = SimThread(1, None)
         self._last_ident = 1
         self._waiting: list[SimThread] = []
@@ -277,7 +276,8 @@ class ThreadScheduler:
         """
 
         def start() -> None:
-            sys.settrace(self.thread_tracer)
+            # `threading` would set it later, in place of the one that finds stalls.
+            sys.settrace(line_recorder.trace_function())
             self.resumed()
             thread.start()
 

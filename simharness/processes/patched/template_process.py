@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from simharness.child_process import socket_pair
+from simharness.processes.host import measured_coverage
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.host.module_search import search_path
 from simharness.processes.patched.call_monitor import CallMonitor, EscapeError
@@ -51,6 +52,7 @@ class TemplateKey(NamedTuple):
     peer_variables: tuple[str, ...]
     """The names of the other variables."""
     writable: tuple[str, ...]
+    measured_packages: tuple[str, ...] | None = None
 
 
 class ForkServer(HelperProcess):
@@ -94,11 +96,12 @@ class TemplateProcess:
         close = weakref.finalize(self, self._control.close)
         channel, own_paths = Channel(self._control.fileno()), (str(self._server.bytecode),)
         all_paths = (str(self.directory), "/proc", *key.writable)
-        channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths))
+        channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths, key.measured_packages))
         _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)  # type: ignore[arg-type]  # the C type has `recvmsg`
         self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, own_paths)
         for index, request in enumerate([*imports, ImportRequest("")]):
             answer = self._import(channel, request)
+            measured_coverage.store(answer.arcs)
             if answer.error:
                 close()
                 raise ImportError(answer.error)
@@ -135,16 +138,6 @@ class TemplateProcess:
         connection = _request_fork(self._control)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _TIMEVAL.pack(turn_seconds, 0))
         return ProgramProcess(self._answer(), Channel(connection.detach()))
-
-    def let_finish(self, process: ProgramProcess) -> None:
-        """End the connection, and wait until the process has stored its coverage data and ended."""
-        connection = socket.SocketType(fileno=os.dup(process.channel.descriptor))
-        with suppress(OSError, EscapeError), closing(connection):
-            connection.shutdown(socket.SHUT_WR)
-            while True:
-                self.monitor.wait(process.pid, connection.fileno())
-                if not connection.recv(1 << 16):
-                    return
 
     def kill(self, process: ProgramProcess) -> None:
         """Kill a program's process, and wait until it has ended."""

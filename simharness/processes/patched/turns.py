@@ -21,6 +21,7 @@ from simharness.processes.patched.process_protocol import (
 )
 from simharness.processes.python import real
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
+from simharness.processes.python.line_recorder import Arc
 
 _decode_turn = msgspec.msgpack.Decoder(TurnStart).decode
 
@@ -32,21 +33,26 @@ class Turns:
         channel: The connection to the engine.
         stack: The machine's network.
         log: The program's events. They are sent to the engine at the end of each turn.
+        arcs: The lines that were recorded for coverage. They are sent with the events.
         deliver_signal: Called with the signals of the scenario.
         origin_ns: The steady time at the start of the run.
     """
 
     def __init__(
-        self, channel: Channel, stack: Stack, log: EventLog, deliver_signal: Callable[[int], None], origin_ns: int
+        self,
+        channel: Channel,
+        stack: Stack,
+        log: EventLog,
+        arcs: list[Arc],
+        deliver_signal: Callable[[int], None],
+        origin_ns: int,
     ) -> None:
         self._channel, self._stack, self._log, self._deliver_signal = channel, stack, log, deliver_signal
-        self._origin_ns = origin_ns
+        self._arcs, self._origin_ns = arcs, origin_ns
         self.now_ns, self.wall_ns = origin_ns, WALL_START_NS
         self.turns = self.calls = 0
         self.pending_work_ns = 0
         self._has_ended = False
-        self.at_disconnect: Callable[[], None] = lambda: None
-        """Called when the engine has ended the connection, before the process ends."""
         self.at_last_turn: Callable[[Any], bool] = lambda _: False
         """Called with `TurnStart.last` if the program has not ended. Returns whether the program must run on alone."""
         self.after_running_alone: Callable[[], None] = lambda: None
@@ -66,13 +72,18 @@ class Turns:
             return
         wake_ns = None if until_ns is None else until_ns - self._origin_ns
         calls, self.calls = self.calls, 0
-        self._channel.send(TurnEnd(packets, self._log.take(), wake_ns, ended=self._has_ended, calls=calls))
+        self._send(TurnEnd(packets, self._log.take(), wake_ns, ended=self._has_ended, calls=calls))
         self.begin_turn()
+
+    def _send(self, end: TurnEnd) -> None:
+        end.arcs = self._arcs.copy()
+        self._arcs.clear()
+        self._channel.send(end)
 
     def end_by_power_loss(self) -> NoReturn:
         """End the turn in the middle of a system call, with the packets and events up to that call."""
         try:
-            self._channel.send(TurnEnd(self._stack.take_outgoing(), self._log.take(), None))
+            self._send(TurnEnd(self._stack.take_outgoing(), self._log.take(), None))
         finally:
             real.exit_process(0)
 
@@ -92,9 +103,8 @@ class Turns:
                 if self.at_last_turn(turn.last):
                     self._turns_alone = self._plan_turns_alone()
                     return
-                self._channel.send(TurnEnd([], self._log.take(), None))
+                self._send(TurnEnd([], self._log.take(), None))
         except DisconnectedError:
-            self.at_disconnect()
             real.exit_process(0)
         self.turns += 1
         self.now_ns, self.wall_ns = turn.now_ns + self._origin_ns, turn.wall_ns + WALL_START_NS
@@ -119,7 +129,7 @@ class Turns:
         if (turn := next(turns, None)) is None:
             self.after_running_alone()
             self._turns_alone = None
-            self._channel.send(TurnEnd([], self._log.take(), None))
+            self._send(TurnEnd([], self._log.take(), None))
             self.begin_turn()
             return
         end_ns, resets = turn

@@ -33,7 +33,7 @@ def _lines_with_calls(code: CodeType) -> frozenset[int | None]:
 
 
 class _Tracer:
-    """The trace function of a thread in Python 3.11. It passes events on to the one that it replaces, such as a coverage tool."""
+    """The trace function of a thread in Python 3.11. It passes events on to the one that it replaces, such as the line recorder."""
 
     def __init__(self, listener: CallListener, is_watched: Callable[[str], bool], stack: list[FrameType]) -> None:
         self._listener, self._is_watched = listener, is_watched
@@ -45,7 +45,7 @@ class _Tracer:
     def on_start(self, frame: FrameType, event: str, value: object) -> Any:
         if self.replaced is not None:
             self.replaced(frame, event, value)
-            sys.settrace(self.on_start)  # the tracer of coverage installs itself again
+            sys.settrace(self.on_start)  # a program may run `coverage`, whose tracer installs itself again
         return self._local_function(frame)
 
     def _local_function(self, frame: FrameType) -> Any:

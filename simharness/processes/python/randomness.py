@@ -5,8 +5,6 @@ import os
 import random
 import sys
 import uuid
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any, Final
 
 _MULTICAST_BIT: Final = 40
@@ -45,15 +43,6 @@ class SystemRandomness:
         for process in filter(None, map(sys.modules.get, ("multiprocessing.process", "billiard.process"))):
             key = random.Random(f"authkey {seed}").randbytes(32)  # noqa: S311  # it must be reproducible
             process.current_process().authkey = key
-
-    @contextmanager
-    def unchanged(self) -> Iterator[None]:
-        """Give the program the same bytes after a block as it would get without the block."""
-        state = self._source.getstate()
-        try:
-            yield
-        finally:
-            self._source.setstate(state)
 
     def urandom(self, size: int) -> bytes:
         """Return `size` random bytes."""

@@ -1,7 +1,6 @@
 """Functions of the real system. This module is imported before they are replaced for programs."""
 
 from _socket import socket
-from _thread import RLock, allocate_lock
 from os import _exit as exit_process
 from os import fork, fstat, getpid, kill, listdir, waitpid
 from os import open as open_descriptor
@@ -9,8 +8,6 @@ from sys import _current_frames as current_frames
 from time import time_ns
 
 __all__ = [
-    "RLock",
-    "allocate_lock",
     "current_frames",
     "exit_process",
     "fork",

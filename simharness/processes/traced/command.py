@@ -12,6 +12,7 @@ from functools import cache, lru_cache
 from pathlib import Path
 from typing import Any, Final
 
+from simharness.processes.host import measured_coverage
 from simharness.processes.host.module_search import search_path
 from simharness.processes.host.permissions import project_directories
 from simharness.processes.patched.process_protocol import BASE_ENVIRONMENT, installation_variables
@@ -74,6 +75,15 @@ def guest_path(target: str) -> str:
     return posixpath.normpath(posixpath.join(HOME, target))
 
 
+def real_path(path: str, files: Mapping[str, str]) -> str:
+    """Return the real file of which a guest's file is a copy. Any other path stays as it is."""
+    # A deeper entry is copied over the one that contains it.
+    for target in sorted(files, key=guest_path, reverse=True):
+        if files[target] and Path(path).is_relative_to(guest_path(target)):
+            return str(Path(files[target], Path(path).relative_to(guest_path(target))).absolute())
+    return path
+
+
 def environment(program: str, config: Mapping[str, Any]) -> dict[str, str]:
     """Return the variables of a peer, apart from those with its name. None comes from the shell."""
     # A script of `setup` needs the tools that lie beside the server, such as `pg_ctl`.
@@ -99,6 +109,7 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
         # A copy of a process with rseq would have threads without it, which the C library does not allow.
         env=tuple({**variables, "GLIBC_TUNABLES": "glibc.pthread.rseq=0"}.items()),
         imports=(*python_command.imports_for(python, tuple(search_path())), *config["preload"]) if python else None,
+        measured_packages=measured_coverage.measured_packages(),
     )
 
 

@@ -14,6 +14,7 @@ from simharness.model.errors import UnavailableError
 from simharness.model.host import Host, HostContext
 from simharness.model.kind import PeerFacts, Validated
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_STARTED
+from simharness.processes.host import measured_coverage
 from simharness.processes.host.machine_config import MachineConfig
 from simharness.processes.host.machine_host import Boots, MachineHost, MachineKind, check_real_paths
 from simharness.processes.host.module_search import wrong_preload
@@ -131,6 +132,7 @@ class ExecutableHost(MachineHost):
             raise self._abort(
                 "program-crashed", "the tracer has ended. Its last output is on standard error", now_ns
             ) from None
+        self._store_coverage(reply)
         if reply.end is None:
             detail = (
                 f"a thread has not waited for {self._context.config['turn_seconds']} s of real time: {reply.stuck}. It computes "
@@ -139,11 +141,19 @@ class ExecutableHost(MachineHost):
             raise self._abort("program-does-not-wait", detail, now_ns)
         return reply.end
 
+    def _store_coverage(self, reply: Reply) -> None:
+        if reply.arcs:
+            files = self._context.config["files"]
+            real = {file: command.real_path(file, files) for file in dict.fromkeys(arc.file for arc in reply.arcs)}
+            measured_coverage.store(arc._replace(file=real[arc.file]) for arc in reply.arcs)
+        for program in reply.unmeasured:
+            measured_coverage.warn_of_unmeasured(self.id, program)
+
     def close(self) -> None:
         """Kill all processes."""
         was_running, self._is_running = self._is_running, False
         if was_running and self._peer.tracer.stop.alive:
-            self._peer.tracer.ask(Stop(self._peer.disk))
+            self._store_coverage(self._peer.tracer.ask(Stop(self._peer.disk)))
 
 
 class ExecutableKind(MachineKind):

@@ -19,6 +19,7 @@ from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
 from simharness.processes.patched.process_protocol import WALL_START_NS, TurnEnd, TurnStart
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
+from simharness.processes.python.line_recorder import Arc
 from simharness.processes.traced.calls import signals
 from simharness.processes.traced.calls.action import DONE_FREE
 from simharness.processes.traced.calls.handler import Outcome, handles
@@ -72,6 +73,9 @@ class Shared(NamedTuple):
     """The names of standard output and error, by the real files that stand for them."""
     ask_for_debugger: Callable[[DebuggerRequest], DebuggerAnswer]
     """Passes a request on to the engine."""
+    arcs: list[Arc]
+    unmeasured: list[str]
+    """What the next `Reply` says about coverage."""
 
 
 class Machine:
@@ -107,7 +111,7 @@ class Machine:
         """Processes to which the kernel may send SIGIO by itself."""
         self.stalls = StallFaults(start.seed)
         self.main: Process | None = None
-        self.python = PythonGuests(self, shared.ask_for_debugger)
+        self.python = PythonGuests(self, shared)
         self.ready_template: Thread | None = None
         """The thread that stays before its `fork`, if this is the machine of a template."""
         self.may_stall = self.has_ended = self._has_stopped = False
@@ -179,6 +183,8 @@ class Machine:
     def process_ended(self, process: Process, status: int) -> None:
         """Record a crash of any process, and an error status of the first, or of the daemon that it has left."""
         self.semaphores.process_ended(process)
+        if os.WIFEXITED(status):  # a signal may have ended it during its start
+            self.python.note_if_unmeasured(process)
         number, is_main = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0, process is self.main
         # A signal does not count: a script may end its server with `kill`, and exit before the server does.
         is_main |= not (number or self.processes.alive or self._main_status or self._has_stopped)
@@ -264,8 +270,8 @@ def _describe_start(thread: Thread) -> dict[str, Any]:
 
 
 _REQUESTS: Final[dict[str, Callable[..., Any]]] = {"start": _describe_start, "ready": _become_ready}
-_FREE_REQUESTS: Final = ("visit", "is_debugger_due", "enter_debugger")
-"""They take no virtual time. Code must take no longer because it may stall, or because a debugger watches it."""
+_FREE_REQUESTS: Final = ("visit", "is_debugger_due", "enter_debugger", "measured_packages", "arc")
+"""They take no virtual time. Code must take no longer because it may stall, or because a debugger or coverage watches it."""
 
 
 @handles("request")

@@ -6,6 +6,7 @@ import msgspec
 
 from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
 from simharness.processes.python.debugger_protocol import DebuggerRequest
+from simharness.processes.python.line_recorder import Arc
 
 HOME: Final = "/peer"
 """The working directory of a peer, as its guests see it."""
@@ -26,6 +27,8 @@ class Template(_Message, frozen=True):
     env: tuple[tuple[str, str], ...] = ()
     imports: tuple[str, ...] | None = None
     """The modules to import, as far as peers can share them. None if the copies run no Python code."""
+    measured_packages: tuple[str, ...] | None = None
+    """The installed packages whose lines are recorded besides those of the project. None if coverage is not measured."""
 
 
 class PythonStart(_Message, frozen=True):
@@ -130,3 +133,7 @@ class Reply(_Message, frozen=True):
     """The files of the real machine that the guests of a machine have looked at."""
     unavailable: str = ""
     """Why this machine cannot run executables, and what to do."""
+    arcs: tuple[Arc, ...] = ()
+    """The lines that processes have run for the first time, if coverage is measured."""
+    unmeasured: tuple[str, ...] = ()
+    """The names of Python processes that could not record their lines."""

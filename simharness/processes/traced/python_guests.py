@@ -1,7 +1,7 @@
 """The tracer's side of Python commands that start warm. The other side is in `warm/`."""
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from simharness.model.program_events import PROGRAM_STALLED
 from simharness.processes.patched.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
 from simharness.processes.python.debugger_protocol import Action, DebuggerAnswer, DebuggerRequest
+from simharness.processes.python.line_recorder import Arc
 from simharness.processes.traced.abi.random import GRND_INSECURE
 from simharness.processes.traced.abi.x86_64 import CALL_NAMES, NUMBER, THREAD_POINTER
 from simharness.processes.traced.calls import signals
@@ -19,7 +20,7 @@ from simharness.processes.traced.threads import Process, Thread, Wait, signal_bi
 
 if TYPE_CHECKING:
     from simharness.processes.host.stall_faults import StallHit
-    from simharness.processes.traced.machine import Machine
+    from simharness.processes.traced.machine import Machine, Shared
 
 _SAME_ON_ALL_MACHINES: Final = frozenset(
     {
@@ -54,8 +55,8 @@ class _Question:
 class PythonGuests:
     """Answers the requests of the Python processes of one machine. The first argument of each is the thread that asks."""
 
-    def __init__(self, machine: "Machine", ask_for_debugger: Callable[[DebuggerRequest], DebuggerAnswer]) -> None:
-        self._machine, self._ask_for_debugger = machine, ask_for_debugger
+    def __init__(self, machine: "Machine", shared: "Shared") -> None:
+        self._machine, self._shared = machine, shared
         self._debugger_answer = DebuggerAnswer()
         self.importing: Thread | None = None
         """The thread of a template that imports modules for the peers."""
@@ -130,11 +131,28 @@ class PythonGuests:
 
     def ask_engine(self, _thread: Thread, action: Action, text: str) -> None:
         """Pass a request of a debugger on. Its answer needs a request of its own, because one with a long answer is repeated."""
-        self._debugger_answer = self._ask_for_debugger(DebuggerRequest(action, text))
+        self._debugger_answer = self._shared.ask_for_debugger(DebuggerRequest(action, text))
 
     def debugger_answer(self, _thread: Thread) -> tuple[bool, str]:
         """Return the answer to `ask_engine`."""
         return self._debugger_answer.is_open, self._debugger_answer.line
+
+    # --- coverage --------------------------------------------------------------------------------------------------------
+
+    def measured_packages(self, _thread: Thread) -> tuple[str, ...] | None:
+        """Return `Template.measured_packages`."""
+        return self._machine.start.template.measured_packages
+
+    def arc(self, _thread: Thread, file: str, module: str, start: int, end: int) -> None:
+        """Take an arc at once, because the process may be killed at its next call."""
+        self._shared.arcs.append(Arc(file, module, start, end))
+
+    def note_if_unmeasured(self, process: Process) -> None:
+        """Report a Python process that is past its start, and has not loaded the code of `warm/`."""
+        start = self._machine.start
+        is_wanted = start.template.measured_packages is not None and start.site_hook is not None  # not in a template
+        if is_wanted and process.is_python and not process.is_warm:
+            self._shared.unmeasured.append(process.name)
 
     # --- stalls ----------------------------------------------------------------------------------------------------------
 
@@ -203,6 +221,8 @@ class PythonGuests:
         """
         scheduler, self._places = self._machine.scheduler, {}
         for process in list(self._machine.processes.alive if processes is None else processes):
+            if any(thread.wait and thread.wait.is_interruptible for thread in process.threads):
+                self.note_if_unmeasured(process)
             if not (process.is_warm and process.threads):
                 continue
             scheduler.wake_ready()  # else a thread whose data has come would look blocked

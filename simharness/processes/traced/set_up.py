@@ -72,7 +72,9 @@ def image_after(peer: str, config: Mapping[str, Any], boot_for: Callable[[Sequen
 
 def _cold(boot: Boot) -> Boot:
     """Return a start without shared imports. The machine would not see which files they read."""
-    return msgspec.structs.replace(boot, python=None, template=msgspec.structs.replace(boot.template, imports=None))
+    # Coverage is not measured, because it would depend on whether the result is cached.
+    template = msgspec.structs.replace(boot.template, imports=None, measured_packages=None)
+    return msgspec.structs.replace(boot, python=None, template=template)
 
 
 def _digest(value: object) -> str:

@@ -16,12 +16,14 @@ from simharness.processes.traced.protocol import SiteHook
 
 NAME: Final = "~simharness.pth"
 """Python reads such files in the order of their names. This one comes last."""
+# Objects get hashes as in a template. Their addresses differ under coverage, and the order of their sets must not.
 # Another virtual environment may include this directory, and Python may read the file twice.
 _CODE: Final = f"""
 if sys.prefix == {sys.prefix!a} and "simharness" not in sys.modules:
     sys.path.insert(0, {str(Path(__file__).parents[3])!a})
     import simharness
     del sys.path[0]
+    __import__("simharness.processes.python.object_hashes", fromlist=["install"]).install()
     sys.path.append({str(Path(msgspec.__file__).parents[1])!a})
     from simharness.processes.traced.warm.process import PythonProcess
     sys.path.pop()

@@ -87,6 +87,8 @@ class Process:
         """The start, end, file and offset of each shared mapping. None if they may have changed."""
         self.limits: dict[int, tuple[int, int]] = {} if parent is None else dict(parent.limits)
         self.has_signalfd: bool = parent is not None and parent.has_signalfd
+        self.is_python: bool = parent is not None and parent.is_python
+        """Whether its last `execve` has started an interpreter of Python, perhaps for a script."""
         self.is_warm: bool = parent is not None and parent.is_warm
         """Whether it runs the code of `warm/`."""
         self.stalls_itself: bool = parent is not None and parent.stalls_itself
@@ -104,6 +106,7 @@ class Process:
         self.memory = self.threads[0].memory = os.open("mem", os.O_RDWR, dir_fd=self.directory)
         self.name, self.address_space, self.call_address, self.shared_maps = name, object(), 0, None
         self.is_warm = self.stalls_itself = False
+        self.is_python = self.link("exe").rpartition("/")[2].startswith(("python", "pypy"))
 
     def link(self, name: str) -> str:
         """Return the target of a link in `/proc/PID`."""

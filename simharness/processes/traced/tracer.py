@@ -69,7 +69,7 @@ class Tracer:
         streams = {str(directory / name): name for name in ("stdout", "stderr")}
         for path in streams:
             Path(path).touch()
-        self._shared = Shared(Tracees(), str(directory), door, door_path, streams, self._ask_for_debugger)
+        self._shared = Shared(Tracees(), str(directory), door, door_path, streams, self._ask_for_debugger, [], [])
         self._machines: dict[int, Machine] = {}
         self._disks: dict[int, PeerDisk] = {}
         self._spare_disks: list[PeerDisk] = []
@@ -100,7 +100,16 @@ class Tracer:
             except Exception:  # noqa: BLE001  # a fault of ours. The engine ends this process
                 reply = Reply(TurnEnd([], [], None, error=traceback.format_exc()))
             self._running = None
-            self._channel.send(Reply(stuck=self._stuck) if self._stuck else reply)
+            self._channel.send(Reply(stuck=self._stuck) if self._stuck else self._with_coverage(reply))
+
+    def _with_coverage(self, reply: Reply) -> Reply:
+        """Add what was recorded during a request, also by a template that has started for it."""
+        arcs, unmeasured = self._shared.arcs, self._shared.unmeasured
+        if arcs or unmeasured:
+            reply = replace(reply, arcs=tuple(arcs), unmeasured=tuple(unmeasured))
+            arcs.clear()
+            unmeasured.clear()
+        return reply
 
     def _answer(self, request: Boot | Turn | Stop) -> TurnEnd | None:
         if isinstance(request, Turn):

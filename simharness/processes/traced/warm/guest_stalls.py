@@ -8,11 +8,13 @@ from time import monotonic_ns, sleep
 from types import FrameType
 from typing import Any, Final
 
-from simharness.processes.python import frames, stall_points, waiters
+from simharness.processes.python import frames, line_recorder, stall_points, waiters
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.traced.guest import request
 
 _NS: Final = 1_000_000_000
+_LINE_EVENT: Final = 2
+"""`PyTrace_LINE` of the C API."""
 _TRACE_FUNCTION: Final = ctypes.PYFUNCTYPE(
     ctypes.c_int, ctypes.c_void_p, ctypes.py_object, ctypes.c_int, ctypes.c_void_p
 )
@@ -54,15 +56,17 @@ class GuestStalls(stall_points.StallPoints):
             python._PyEval_SetTrace(ctypes.c_void_p(state), self._c_function, None)
             state = python.PyThreadState_Next(ctypes.c_void_p(state))
 
-    def _on_first_event_in_c(self, _argument: object, frame: FrameType, *_: object) -> int:
-        self._on_first_event(frame)
+    def _on_first_event_in_c(self, _argument: object, frame: FrameType, event: int, _value: object) -> int:
+        self._on_first_event(frame, "line" if event == _LINE_EVENT else "", None)
         return 0
 
-    def _on_first_event(self, frame: FrameType, *_: object) -> None:
+    def _on_first_event(self, frame: FrameType, event: str, _value: object) -> None:
         stack = frames.frames_of(frame)
         if any(outer.f_code.co_qualname == "PythonProcess._on_signal" for outer in stack):
             return
-        sys.settrace(None)
+        sys.settrace(line_recorder.trace_function())
+        if event == "line" and (record := line_recorder.trace_function()):  # this function has got it instead
+            record(frame, event, None)
         caller, line = self._in_calls.pop(threading.get_ident(), (None, None))
         if caller is not None:
             caller.f_trace, caller.f_trace_opcodes = None, False
@@ -84,7 +88,7 @@ class GuestStalls(stall_points.StallPoints):
         longest_ns = request("visit", label)
         if longest_ns is None:
             self._is_active = False
-            threading.settrace(None)
+            threading.settrace(line_recorder.trace_function())
             self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=True)
         elif longest_ns:
             timers_ns = None if loop is None else stall_points.timers_of(loop, monotonic_ns() + longest_ns)

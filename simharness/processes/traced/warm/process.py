@@ -26,7 +26,7 @@ from simharness.processes.python.frames import COMMAND_CODE
 from simharness.processes.python.hooks import before
 from simharness.processes.python.inspection import Inspection, Reason, inspect_process
 from simharness.processes.traced.guest import CALL_GUEST, DUMP_GUEST, INTERRUPT_GUEST, LIBC, ThreadState, request
-from simharness.processes.traced.warm import lock_holders, process_end
+from simharness.processes.traced.warm import guest_coverage, lock_holders, process_end
 from simharness.processes.traced.warm.guest_stalls import GuestStalls
 
 
@@ -125,6 +125,7 @@ class PythonProcess:
         """Watch a process that has started by `exec`. The interpreter runs its command."""
         start = request("start")
         lock_holders.install()
+        guest_coverage.start()
         self._configure(start)
         if sys.argv[0] == "-m":
             frames.set_entry(sys.orig_argv[-len(sys.argv)].removeprefix("-m"))

@@ -21,7 +21,7 @@ from typing import NoReturn
 
 from simharness.processes.python import frames, object_hashes, randomness, sharing
 from simharness.processes.traced.guest import CALL_GUEST, LIBC, enter_machine, request
-from simharness.processes.traced.warm import lock_holders
+from simharness.processes.traced.warm import guest_coverage, lock_holders
 from simharness.processes.traced.warm.process import PythonProcess
 
 
@@ -40,6 +40,7 @@ def main() -> None:
     randomness.defer_seeds(source)
     sysconfig.get_config_vars()  # it reads HOME, which would keep each package that calls it from being shared
     logging.getLogger().setLevel(logging.INFO)  # as for programs
+    guest_coverage.start()
     _Importer(source).import_shared(request("start")["imports"])
     sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
     process = PythonProcess()

@@ -1,0 +1,13 @@
+"""Sends the lines that a Python command runs to the tracer."""
+
+import threading
+
+from simharness.processes.python import line_recorder
+from simharness.processes.traced.guest import request
+
+
+def start() -> None:
+    """Begin to record, if coverage is measured."""
+    if (packages := request("measured_packages")) is not None:
+        line_recorder.start(packages, lambda arc: request("arc", *arc))
+        threading.settrace(line_recorder.trace_function())
