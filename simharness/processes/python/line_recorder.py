@@ -81,7 +81,7 @@ class _Recorder:
     def monitor(self) -> None:
         """Receive the events of `sys.monitoring`. They cover all threads, and cost nothing in files that are not measured."""
 
-        def callback(action: Callable[[FrameType], None], when_unmeasured: object) -> Callable[..., object]:
+        def callback(action: Callable[[FrameType], object], when_unmeasured: object) -> Callable[..., object]:
             def on_event(code: CodeType, *_: object) -> object:
                 frame = sys._getframe(1)
                 return action(frame) if self._is_measured(code, frame) else when_unmeasured
