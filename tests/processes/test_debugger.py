@@ -83,6 +83,16 @@ class Counts(sim.SimulationMachine):
         excess = self.total - 9
         assert excess <= 0
 """
+STALL: Final = """
+[[mutations]]
+kind = "stall"
+at_ns = 500_000_000
+peer = "n1"
+prob_ppm = 500_000
+delay_ns = 1_000_000
+duration_ns = 1_000_000_000
+"""
+"""The search for stalls uses trace functions too."""
 TICKS: Final = """
 import threading, time
 
@@ -170,10 +180,11 @@ def saved(folder: Path) -> list[Path]:
 
 
 def ticks(folder: Path, *, executable: bool) -> tuple[str, ...]:
-    """Write a program with a thread, and return the command that runs it."""
+    """Write a scenario with a thread that stalls, and return the command that runs it."""
     folder.joinpath("ticks.py").write_text(TICKS, "utf-8")
-    start = ("--", "python", "ticks.py") if executable else ("--program", "ticks:main")
-    return ("simharness", "run", "--peers", "1", "--seconds", "5", *start)
+    entry, args = (None, ("python", "ticks.py")) if executable else ("ticks:main", ())
+    folder.joinpath("ticks.toml").write_text(scenario_text(entry, args, peers=1, seconds=5) + STALL, "utf-8")
+    return ("simharness", "run", "ticks.toml")
 
 
 def test_a_breakpoint_stops_once_and_what_is_typed_there_gives_no_verdict(tmp_path: Path, *, executable: bool) -> None:

@@ -45,6 +45,7 @@ from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.python.inspection import Reason, inspect_process
 from simharness.processes.python.outage_errors import is_exit_after_bug
+from simharness.processes.python.thread_tracing import trace_threads
 
 _SIGNAL_STATUS: Final = 128
 """By convention, a program that ends because of signal N exits with this status plus N."""
@@ -129,8 +130,7 @@ class Program:
         if start.debug_at_ns is not None:
             steady_ns = start.debug_at_ns - start.boot_ns
             watch = debugger.line_watch(lambda: self._turns.now_ns >= steady_ns and not self.log.is_closed)
-            self._scheduler.thread_tracer = watch
-            sys.settrace(watch)
+            trace_threads(watch)
 
     def _run_to_end(self, main: Callable[[], Any]) -> int:
         """Run the program, then the exit steps of Python. Return the exit status."""

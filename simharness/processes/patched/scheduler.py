@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import Final, Protocol
 
 from simharness.processes.patched.process_protocol import WALL_START_NS
-from simharness.processes.python import line_recorder
+from simharness.processes.python.thread_tracing import trace_function
 
 _allocate_lock: Final = _thread.allocate_lock
 _start_thread: Final = _thread.start_new_thread
@@ -277,7 +277,7 @@ class ThreadScheduler:
 
         def start() -> None:
             # `threading` would set it later, in place of the one that finds stalls.
-            sys.settrace(line_recorder.trace_function())
+            sys.settrace(trace_function())
             self.resumed()
             thread.start()
 

@@ -93,7 +93,6 @@ class Turns:
             self._channel.send(TurnEnd([], [], None, debugger=request))
             return msgspec.msgpack.decode(self._channel.receive(), type=DebuggerAnswer)
         except DisconnectedError:  # the user has quit
-            self.at_disconnect()
             real.exit_process(0)
 
     def begin_turn(self) -> None:

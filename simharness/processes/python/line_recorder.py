@@ -11,6 +11,7 @@ from types import CodeType, FrameType
 from typing import Any, Final, NamedTuple
 
 from simharness.processes.python.frames import CodeOrigin, SourceLine
+from simharness.processes.python.thread_tracing import trace_function, trace_threads
 
 _MONITORING: Final[Any] = getattr(sys, "monitoring", None)
 _TOOL: Final = 3
@@ -76,7 +77,7 @@ class _Recorder:
             self._enter(frame)
         elif event == "return":
             self._leave(frame)
-        return _trace_function[0]
+        return trace_function()
 
     def monitor(self) -> None:
         """Receive the events of `sys.monitoring`. They cover all threads, and cost nothing in files that are not measured."""
@@ -109,19 +110,10 @@ def _module_of(frame: FrameType) -> str:
     return str(getattr(frame.f_globals.get("__spec__"), "name", name) if name == "__main__" else name)
 
 
-_trace_function: Final[list[Any]] = [None]
-
-
 def start(packages: Collection[str], report: Callable[[Arc], object]) -> None:
     """Report the arcs of the project's files and of these installed packages, in this process and in its forked copies."""
     recorder = _Recorder(packages, report)
     if _MONITORING is not None:
         recorder.monitor()
     else:
-        _trace_function[0] = recorder.trace
-        sys.settrace(trace_function())
-
-
-def trace_function() -> Any:
-    """Return the trace function that each thread needs for the recorder. None if it needs none."""
-    return _trace_function[0]
+        trace_threads(recorder.trace)

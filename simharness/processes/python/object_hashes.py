@@ -166,3 +166,20 @@ def _rebuild(container: Any) -> None:
 def start_program() -> None:
     """Continue with a fixed number, whatever was hashed while modules were preloaded."""
     _next_number[0] = count(_FIRST_NUMBER)
+
+
+def number_apart() -> Callable[[], None]:
+    """Begin work that is no part of the program. Return a function that ends it, and forgets the hashes that it has assigned.
+
+    The program then gets the same numbers as without that work, also for objects that both use, such as `typing.Optional`.
+    """
+    own_numbers, known = _next_number[0], _numbers.copy()
+    _next_number[0] = count(-_FIRST_NUMBER)
+
+    def end() -> None:
+        _next_number[0] = own_numbers
+        for address in [address for address, number in _numbers.copy().items() if known.get(address) is not number]:
+            _numbers.pop(address, None)
+            _kept.pop(address, None)
+
+    return end

@@ -3,6 +3,7 @@
 import threading
 
 from simharness.processes.python import line_recorder
+from simharness.processes.python.thread_tracing import trace_function
 from simharness.processes.traced.guest import request
 
 
@@ -10,4 +11,4 @@ def start() -> None:
     """Begin to record, if coverage is measured."""
     if (packages := request("measured_packages")) is not None:
         line_recorder.start(packages, lambda arc: request("arc", *arc))
-        threading.settrace(line_recorder.trace_function())
+        threading.settrace(trace_function())

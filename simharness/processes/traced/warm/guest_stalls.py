@@ -8,8 +8,9 @@ from time import monotonic_ns, sleep
 from types import FrameType
 from typing import Any, Final
 
-from simharness.processes.python import frames, line_recorder, stall_points, waiters
+from simharness.processes.python import frames, stall_points, waiters
 from simharness.processes.python.frames import CodeOrigin, SourceLine
+from simharness.processes.python.thread_tracing import trace_function
 from simharness.processes.traced.guest import request
 
 _NS: Final = 1_000_000_000
@@ -64,12 +65,12 @@ class GuestStalls(stall_points.StallPoints):
         stack = frames.frames_of(frame)
         if any(outer.f_code.co_qualname == "PythonProcess._on_signal" for outer in stack):
             return
-        sys.settrace(line_recorder.trace_function())
-        if event == "line" and (record := line_recorder.trace_function()):  # this function has got it instead
+        sys.settrace(trace_function())
+        if event == "line" and (record := trace_function()):  # this function has got it instead
             record(frame, event, None)
         caller, line = self._in_calls.pop(threading.get_ident(), (None, None))
         if caller is not None:
-            caller.f_trace, caller.f_trace_opcodes = None, False
+            caller.f_trace, caller.f_trace_opcodes = trace_function(), False
         self.start_watching(stack)
         # No profile function is told of the end of a call that has begun without it.
         if line is not None and caller is frame and line.origin < CodeOrigin.STANDARD_LIBRARY:
@@ -88,7 +89,7 @@ class GuestStalls(stall_points.StallPoints):
         longest_ns = request("visit", label)
         if longest_ns is None:
             self._is_active = False
-            threading.settrace(line_recorder.trace_function())
+            threading.settrace(trace_function())
             self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=True)
         elif longest_ns:
             timers_ns = None if loop is None else stall_points.timers_of(loop, monotonic_ns() + longest_ns)

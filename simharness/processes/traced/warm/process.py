@@ -25,6 +25,7 @@ from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import COMMAND_CODE
 from simharness.processes.python.hooks import before
 from simharness.processes.python.inspection import Inspection, Reason, inspect_process
+from simharness.processes.python.thread_tracing import trace_threads
 from simharness.processes.traced.guest import CALL_GUEST, DUMP_GUEST, INTERRUPT_GUEST, LIBC, ThreadState, request
 from simharness.processes.traced.warm import guest_coverage, lock_holders, process_end
 from simharness.processes.traced.warm.guest_stalls import GuestStalls
@@ -98,7 +99,7 @@ class PythonProcess:
         if start["debug_at_ns"] is not None:
             watch = debugger.line_watch(lambda: request("is_debugger_due"))
             threading.settrace(watch)
-            sys.settrace(watch)
+            trace_threads(watch)
 
     def run(self, kind: str, target: str, arguments: list[str], *, start: Mapping[str, Any]) -> None:
         """Do what the interpreter does with a `PythonStart`. It then ends in its usual way."""
