@@ -11,6 +11,7 @@ from hypothesis import HealthCheck, Phase, settings
 
 from simharness.model.rng import siphash
 from simharness.overrides import Overrides
+from simharness.properties.faults.site_list import SiteList
 from simharness.registry import KINDS
 
 if TYPE_CHECKING:
@@ -122,6 +123,8 @@ class PropertyStats:
         self.counters: Counter[str] = Counter()
         self.goals: Goals = {}
         """The goals of the examples, and whether one has reached each; see `vacuity`."""
+        self.sites = SiteList()
+        """For a service test: the single faults that the search has found and tried."""
         self.rows: list[bytes] = []
         self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}
         """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""
