@@ -106,6 +106,32 @@ def test_a_killed_peer_has_the_coverage_of_a_real_process(kind: str, tmp_path: P
         assert file["executed_branches"] == expected[name]["executed_branches"]
 
 
+WRITER = """import time
+time.sleep(0.1)
+name = "data"
+open(name, "w").close()
+print("never")
+"""
+RUN_WRITER = """
+import sys
+from simharness.model.mutations import DiskCrash
+from tests.processes.traced.support import python, run
+config = {"entry": "writer"} if sys.argv[1] == "program" else python("writer.py")
+run({"a": config}, mutations=(DiskCrash(at_ns=0, peer="a", nth=1, duration_ns=10**15),))  # no restart
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["program", "executable"])
+def test_a_power_cut_loses_no_line(kind: str, tmp_path: Path) -> None:
+    """It ends the process in the middle of a turn."""
+    need(kind)
+    tmp_path.joinpath("writer.py").write_text(WRITER)
+    tmp_path.joinpath("go.py").write_text(RUN_WRITER)
+    found, _ = measure(tmp_path, "--source=writer", "go.py", kind)
+    assert found["writer.py"]["executed_lines"] == [1, 2, 3, 4]
+
+
 PARENT = """
 import os, subprocess, sys, time
 assert os.listdir() == ["app"]
