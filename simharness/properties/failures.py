@@ -44,7 +44,10 @@ _MAX_COMMENT: Final = 150
 _LINK: Final = ("latency_ns", "jitter_stddev_ns", "loss_prob_ppm", "reorder_prob_ppm")
 """The settings of links that a report shows."""
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped early. To go on: simharness shrink {}"
-_SHRINK_SECONDS: Final = "          a search shrinks for at most {} s; --sim-shrink-seconds changes that"
+_SHRINK_SECONDS: Final = (
+    "          Only a search shrinks drawn values. To give it more than {} s, remove its file in {}/known, "
+    "and run pytest with --sim-shrink-seconds"
+)
 _KNOWN: Final = (
     "known:    found earlier; this is the saved file, with the settings, arguments, faults and assertions of that time.\n"
     "          It runs first until it passes, even if the test no longer allows them. To forget it, remove {}"
@@ -164,7 +167,8 @@ def describe(failure: Failure, session: Session, history: Sequence[str] = (), *,
 
 def _how_to_shrink_more(file: str, session: Session) -> list[str]:
     seconds = session.options.shrink_seconds
-    return [_CAN_SHRINK_MORE.format(shlex.quote(file)), *([_SHRINK_SECONDS.format(seconds)] if seconds else [])]
+    more_time = [_SHRINK_SECONDS.format(seconds, session.options.artefacts)] if seconds else []
+    return [_CAN_SHRINK_MORE.format(shlex.quote(file)), *more_time]
 
 
 def _error_lines(replayed: Replayed | None) -> list[str]:
