@@ -53,7 +53,7 @@ class TerminalObserver(Observer):
         self._searched: tuple[PropertyStats | None, int] = None, 0
         """The running property, and the number of its lines in a log."""
         self._shrink_lines = 0
-        self._shrink_began: float | None = None
+        self._shrink_began_s: int | None = None
         self._clock = Progress(auto_refresh=False, get_time=real_seconds)
         self._shrink = self._clock.add_task("", total=100)
         self._name = ""
@@ -100,7 +100,7 @@ class TerminalObserver(Observer):
 
     def found(self, failure: Failure) -> None:
         """Save the scenario file of a failure. If the process is killed from now on, the failure is not lost."""
-        self._shrink_lines, self._shrink_began, self._is_first_example = 0, None, False
+        self._shrink_lines, self._shrink_began_s, self._is_first_example = 0, None, False
         self._remember(failure)
         self.reports.save(failure, may_run=False)
         self._show(f"{failure.property_name}: an example has failed; writing its report", is_due=True)
@@ -117,13 +117,13 @@ class TerminalObserver(Observer):
         if failure.scenario != self._written:
             self._remember(failure)
             self.reports.save_smaller(failure)
-        if self._shrink_began is None:
-            self._shrink_began = self._clock.get_time()
+        if self._shrink_began_s is None:
+            self._shrink_began_s = round(self._clock.get_time())
             self._clock.reset(self._shrink)
         self._clock.update(self._shrink, completed=percent)
         left, limit = self._clock.tasks[0].time_remaining, self._session.options.shrink_seconds
         if limit:
-            left = max(0, min(left or limit, limit - (self._clock.get_time() - self._shrink_began)))
+            left = max(0, min(left or limit, limit - (self._clock.get_time() - self._shrink_began_s)))
         seconds = "" if left is None else f", at most {left:.0f} s left"
         text = f"shrinking {failure.property_name}: {_size(failure.scenario)}, {percent}% of the limit used"
         self._show(f"shrinking: {_size(failure.scenario)}{seconds}", line=text)
