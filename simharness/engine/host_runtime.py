@@ -1,10 +1,11 @@
 """Calls hosts: delivers messages and envelopes, carries out the returned actions, and records everything (§4.4 to §4.7)."""
 
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from heapq import heappush
 from typing import Any, Final, NoReturn
 
+from simharness.engine.event_counts import EventCounts
 from simharness.engine.peer_state import PeerState
 from simharness.engine.queue import (
     CONSEQUENCES,
@@ -31,6 +32,7 @@ from simharness.model import canonical_json
 from simharness.model.disk import CrashableDisk
 from simharness.model.errors import EngineAbort, SimharnessError
 from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink
+from simharness.model.fault_targets import peers_hit
 from simharness.model.host import (
     Action,
     Answer,
@@ -49,58 +51,25 @@ from simharness.model.host import (
 from simharness.model.interactions import INTERACTION, Site, interaction_of
 from simharness.model.interrupts import is_interrupt
 from simharness.model.kind import Kind
-from simharness.model.mutations import GiveCommand, Mutation, PeerResurrect, Triggered, from_file, resolve_targets
+from simharness.model.mutations import (
+    RECORDER,
+    After,
+    GiveCommand,
+    Mutation,
+    PeerKill,
+    PeerResurrect,
+    ProcessExit,
+    Restart,
+    Triggered,
+    from_file,
+    resolve_targets,
+)
 from simharness.model.network import Arrive, Drop, Notice, SendOutcome
 from simharness.model.process import side_effects_limited
 from simharness.model.records import COMMAND_ID, OPERATION, EventRecord, Record, delivered_event, sent_event
 from simharness.model.rng import Root
 from simharness.model.safe_repr import describe_exception, frames_of, shown, text_of
 from simharness.model.scenario import Scenario
-
-
-class _PeerCount:
-    """The events of one kind that one peer has recorded."""
-
-    def __init__(self) -> None:
-        self.number = 0
-        self.latest_ns = 0
-        self.latest_index = 0
-        """The index of its latest event among all events."""
-
-
-class EventCounts:
-    """How often each peer has recorded each kind of event and visited each site, and when last."""
-
-    def __init__(self) -> None:
-        self._events = 0
-        self._by_kind: dict[str | Site, dict[str, _PeerCount]] = {}
-
-    def add(self, kind: str | Site, peer: str, at_ns: int) -> None:
-        """Count one event."""
-        by_peer = self._by_kind.get(kind)
-        count = None if by_peer is None else by_peer.get(peer)
-        if count is None:
-            count = self._by_kind.setdefault(kind, {})[peer] = _PeerCount()
-        count.number += 1
-        count.latest_ns = at_ns
-        count.latest_index = self._events = self._events + 1
-
-    def kinds(self) -> tuple[str, ...]:
-        """Return the kinds of events that have occurred."""
-        return tuple([kind for kind in self._by_kind if isinstance(kind, str)])
-
-    def number(self, kind: str | Site, peers: Container[str] | None = None) -> int:
-        """Return how many events of a kind these peers have recorded, or all."""
-        return sum(count.number for _, count in self._counts(kind, peers))
-
-    def latest(self, kind: str | Site, peers: Container[str] | None = None) -> tuple[int, str]:
-        """Return time and peer of the latest event of a kind that these peers have recorded, or any."""
-        peer, count = max(self._counts(kind, peers), key=lambda pair: pair[1].latest_index)
-        return count.latest_ns, peer
-
-    def _counts(self, kind: str | Site, peers: Container[str] | None) -> list[tuple[str, _PeerCount]]:
-        return [pair for pair in self._by_kind.get(kind, {}).items() if peers is None or pair[0] in peers]
-
 
 _OWN_FILES: Final = tuple([f"simharness/engine/{name}.py" for name in ("host_runtime", "clocks", "peer_state")])
 
@@ -443,16 +412,31 @@ class HostRuntime:
 
     def _enqueue_triggered(self, host_id: str, kind: str | Site) -> None:
         """Enqueue the mutations that wait for the event which a host has just recorded."""
-        counts = self.event_counts
         for triggered, numbers in self._triggers:
-            after = triggered.after
-            if (
-                after.counted == kind
-                and (after.peers is None or host_id in after.peers)
-                and after.nth == counts.number(kind, after.peers)
-                and (after.until_ns is None or self._now_ns <= after.until_ns)
-            ):
+            if self._is_due(triggered.after, host_id, kind, 0):
                 self._aim(triggered, numbers, self._now_ns, host_id)
+
+    def _is_due(self, after: After, host_id: str, kind: str | Site, ahead: int) -> bool:
+        """Tell whether a trigger waits for an event of a host: the latest one, or the one so many `ahead` of it."""
+        return (
+            after.counted == kind
+            and (after.peers is None or host_id in after.peers)
+            and after.nth == self.event_counts.number(kind, after.peers) + ahead
+            and (after.until_ns is None or self._now_ns <= after.until_ns)
+        )
+
+    def is_killed_at(self, peer_id: str, site: Site, ahead: int) -> bool:
+        """Tell whether a fault kills a peer without a delay, at so many visits of a site from now.
+
+        The events of a call are counted after it. With this, a host can end its call at such a visit.
+        """
+        return any(
+            not triggered.after.delay_ns
+            and isinstance(triggered.mutation, ProcessExit | PeerKill | Restart)
+            and peers_hit(triggered.mutation)[:1] in ((RECORDER,), (peer_id,))  # a restart kills its first peer at once
+            for triggered, _ in self._triggers
+            if self._is_due(triggered.after, peer_id, site, ahead)
+        )
 
     def _aim(self, triggered: Triggered, numbers: range, event_ns: int, host_id: str) -> None:
         """Enqueue the mutations that follow an event of a host."""

@@ -1,4 +1,4 @@
-"""What a process does to the outside: a connect, a request or a reply (ruling SV3).
+"""What a process does to the outside: a connect, a request, a reply or a change of a file (ruling SV3).
 
 An `Operation` is another thing: a call of a client in a history.
 """
@@ -19,14 +19,22 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     """A class of interactions: who does what to whom. Replicas, connections and values make no difference."""
 
     service: str
-    type: Literal["connect", "request", "reply"]
+    type: Literal["connect", "request", "reply", "change", "changed"]
+    """`change` is just before a change of a file. `changed` is after the last change, before the packets that follow it."""
     other: str
-    """The service at the other side."""
+    """The service at the other side. For a file it is the service itself."""
     summary: str
     """The request without its values, such as `UPDATE orders` or `PUT /orders/*`. A reply has that of its request."""
 
+    @property
+    def is_file(self) -> bool:
+        """Whether it is a change of a file, such as `rename state.json`. A kill without a delay then falls inside the turn."""
+        return self.type in ("change", "changed")
+
     def __str__(self) -> str:
         """Return a text for people, such as `db to worker: reply to COMMIT`."""
+        if self.is_file:
+            return f"{self.service}: {'done with ' if self.type == 'changed' else ''}{self.summary}"
         what = {"connect": "connect to ", "request": "", "reply": "reply to "}[self.type]
         return f"{self.service} to {self.other}: {what}{self.summary or 'a message'}"
 
@@ -37,8 +45,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     site: Site
     peer: str
     other_peer: str
-    connection: int
-    """The number of its TCP connection, or of its pair of UDP ports, in the run."""
+    connection: int = 0
+    """The number of its TCP connection, or of its pair of UDP ports, in the run. 0 for a file."""
     writes: Writes
     """For a reply: whether its request writes."""
     is_routine: bool = False

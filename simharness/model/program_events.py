@@ -97,6 +97,8 @@ PROGRAM_DATA_LOST: Final = "ProgramDataLost"
 """The event at the boot after a power cut that has undone writes or names."""
 PROGRAM_WRITE_REFUSED: Final = "ProgramWriteRefused"
 """The event of a change of a file that has failed as it does for an ordinary user of Linux. It has `path` and `error`."""
+PROGRAM_FILES_UNSEEN: Final = "ProgramFilesUnseen"
+"""The event of a program that has files in a block of faults, on a machine that cannot show their changes."""
 FAULT_EFFECTS: Final = (PROGRAM_SOCKET_FAULT, PROGRAM_STALLED, PROGRAM_DATA_LOST)
 """The events that say what a fault has hit."""
 _OWN_FRAME: Final = re.compile(r'  File "(<frozen runpy>|.*simharness/services/\w+\.py)", line .*\n(    .*\n)*')
@@ -166,7 +168,7 @@ def data_lost_event(losses: Sequence[tuple[str, str]]) -> dict[str, Any]:
     return {"kind": PROGRAM_DATA_LOST, "losses": named, "more": len(losses) - len(named)}
 
 
-def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901  # one case for each kind
+def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901, PLR0912  # one case for each kind
     """Return the text that a program printed or logged, or how it ended; None for other events."""
     match event:
         case {"kind": "ProgramPrinted", "text": str(text)}:
@@ -187,6 +189,8 @@ def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901  # one
             return f"(after the power cut, {'; '.join(map(str, losses))}{f'; and {more} more' if more else ''})"
         case {"kind": "ProgramWriteRefused", "path": path, "error": error}:
             return f"(cannot change {path}: {error})"
+        case {"kind": "ProgramFilesUnseen"}:
+            return "(changes of its files are no sites: this machine lacks the seccomp notifications of Linux)"
         case {"kind": "ProgramStarted", "program": program, "sha256": str(digest)}:
             return f"(started {program}, SHA-256 {digest[:12]})"
         case {"kind": "ProgramEnded", "status": status}:

@@ -95,7 +95,11 @@ class FaultsAfterMessages(FaultPlan):
         if sender == TEST_PEER and event["kind"] == FAULTS_BEGAN:
             self._kinds, self._exposed, self._schedules = event["faults"], event["peers"], {}
             client, weight = TEST_PEER, FULL_WEIGHT
-        elif (visit := interaction_of(event)) and (visit.peer in self._exposed or visit.other_peer in self._exposed):
+        elif (
+            (visit := interaction_of(event))
+            and not visit.site.is_file
+            and (visit.peer in self._exposed or visit.other_peer in self._exposed)
+        ):
             client, weight = visit.client, self._weights.weigh(visit)
         else:
             return False

@@ -6,11 +6,11 @@ It sees the calls of C code too, such as those of SQLite. Only the peer's own di
 import os
 import stat
 import struct
-from collections.abc import Callable  # noqa: TC003  # loaded anyway
+from collections.abc import Callable  # loaded anyway
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from simharness.model.disk import SyncFailedError, allow_change
+from simharness.model.disk import SyncFailedError
 from simharness.processes.host.power_loss import UndoLog
 from simharness.processes.host.system_calls import Caller, SystemCall
 
@@ -26,14 +26,49 @@ _MAX_VECTORS: Final = 1024
 _FDINFO_BYTES: Final = 128
 
 
-class ProgramDisk:
-    """The directory of one peer, for all its processes."""
+class FileChange(NamedTuple):
+    """A change that a process is about to make."""
 
-    def __init__(self, directory: Path, scratch: Path) -> None:
+    kind: str
+    """Such as `write` or `rename`, as `CrashableDisk.before_change` gets it."""
+    path: str
+    """As the process sees it, from its working directory if it is below that. Of a rename, the new one. Empty without a name."""
+    is_scheduled: bool
+    """See `Caller`."""
+    is_temporary: bool
+    """Whether the file was created with `O_EXCL`. All makers of temporary files do that, and their names are random."""
+
+
+BeforeChange = Callable[[FileChange], None]
+
+
+class ProcessStoppedError(BaseException):
+    """A process must not make a change of a file, or run any further, because a fault kills it there. Its machine stays up."""
+
+
+class ProgramDisk:
+    """The directory of one peer, for all its processes. `home` is their first working directory, as a path below it."""
+
+    def __init__(self, directory: Path, scratch: Path, home: str = "") -> None:
         self.log = UndoLog(directory, scratch)
-        self.before_change: Callable[[str], None] = allow_change
-        """See `CrashableDisk`."""
-        self._prefix = f"{directory}/"
+        self.before_change: BeforeChange | None = None
+        """It may raise `ProcessStoppedError`, or what `CrashableDisk.before_change` raises."""
+        self.temporary_paths: dict[str, None] = {}
+        self._prefix, self._home = f"{directory}/", f"{home}/"
+        self._is_scheduled = True
+        """That of the current caller."""
+
+    def _announce(self, kind: str, path: Path | None) -> None:
+        """Call `before_change`. The path may be the link to an open file in `/proc`."""
+        if self.before_change is None:
+            return
+        real = "" if path is None else str(path if str(path).startswith(self._prefix) else path.readlink())
+        # No later process finds a file without a name, so a kill between its changes shows nothing.
+        real = "" if real.endswith(" (deleted)") else real
+        own = real[len(self._prefix) - 1 :]
+        name = "." if real and f"{own}/" == self._home else own.removeprefix(self._home)
+        name = name.encode("ascii", "replace").decode()  # a name need not be UTF-8
+        self.before_change(FileChange(kind, name, self._is_scheduled, real in self.temporary_paths))
 
     def before_path_call(self, call: SystemCall, caller: Caller, paths: list[str]) -> None:
         """Prepare for a call with these paths, which have no symbolic links.
@@ -41,11 +76,13 @@ class ProgramDisk:
         Raises:
             DiskError: If a fault refuses the call.
             PowerLostError: If the power fails before it.
+            ProcessStoppedError: If the process dies before it.
         """
+        self._is_scheduled = caller.is_scheduled
         own = [Path(path) for path in paths if path.startswith(self._prefix)]
         change = call.name.removesuffix("2").removesuffix("at").replace("rmdir", "unlink")  # ARM64 has only `unlinkat`
         if own and change in _NAMINGS:
-            self.before_change(change)
+            self._announce(change, own[-1])
             if change == "link":
                 self.log.before_naming(own[-1], is_nameless=not os.path.lexists(paths[0]))
             else:
@@ -55,7 +92,9 @@ class ProgramDisk:
         elif own and call.name in {*_OPEN_FLAGS, "creat"}:
             flags = caller.arguments[_OPEN_FLAGS[call.name]] if call.name in _OPEN_FLAGS else os.O_CREAT | os.O_TRUNC
             if flags & os.O_CREAT and not os.path.lexists(own[0]):
-                self.before_change("create")
+                if flags & os.O_EXCL:
+                    self.temporary_paths[str(own[0])] = None
+                self._announce("create", own[0])
                 self.log.before_naming(own[0])
             elif flags & os.O_TRUNC and not flags & os.O_EXCL and os.path.isfile(own[0]):  # noqa: PTH113  # as above
                 self._resize(own[0], 0)
@@ -66,8 +105,9 @@ class ProgramDisk:
         Raises:
             DiskError: If a fault refuses the call.
             PowerLostError: If the power fails before it.
+            ProcessStoppedError: If the process dies before it.
         """
-        name, arguments = call.name, caller.arguments
+        name, arguments, self._is_scheduled = call.name, caller.arguments, caller.is_scheduled
         if name in {"sync", "syncfs"}:
             self._sync_all(can_fail=name == "syncfs")
             return True
@@ -115,7 +155,7 @@ class ProgramDisk:
         start, length = _written_range(name, caller, position, status.st_size)
         if _is_empty_copy(name, caller) if name in _COPIES else not length:
             return
-        self.before_change("write")
+        self._announce("write", path)
         if flags & os.O_APPEND or more_flags & _RWF_APPEND:
             start = status.st_size
         inode = self.log.inode(status)
@@ -125,7 +165,7 @@ class ProgramDisk:
             self._sync(path, status)
 
     def _resize(self, path: Path, size: int) -> None:
-        self.before_change("truncate")
+        self._announce("truncate", path)
         self.log.inode(path.stat()).before_resize(path, size)
 
     def _sync(self, path: Path, status: os.stat_result, only: tuple[int, int] | None = None) -> bool:
@@ -135,7 +175,7 @@ class ProgramDisk:
             return False
         inode = self.log.inode(status)
         try:
-            self.before_change("sync_dir" if is_directory else "sync")
+            self._announce("sync_dir" if is_directory else "sync", path)
         except SyncFailedError:
             inode.fail_sync()
             raise
@@ -148,7 +188,7 @@ class ProgramDisk:
 
     def _sync_all(self, *, can_fail: bool) -> None:
         try:
-            self.before_change("sync")
+            self._announce("sync", None)
         except SyncFailedError:
             if can_fail:
                 raise

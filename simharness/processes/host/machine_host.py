@@ -50,6 +50,7 @@ from simharness.model.program_events import (
     PROGRAM_DATA_LOST,
     PROGRAM_ERROR_TOLERATED,
     PROGRAM_FAILED,
+    PROGRAM_FILES_UNSEEN,
     PROGRAM_PRINTED,
     PROGRAM_STALLED,
     PROGRAM_WAITING,
@@ -59,6 +60,8 @@ from simharness.model.progress import announce, checkpoint
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.rng import Stream
 from simharness.model.units import NS_PER_MS, PPM
+from simharness.processes.host.disk_calls import BeforeChange, FileChange, ProcessStoppedError
+from simharness.processes.host.file_sites import FileSites
 from simharness.processes.host.module_search import extend_search_path
 from simharness.processes.host.terminal import answer_debugger
 from simharness.processes.host.workload import Workload
@@ -95,6 +98,7 @@ class MachineKind(Kind):
         PROGRAM_STALLED,
         PROGRAM_DATA_LOST,
         PROGRAM_WRITE_REFUSED,
+        PROGRAM_FILES_UNSEEN,
         "ProgramEnded",
         "ProgramSocketFault",
     )
@@ -157,6 +161,10 @@ class MachineHost(ABC):
         self._power_cut = self._take_power_cut()
         self._power_loss: PowerLostError | None = None
         """Set by `_exchange` if a `disk_crash` has ended the turn."""
+        self.file_sites: FileSites | None = None
+        """Set by the orchestrator of a service test."""
+        self._is_stopped = False
+        """Whether a turn has ended at the site of a file. The fault that kills the process there follows in this instant."""
         self._factor_x100 = _NORMAL_SPEED_X100
         self._wake_ns: int | None = None
         self._armed_ns: int | None = None
@@ -178,8 +186,36 @@ class MachineHost(ABC):
         """Apply `_power_cut`, start the process and set `_is_running`. Return the events of the start."""
 
     @abstractmethod
-    def _exchange(self, turn: TurnStart, before_change: Callable[[str], None]) -> TurnEnd:
+    def _exchange(self, turn: TurnStart, before_change: BeforeChange | None) -> TurnEnd:
         """Run one turn. `before_change` must be called before each change of the disk."""
+
+    @property
+    def _disk_faults(self) -> Callable[[str], None] | None:
+        """The check of each change, if the disk has had a fault."""
+        check = cast("CrashableDisk", self._context.disk).before_change
+        return None if check is allow_change else check
+
+    @property
+    def _watched_sites(self) -> FileSites | None:
+        """The sites of its files, while faults may hit them."""
+        sites = self.file_sites
+        return sites if sites is not None and sites.is_watched and not self._is_stopped else None
+
+    def _before_change(self, change: FileChange) -> None:
+        if (check := self._disk_faults) is not None:
+            check(change.kind)
+        if (sites := self._watched_sites) is not None:
+            try:
+                sites.before_change(change)
+            except ProcessStoppedError:
+                self._is_stopped = True
+                raise
+
+    def _stop_before_packets(self, end: TurnEnd) -> None:
+        """Drop the packets of a turn if the process dies between its last change of a file and them."""
+        sites = self._watched_sites
+        if sites and end.packets and not (end.ended or self._power_loss) and sites.dies_before_packets():
+            self._is_stopped, end.packets = True, []
 
     def start(self, now_ns: int) -> Sequence[Action]:
         """Start the process, and run it until it first waits."""
@@ -199,6 +235,8 @@ class MachineHost(ABC):
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
         """Run the program, because a packet, a timer or a signal arrived."""
+        if self._is_stopped and not self._ended and not isinstance(message, ProcessExited):
+            return ()
         if isinstance(message, ConnectionFault):
             # Also after the program has ended: the kernel still sends what it has written.
             return self._run(now_ns, connection_fault=message)
@@ -221,7 +259,7 @@ class MachineHost(ABC):
 
     def last_events(self, now_ns: int, *, is_killed: bool) -> Sequence[Action]:
         """Return the errors that the program still holds, its deadlock, and at the end of the run where it waits."""
-        if not self._is_running or self._ended:
+        if not self._is_running or self._ended or self._is_stopped:
             return ()
         actions = self._run(now_ns, last="kill" if is_killed else "end")
         return [action for action in actions if isinstance(action, RecordEvent)]
@@ -259,13 +297,17 @@ class MachineHost(ABC):
         work_ns = (self._factor_x100 - _NORMAL_SPEED_X100) * _WORK_NS
         faults = self._begun_faults(now_ns) if self._context.faults else ()
         turn = TurnStart(now_ns, self._context.clock.wall_ns, packets, signal, work_ns, last, connection_fault, faults)
-        end = self._exchange(turn, allow_change if last else cast("CrashableDisk", self._context.disk).before_change)
+        turn.resets_connections = self._is_stopped and not self._ended
+        is_checked = not last and (self._disk_faults or self._watched_sites)
+        end = self._exchange(turn, self._before_change if is_checked else None)
         if end.escaped:
             raise self._abort(ESCAPED, end.escaped, now_ns)
         if end.refused and not self._context.instance:
             raise InputError(file=self._name, field="(code)", rule=end.refused)
         if end.refused or end.error:
             raise self._abort("program-cannot-start", end.refused or end.error, now_ns)
+        if not last:
+            self._stop_before_packets(end)
         actions: list[Action] = [self._record(event) for event in (*earlier_events, *end.events)]
         actions += [Send(target, None, self._wire(data)) for target, data in end.packets]
         if self._power_loss is not None:

@@ -7,6 +7,7 @@ record, and gets the reply as datagrams.
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from copy import copy
+from functools import partial
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -23,6 +24,7 @@ from simharness.model.host import (
     TerminationRequested,
     TimerFired,
 )
+from simharness.model.interactions import Site
 from simharness.model.kind import Kind
 from simharness.model.mutations import Mutation, PeerKill, PeerResurrect, Triggered
 from simharness.model.program_events import (
@@ -59,6 +61,7 @@ from simharness.model.world_requests import (
     Status,
     WorldRequest,
 )
+from simharness.processes.host.file_sites import FileSites
 from simharness.processes.host.outages import Outages
 from simharness.processes.net import segments
 from simharness.processes.net.packets import Addresses, Packet
@@ -88,6 +91,9 @@ class Control(Protocol):
 
     def aimed_triggers(self) -> tuple[tuple[Triggered, Mutation], ...]:
         """Return the faults whose event has occurred."""
+
+    def is_killed_at(self, peer_id: str, site: Site, ahead: int) -> bool:
+        """Tell whether a fault kills a peer without a delay, at so many visits of a site from now."""
 
 
 class _Service:
@@ -121,6 +127,13 @@ class Orchestrator:
         self._replies: dict[int, bytes] = {}
         self._reader = InteractionReader(test.service_by_peer())
         self._allows_faults = self._is_over = False
+        self.file_sites = {
+            peer: FileSites(peer, name, partial(self._is_killed_at, peer))
+            for peer, name in test.service_by_peer().items()
+        }
+
+    def _is_killed_at(self, peer: str, site: Site, ahead: int) -> bool:
+        return self.engine.is_killed_at(peer, site, ahead)
 
     def wrap(self, kind: Kind) -> Kind:
         """Return a kind whose hosts this orchestrator runs."""
@@ -132,6 +145,8 @@ class Orchestrator:
 
     def observe(self, peer: str, actions: Sequence[Action], now_ns: int) -> Iterator[Action]:
         """Yield the actions of a host, with its requests served. Inside a block of faults, its interactions follow as events."""
+        if peer in self.file_sites:
+            yield from [RecordEvent(change.as_event()) for change in self.file_sites[peer].take_turn()]
         sends: list[Send] = []
         for action in actions:  # after a loss of power, this raises behind the last action
             if isinstance(action, Send):
@@ -163,6 +178,8 @@ class Orchestrator:
             self._on_exit(peer, has_failed=event.get("status") != 0, now_ns=now_ns)
         if peer == TEST_PEER and kind in (FAULTS_BEGAN, FAULTS_ENDED):
             self._allows_faults = kind == FAULTS_BEGAN
+            for other, sites in self.file_sites.items():
+                sites.watch(is_on=self._allows_faults and other in event["peers"])
         if not self._is_over and (
             kind == PROGRAM_FAILED or (peer == TEST_PEER and kind in (TEST_RETURNED, TEST_REJECTED))
         ):
@@ -254,6 +271,9 @@ class _Host:
         self.id, self.kind_tag = context.host_id, host.kind_tag
         self._orchestrator, self._service, self._host = orchestrator, service, host
         self._has_started = False
+        if (sites := orchestrator.file_sites.get(self.id)) is not None:
+            host.file_sites = sites
+            sites.watch(is_on=sites.is_watched)
         self.tick, self.snapshot = host.tick, host.snapshot
 
     def start(self, now_ns: int) -> Sequence[Action]:

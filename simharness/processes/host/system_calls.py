@@ -79,6 +79,8 @@ class Caller(NamedTuple):
     pid: int
     thread: int
     arguments: tuple[int, ...]
+    is_scheduled: bool = True
+    """False for a thread that a C library has started in a program. It runs in real time."""
 
     def integer(self, index: int) -> int:
         """Return an argument of the C type `int`."""

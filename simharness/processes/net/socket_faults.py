@@ -23,6 +23,8 @@ class SocketFaults:
         for lookups in turn.faults:
             if isinstance(lookups, DnsFailure | DnsDelay):
                 self._of_lookups.append((origin_ns + lookups.at_ns + lookups.duration_ns, lookups))
+        if turn.resets_connections:
+            stack.abort_remote_connections()
         for source, packet in turn.packets:
             stack.receive(source, packet, now_ns)
         stack.advance(now_ns)

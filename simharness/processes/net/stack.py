@@ -115,6 +115,13 @@ class Stack:
             self.update(connection)
         return bool(remote)
 
+    def abort_remote_connections(self) -> None:
+        """Reset the connections to other machines at both ends, also the closed ones that still have data to send."""
+        for connection in list(self._connections.values()):
+            if not self._is_local(connection.remote.address):
+                connection.reset()
+                self.update(connection)
+
     def remote_connections(self) -> list[Connection]:
         """Return the connections to other machines that can still carry data, oldest first."""
         return [

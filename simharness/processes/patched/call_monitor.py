@@ -17,7 +17,7 @@ from typing import Final
 
 from simharness.child_process import real_seconds
 from simharness.model.disk import DiskError, PowerLostError
-from simharness.processes.host.disk_calls import ProgramDisk
+from simharness.processes.host.disk_calls import ProcessStoppedError, ProgramDisk
 from simharness.processes.host.permissions import Refusal, refusal_of
 from simharness.processes.host.system_calls import MAX_PATH, Caller, Effect, SystemCall, calls_by_number
 from simharness.processes.host.write_access import (
@@ -28,7 +28,7 @@ from simharness.processes.host.write_access import (
     Change,
     WriteAccess,
 )
-from simharness.processes.patched.process_protocol import DUMP_SIGNAL, POWER_SIGNAL
+from simharness.processes.patched.process_protocol import DUMP_SIGNAL, POWER_SIGNAL, STOP_SIGNAL
 
 _RECEIVE: Final = 0xC0502100
 _SEND: Final = 0xC0182101
@@ -140,7 +140,7 @@ class CallMonitor:
             fcntl.ioctl(listener, _RECEIVE, notification)
             cookie, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
             is_main = thread in self._access or thread == self._template_pid
-            caller = Caller(thread if is_main else _process_of(thread), thread, tuple(arguments))
+            caller = Caller(thread, thread, tuple(arguments)) if is_main else _other_thread(thread, tuple(arguments))
             try:
                 error = self._decide(self._calls[number], caller)
             except EscapeError as escape:
@@ -150,6 +150,9 @@ class CallMonitor:
             except PowerLostError as lost:
                 if self.power_losses.setdefault(caller.pid, lost) is lost:
                     os.kill(thread, POWER_SIGNAL)  # it interrupts the call, which needs no answer then
+                return
+            except ProcessStoppedError:
+                os.kill(thread, STOP_SIGNAL)
                 return
             except DiskError as refusal:
                 error = refusal.errno or errno.EIO
@@ -229,8 +232,11 @@ def _check_network(call: SystemCall, caller: Caller) -> int:
     raise EscapeError(f"the system call {call.name}({address_text})", NETWORK_REMEDY)
 
 
-def _process_of(thread: int) -> int:
-    return int(Path(f"/proc/{thread}/status").read_bytes().partition(b"\nTgid:")[2].split()[0])
+def _other_thread(thread: int, arguments: tuple[int, ...]) -> Caller:
+    """Return a caller that is not the main thread of its process. See `sandbox.mark_as_scheduled` for its name."""
+    status = Path(f"/proc/{thread}/status").read_bytes()
+    pid = int(status.partition(b"\nTgid:")[2].split()[0])
+    return Caller(pid, thread, arguments, is_scheduled=status.startswith(b"Name:\t%d\n" % thread))
 
 
 def _has_running_threads(pid: int) -> bool:

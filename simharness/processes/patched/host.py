@@ -5,21 +5,20 @@ import select
 import shutil
 import tempfile
 import weakref
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
-from simharness.model.disk import Disk, allow_change
+from simharness.model.disk import Disk
 from simharness.model.errors import InputError
 from simharness.model.host import (
     HostContext,
 )
-from simharness.model.program_events import PROGRAM_KIND, data_lost_event
+from simharness.model.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
 from simharness.processes.host import measured_coverage
-from simharness.processes.host.disk_calls import ProgramDisk
+from simharness.processes.host.disk_calls import BeforeChange, ProgramDisk
 from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
 from simharness.processes.host.permissions import project_directories
 from simharness.processes.host.stack_dump import location_in
@@ -65,6 +64,7 @@ class ProgramHost(MachineHost):
         super().__init__(context, files.boots, context.config["entry"])
         self._template, self._files = template, files
         self._process: ProgramProcess | None = None
+        self._has_unseen_files = False
 
     def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
         config, context, cut, log = self._context.config, self._context, self._power_cut, self._files.disk.log
@@ -110,7 +110,7 @@ class ProgramHost(MachineHost):
         finally:
             self._template.kill(process)
 
-    def _exchange(self, turn: TurnStart, before_change: Callable[[str], None]) -> TurnEnd:
+    def _exchange(self, turn: TurnStart, before_change: BeforeChange | None) -> TurnEnd:
         assert self._process is not None
         now_ns, self._files.disk.before_change = turn.now_ns, before_change
         try:
@@ -126,21 +126,24 @@ class ProgramHost(MachineHost):
             detail = "its process has crashed; a C extension may have failed. Its last output is on standard error"
             raise self._abort("program-crashed", detail, now_ns) from None
         finally:
-            self._files.disk.before_change = allow_change  # threads of C libraries run between turns, in real time
+            self._files.disk.before_change = None  # threads of C libraries run between turns, in real time
         measured_coverage.store(end.arcs)
-        self._refuse_unseen_disk(has_faults=before_change is not allow_change)
+        if not self._template.monitor.is_active:
+            self._report_unseen_disk(end, is_checked=before_change is not None)
         # They come first: the error of such a call may have ended the program in this turn.
         end.events[:0] = [refusal.event() for refusal in self._template.monitor.refusals.pop(self._process.pid, ())]
         self._power_loss = self._template.monitor.power_losses.get(self._process.pid)
         return end
 
-    def _refuse_unseen_disk(self, *, has_faults: bool) -> None:
-        """Refuse what needs the system calls of a program if they are not seen."""
-        if self._template.monitor.is_active:
-            return
+    def _report_unseen_disk(self, end: TurnEnd, *, is_checked: bool) -> None:
+        """Refuse the faults that need the system calls of a program, and record that its files are no sites."""
         config = self._context.config
         # The default faults include `disk_crash`, which means nothing to a program without files.
-        if config["power_loss"] or (has_faults and sorted(self._files.directory.iterdir())):
+        has_files = is_checked and bool(sorted(self._files.directory.iterdir()))
+        if has_files and self._watched_sites and not self._has_unseen_files:
+            self._has_unseen_files = True
+            end.events.append({"kind": PROGRAM_FILES_UNSEEN})
+        if config["power_loss"] or (has_files and self._disk_faults):
             rule = "needs the seccomp notifications of Linux, which are missing here. Use a Linux virtual machine, or leave it out"
             raise InputError(
                 file=config["entry"], field="power_loss" if config["power_loss"] else "(disk fault)", rule=rule

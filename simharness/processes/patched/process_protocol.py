@@ -21,6 +21,8 @@ DUMP_SIGNAL: Final = 12
 """SIGUSR2 on Linux. The process of a program then writes its stack traces to the engine."""
 POWER_SIGNAL: Final = 40
 """A real-time signal of Linux. The power has failed during a system call: the process ends its turn, and exits."""
+STOP_SIGNAL: Final = 41
+"""The next one. A fault kills the process before a system call: it ends its turn, and waits for that fault."""
 BASE_ENVIRONMENT: Final = MappingProxyType(
     {
         "LANG": "C.UTF-8",
@@ -128,6 +130,8 @@ class TurnStart(msgspec.Struct, array_like=True, gc=False):
     connection_fault: ConnectionFault | None = None
     faults: tuple[HostFault, ...] = ()
     """The stalls and DNS faults that have begun since the last turn."""
+    resets_connections: bool = False
+    """The process dies at the site of a file. Its kernel must not resend a reply that the engine has dropped."""
 
 
 class TurnEnd(msgspec.Struct, array_like=True, gc=False):

@@ -97,6 +97,8 @@ class Program:
         machine.set_up(self._machine, start)
         self._signals.pid = self._machine.pid
         sandbox.POWER_FAILURE.action = self._turns.end_by_power_loss
+        sandbox.STOP.action = self._turns.wait_for_kill
+        vars(threading)["_set_name"] = None  # Python 3.14 would undo `sandbox.mark_as_scheduled`
         file_locks.allow(start.directory)
         file_times.FILE_TIMES.start(start.directory, lambda: self._turns.wall_ns)
         self._randomness.reseed(start.seed)

@@ -6,6 +6,7 @@ report them. Both are inherited by threads and forked processes, and need no pri
 
 import ctypes
 import errno
+from _thread import get_native_id  # programs get a replacement
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
@@ -35,9 +36,10 @@ from simharness.processes.host.system_calls import (
     SystemCall,
     calls_by_number,
 )
-from simharness.processes.patched.process_protocol import POWER_SIGNAL
+from simharness.processes.patched.process_protocol import POWER_SIGNAL, STOP_SIGNAL
 
 _PR_SET_PDEATHSIG: Final = 1
+_PR_SET_NAME: Final = 15
 _SIGKILL: Final = 9
 
 _LISTENER_FLAGS: Final = 0b11001
@@ -50,20 +52,27 @@ def end_with_parent() -> None:
         prctl(_PR_SET_PDEATHSIG, _SIGKILL)
 
 
-class PowerFailure:
-    """Handles `POWER_SIGNAL` at once, in the thread that waits in a system call.
+def mark_as_scheduled() -> None:
+    """Name this thread after its real id, so that the engine can tell it from a thread of a C library, which inherits a name."""
+    if IS_SUPPORTED:
+        LIBC.prctl(_PR_SET_NAME, b"%d" % get_native_id())
+
+
+class CallInterrupt:
+    """Handles a signal of the engine at once, in the thread that waits in a system call.
 
     A handler of Python would run too late: after the C code has seen an error, and only in the main thread.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, signum: int) -> None:
         self.action: Callable[[], object] = lambda: None
         if IS_SUPPORTED:
             self._handler = ctypes.CFUNCTYPE(None, ctypes.c_int)(lambda _: self.action())
-            LIBC.signal(POWER_SIGNAL, self._handler)
+            LIBC.signal(signum, self._handler)
 
 
-POWER_FAILURE: Final = PowerFailure()
+POWER_FAILURE: Final = CallInterrupt(POWER_SIGNAL)
+STOP: Final = CallInterrupt(STOP_SIGNAL)
 
 
 def pass_calls_to_engine(control: int) -> int | None:

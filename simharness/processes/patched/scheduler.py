@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import Final, Protocol
 
 from simharness.processes.patched.process_protocol import WALL_START_NS
+from simharness.processes.patched.sandbox import mark_as_scheduled
 from simharness.processes.python.thread_tracing import trace_function
 
 _allocate_lock: Final = _thread.allocate_lock
@@ -276,6 +277,7 @@ class ThreadScheduler:
         """
 
         def start() -> None:
+            mark_as_scheduled()
             # `threading` would set it later, in place of the one that finds stalls.
             sys.settrace(trace_function())
             self.resumed()

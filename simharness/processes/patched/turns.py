@@ -87,6 +87,11 @@ class Turns:
         finally:
             real.exit_process(0)
 
+    def wait_for_kill(self) -> NoReturn:
+        """End the turn in the middle of a system call. The call never runs, and neither does any other thread."""
+        while True:
+            self.wait(None)
+
     def ask_engine(self, request: DebuggerRequest) -> DebuggerAnswer:
         """Send a request of the debugger in the middle of a turn, and wait for its answer."""
         try:

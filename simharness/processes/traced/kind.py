@@ -2,19 +2,20 @@
 
 import os
 import signal
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Literal
 from weakref import WeakKeyDictionary
 
 import msgspec
 
-from simharness.model.disk import Disk, allow_change
+from simharness.model.disk import Disk
 from simharness.model.errors import UnavailableError
 from simharness.model.host import Host, HostContext
 from simharness.model.kind import PeerFacts, Validated
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_STARTED
 from simharness.processes.host import measured_coverage
+from simharness.processes.host.disk_calls import BeforeChange
 from simharness.processes.host.machine_config import MachineConfig
 from simharness.processes.host.machine_host import Boots, MachineHost, MachineKind, check_real_paths
 from simharness.processes.host.module_search import wrong_preload
@@ -112,7 +113,7 @@ class ExecutableHost(MachineHost):
             debug_at_ns=self._debug_at_ns(),
             unused_disks=peer.tracer.take_unused_disks(),
         )
-        end = self._ask(start, allow_change, now_ns)
+        end = self._ask(start, None, now_ns)
         if end.error:
             raise self._abort("program-cannot-start", end.error, now_ns)
         self._is_running = True
@@ -120,12 +121,12 @@ class ExecutableHost(MachineHost):
         digests = {"sha256": command.file_digest(start.program), "files_sha256": start.image.digest}
         return [*end.events, {"kind": PROGRAM_STARTED, "program": Path(start.program).name, **digests}]
 
-    def _exchange(self, turn: TurnStart, before_change: Callable[[str], None]) -> TurnEnd:
-        end = self._ask(Turn(self._peer.disk, turn, before_change is not allow_change), before_change, turn.now_ns)
+    def _exchange(self, turn: TurnStart, before_change: BeforeChange | None) -> TurnEnd:
+        end = self._ask(Turn(self._peer.disk, turn, before_change is not None), before_change, turn.now_ns)
         self._power_loss = self._peer.tracer.power_loss
         return end
 
-    def _ask(self, request: Boot | Turn, before_change: Callable[[str], None], now_ns: int) -> TurnEnd:
+    def _ask(self, request: Boot | Turn, before_change: BeforeChange | None, now_ns: int) -> TurnEnd:
         try:
             reply: Reply = self._peer.tracer.ask(request, before_change, self._answer_debugger)
         except DisconnectedError:

@@ -114,7 +114,7 @@ class Machine:
         self.python = PythonGuests(self, shared)
         self.ready_template: Thread | None = None
         """The thread that stays before its `fork`, if this is the machine of a template."""
-        self.may_stall = self.has_ended = self._has_stopped = False
+        self.may_stall = self.has_ended = self._has_stopped = self._is_in_call = False
         self._wall_offset_ns = self._slowness_ns = self._sent_signal = self._main_status = 0
         self._is_idle = True
         self._not_simulated: dict[str, None] = {}
@@ -162,10 +162,15 @@ class Machine:
         wake_ns = None if wake_ns is None else wake_ns - origin_ns
         return TurnEnd(packets, self.log.take(), wake_ns, ended=self.has_ended, calls=scheduler.calls - calls_before)
 
+    def stop_in_call(self) -> None:
+        """Note that a turn has ended in the handler of a call. No thread can run again: only a kill may follow."""
+        self._is_in_call, self.scheduler.running = True, None
+
     def _signal_from_scenario(self, number: int) -> None:
         self._sent_signal = number if number == signal.SIGKILL else self.start.stop_signal
         if number == signal.SIGKILL:
-            self.python.inspect("kill")
+            if not self._is_in_call:  # an inspection runs code of the process
+                self.python.inspect("kill")
             self.processes.kill_all()
             return
         # A daemon has left its first process behind.

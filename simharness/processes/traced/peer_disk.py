@@ -13,7 +13,7 @@ import msgspec
 from simharness.processes.host.disk_calls import ProgramDisk
 from simharness.processes.host.power_loss import Loss
 from simharness.processes.patched.process_protocol import WALL_START_NS
-from simharness.processes.traced.protocol import Image
+from simharness.processes.traced.protocol import HOME, Image
 
 INSTALLED_NS: Final = WALL_START_NS - 7_200 * 1_000_000_000
 """The time of the files of an image. It is before `setup`."""
@@ -56,7 +56,7 @@ class PeerDisk:
         self.files, self.volatile, self._scratch = root / "d", root / "v", root / "s"
         for directory in (root, self.files, self._scratch):
             directory.mkdir()
-        self.calls = ProgramDisk(self.files, self._scratch)
+        self.calls = ProgramDisk(self.files, self._scratch, HOME)
         self.has_fifos = self.has_links = False
         self._records: dict[tuple[int, int], FileRecord] = {}
         self._numbers = 1
@@ -107,6 +107,7 @@ class PeerDisk:
                 self._new_record(kept[path], entry.modified_ns)
         self.has_fifos, self.has_links = stat.S_IFIFO in self._kinds, stat.S_IFLNK in self._kinds
         self.calls.log.restart()
+        self.calls.temporary_paths.clear()
 
     def _mark_as_copy(self, path: str) -> os.stat_result:
         mode, entry = _mode_of(self._sources[path]), self._attributes.get(path)

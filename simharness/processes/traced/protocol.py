@@ -4,6 +4,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from simharness.processes.host.disk_calls import FileChange
 from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
 from simharness.processes.python.debugger_protocol import DebuggerRequest
 from simharness.processes.python.line_recorder import Arc
@@ -96,7 +97,8 @@ class Turn(_Message, frozen=True):
 
     disk: int
     start: TurnStart
-    has_disk_faults: bool
+    asks_before_changes: bool
+    """Whether the engine must hear of each change of the disk. That costs a round trip."""
 
 
 class Stop(_Message, frozen=True):
@@ -116,14 +118,14 @@ class AskPaths(_Message, frozen=True):
 class DiskAnswer(_Message, frozen=True):
     """Answers `Reply.disk_change`."""
 
-    fault: Literal["", "full", "sync", "power"]
+    fault: Literal["", "full", "sync", "power", "stop"]
 
 
 class Reply(_Message, frozen=True):
     """The result of a request, or a question in the middle of a turn."""
 
     end: TurnEnd | None = None
-    disk_change: str = ""
+    disk_change: FileChange | None = None
     """A guest is about to change its disk. The tracer waits for a `DiskAnswer`."""
     debugger: DebuggerRequest | None = None
     """The tracer waits for a `DebuggerAnswer`."""

@@ -121,7 +121,7 @@ def _run(peer: str, boots: list[Boot], result: Path) -> list[str]:
         reply, events = process.ask(start), []
         end = reply.end or TurnEnd([], [], None)
         while not (end.ended or end.error or end.escaped or reply.stuck) and now_ns < _LIMIT_NS:
-            reply = process.ask(Turn(disk, TurnStart(now_ns, now_ns), has_disk_faults=False))
+            reply = process.ask(Turn(disk, TurnStart(now_ns, now_ns), asks_before_changes=False))
             end = reply.end or TurnEnd([], [], None)
             events += end.events
             now_ns = now_ns if end.ended else _LIMIT_NS if end.wake_ns is None else end.wake_ns

@@ -17,8 +17,9 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from simharness.model.disk import DiskFullError, PowerLostError, SyncFailedError, allow_change
+from simharness.model.disk import DiskFullError, PowerLostError, SyncFailedError
 from simharness.model.program_events import data_lost_event
+from simharness.processes.host.disk_calls import FileChange, ProcessStoppedError
 from simharness.processes.host.stack_dump import location_in
 from simharness.processes.host.write_access import describe_escape
 from simharness.processes.patched.call_monitor import EscapeError
@@ -49,7 +50,7 @@ _TEMPLATE_NS: Final = -60 * 1_000_000_000
 _TEMPLATE_UPTIME_NS: Final = 1_000_000_000
 """A template starts a minute before the run. Its steady clock is behind that of any peer, so no copy sees time go back."""
 _EMPTY: Final = Image(((HOME, ""),), "")
-_FAULTS: Final = {"full": DiskFullError, "sync": SyncFailedError, "power": PowerLostError}
+_FAULTS: Final = {"full": DiskFullError, "sync": SyncFailedError, "power": PowerLostError, "stop": ProcessStoppedError}
 
 
 class Tracer:
@@ -114,7 +115,7 @@ class Tracer:
     def _answer(self, request: Boot | Turn | Stop) -> TurnEnd | None:
         if isinstance(request, Turn):
             machine = self._machines[request.disk]
-            machine.disk.calls.before_change = self._ask_engine if request.has_disk_faults else allow_change
+            machine.disk.calls.before_change = self._ask_engine if request.asks_before_changes else None
             return self._run(machine, request.start)
         if isinstance(request, Boot):
             return self._boot(request)
@@ -129,7 +130,8 @@ class Tracer:
         self._running, self._seconds = machine, 0
         try:
             return machine.run_turn(turn)
-        except PowerLostError:
+        except (PowerLostError, ProcessStoppedError):
+            machine.stop_in_call()
             machine.log.finish_lines()
             return TurnEnd(machine.stack.take_outgoing(), machine.log.take(), None)
         except StuckError:
@@ -138,7 +140,7 @@ class Tracer:
         except EscapeError as escape:
             return TurnEnd([], machine.log.take(), None, escaped=describe_escape(escape.call, "", escape.objection))
 
-    def _ask_engine(self, change: str) -> None:
+    def _ask_engine(self, change: FileChange) -> None:
         self._channel.send(Reply(disk_change=change))
         if fault := msgspec.msgpack.decode(self._channel.receive(), type=DiskAnswer).fault:
             raise _FAULTS[fault]

@@ -10,8 +10,9 @@ from typing import Final
 
 import msgspec
 
-from simharness.model.disk import DiskFullError, PowerLostError, SyncFailedError, allow_change
+from simharness.model.disk import DiskFullError, PowerLostError, SyncFailedError
 from simharness.model.errors import UnavailableError
+from simharness.processes.host.disk_calls import BeforeChange, FileChange, ProcessStoppedError
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.host.module_search import search_path
 from simharness.processes.patched.process_protocol import Channel, DisconnectedError
@@ -55,7 +56,7 @@ class TracerProcess(HelperProcess):
     def ask(
         self,
         request: Boot | Turn | Stop | AskPaths,
-        before_change: Callable[[str], None] = allow_change,
+        before_change: BeforeChange | None = None,
         answer_debugger: Callable[[DebuggerRequest], DebuggerAnswer] = lambda _: DebuggerAnswer(),
     ) -> Reply:
         """Send a request, and return its reply. The two functions answer the questions that the tracer has meanwhile.
@@ -72,6 +73,8 @@ class TracerProcess(HelperProcess):
                 if reply.debugger:
                     self._channel.send(answer_debugger(reply.debugger))
                 else:
+                    assert before_change is not None
+                    assert reply.disk_change is not None
                     self._channel.send(self._decide(before_change, reply.disk_change))
         except BaseException:  # after Ctrl-C, the next reply would belong to this request
             self.stop()
@@ -87,12 +90,14 @@ class TracerProcess(HelperProcess):
             raise UnavailableError(reply.unavailable)
         return reply
 
-    def _decide(self, before_change: Callable[[str], None], change: str) -> DiskAnswer:
+    def _decide(self, before_change: BeforeChange, change: FileChange) -> DiskAnswer:
         try:
             before_change(change)
         except PowerLostError as error:
             self.power_loss = error
             return DiskAnswer("power")
+        except ProcessStoppedError:
+            return DiskAnswer("stop")
         except DiskFullError:
             return DiskAnswer("full")
         except SyncFailedError:
