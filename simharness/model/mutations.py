@@ -275,6 +275,8 @@ class Stall(_Mutation, frozen=True, kw_only=True, tag="stall"):
     """`FILE in FUNCTION: CODE`, as the event `ProgramStalled` has it. It has no line number, because a fix moves lines."""
     nth: int | None = None
     """Which point on that line is the stall, counted from `at_ns`. None for the first."""
+    total_ns: int | None = None
+    """The drawn stalls of one process get shorter, so that together they last at most this long. None for no limit."""
 
 
 class ProcessExit(_Mutation, frozen=True, kw_only=True, tag="process_exit"):

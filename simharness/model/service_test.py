@@ -22,7 +22,10 @@ TEST_REJECTED: Final = "TestRejected"
 SERVICE_READY: Final = "ServiceReady"
 """The event with the peer `service`, also after a restart."""
 FAULTS_BEGAN: Final = "FaultsBegan"
-"""The event with the `faults` and the `peers` that a block of `world.faults` allows."""
+"""The event with the `faults` and the `peers` that a block of `world.faults` allows.
+
+`peers` has only services. `own_faults` are the kinds for the peer of the test, and `is_alone` says that the block hits no other.
+"""
 FAULTS_ENDED: Final = "FaultsEnded"
 EVENTS_READ: Final = "EventsRead"
 """The event of the first call of `world.events` for the kind `of`. That kind must occur in some example."""

@@ -1,26 +1,36 @@
 """The decorator `test`. The peer of the test function imports this module too, so the search is imported on first use."""
 
+# ruff: noqa: PT028  # `test` is no test of pytest
+
 import inspect
 from collections.abc import Callable
 from functools import wraps
-from typing import Any, NoReturn
+from typing import Any, NoReturn, overload
 
 from hypothesis.strategies import SearchStrategy
 
 from simharness.model.errors import ArgumentError
 from simharness.services.definitions import ServiceSystem, ServiceTest
+from simharness.services.definitions import system as system_of
 
 
+@overload
+def test(function: Callable[..., Any], /) -> Callable[..., None]: ...
+@overload
 def test(
-    system: ServiceSystem, /, **strategies: SearchStrategy[Any]
-) -> Callable[[Callable[..., Any]], Callable[..., None]]:
-    """Make a function a test of a system. Each example starts the services, and calls the function in one more peer.
+    system: ServiceSystem = ..., /, **strategies: SearchStrategy[Any]
+) -> Callable[[Callable[..., Any]], Callable[..., None]]: ...
+def test(system: Any = None, /, **strategies: SearchStrategy[Any]) -> Callable[..., Any]:
+    """Make a function a simulated test. Each example starts the services, if there are any, and calls it in one more peer.
 
-    The function gets a `World` first, and then its arguments by name. It may be async. `@settings`, `@example`, `@seed`,
-    `parametrize` and fixtures work as with `@given`. Each value must be plain data, such as an enum, a time or a dataclass.
+    With services, the function gets a `World` first, and faults occur inside `world.faults()`. Without them it tests a library:
+    stalls and pauses hit it from its first line on, and it gets a `World` only if its first parameter is called `world`.
+
+    It gets its arguments by name, and may be async. `@settings`, `@example`, `@seed`, `parametrize` and fixtures work as with
+    `@given`. Each value must be plain data, such as an enum, a time or a dataclass.
 
     Args:
-        system: The result of `sim.system`.
+        system: The result of `sim.system`. Leave it out to test a library.
         strategies: A strategy for each argument that is drawn. Arguments shrink together with the faults.
 
     Raises:
@@ -34,7 +44,16 @@ def test(
         ...     with world.faults(sim.RESTART):
         ...         for _ in range(requests):
         ...             assert world.retry(urlopen, "http://api:8000").status == 200
+        >>> from queue import Queue
+        >>> @sim.test(items=st.integers(2, 5))
+        ... def test_a_queue_loses_nothing(world, items):
+        ...     queue = Queue()
+        ...     world.concurrently(lambda item: queue.put(item), range(items))
+        ...     assert queue.qsize() == items
     """
+    if inspect.isfunction(system):  # `@sim.test` without parentheses
+        return test(**strategies)(system)
+    system = system_of() if system is None else system
     if not isinstance(system, ServiceSystem):
         raise ArgumentError("sim.test(system)", "must be the result of `sim.system(...)`")
 
@@ -81,7 +100,7 @@ def _other_parameters(declared: ServiceTest) -> list[inspect.Parameter]:
 
     if "." in name.rpartition("<locals>.")[2]:  # a method
         refuse("must be at the top level of its module, so that its peer can import it")
-    if not parameters or parameters[0].name in declared.strategies:
+    if declared.takes_world and (not parameters or parameters[0].name in declared.strategies):
         refuse("must take the world as its first argument")
     if hasattr(function, "hypothesis"):
         refuse("draws its own arguments: give the strategies to `sim.test`, and remove `@given`")
@@ -90,4 +109,4 @@ def _other_parameters(declared: ServiceTest) -> list[inspect.Parameter]:
             refuse(f"has no parameter {argument}")
         if not isinstance(strategy, SearchStrategy):
             refuse(f"needs a strategy for {argument}, such as `st.just(...)`")
-    return [parameter for parameter in parameters[1:] if parameter.name not in declared.strategies]
+    return [parameter for parameter in declared.parameters if parameter.name not in declared.strategies]

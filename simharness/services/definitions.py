@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from difflib import get_close_matches
 from graphlib import CycleError, TopologicalSorter
-from inspect import iscoroutinefunction, unwrap
+from inspect import Parameter, iscoroutinefunction, signature, unwrap
 from os import PathLike
 from types import FunctionType
 from typing import Any, Final, Literal, get_args
@@ -111,6 +111,16 @@ class ServiceTest:
     strategies: Mapping[str, Any]
     decorators: dict[str, Any] = dataclasses.field(default_factory=dict)
     """The attributes that `@settings`, `@seed` and `@example` have set."""
+
+    @property
+    def takes_world(self) -> bool:
+        """Whether the first parameter is the world. A test of a library needs none, so there it must have that name."""
+        return bool(self.system.services) or next(iter(signature(self.function).parameters), None) == "world"
+
+    @property
+    def parameters(self) -> list[Parameter]:
+        """The parameters of the function, apart from the world."""
+        return list(signature(self.function).parameters.values())[self.takes_world :]
 
     @property
     def namespace(self) -> dict[str, Any]:
@@ -241,8 +251,9 @@ def system(
         env_file: A file with lines `NAME=value`. `env` wins over it.
         timeout_seconds: The test fails if its function has not returned after so many virtual seconds.
         test: Settings of the peer that runs the test function, with the names that `service` has for them: `env`, `env_file`,
-            `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls` and `decoder`.
-        services: The results of `service`, `postgres`, `redis` or `etcd`.
+            `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls`, `decoder`, `executable`
+            and `faults`.
+        services: The results of `service`, `postgres`, `redis` or `etcd`. A test of a library has none.
 
     Raises:
         InputError: If a name is invalid or unknown, or if `after` has a cycle.
@@ -255,7 +266,6 @@ def system(
         ... )
     """
     test_peer = _test_peer(test or {})
-    _require(services, "**services", 'at least one service, as in `api=sim.service("python -m api")`', "sim.system")
     _require(
         type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "sim.system"
     )
@@ -279,10 +289,11 @@ def system(
 
 
 def _test_peer(settings: Mapping[str, Any]) -> Service:
-    """Check the settings of the peer `test`. No fault hits that peer, and it is never stopped or started again."""
+    """Check the settings of the peer `test`. It is never stopped or started again."""
     wanted = f'a dictionary, such as {{"env": ...}}. As names of services, `{TEST_PEER}` and `localhost` are taken'
     _require(isinstance(settings, Mapping), TEST_PEER, wanted, "sim.system")
-    allowed = ["env", "env_file", *[name for name in _SETTINGS if name not in ("power_loss", "stop_signal")]]
+    allowed = ["env", "env_file", "executable", "faults"]
+    allowed += [name for name in _SETTINGS if name not in ("power_loss", "stop_signal")]
     for name in settings:
         _require(name in allowed, f"{TEST_PEER}.{name}", f"one of {', '.join(allowed)}", "sim.system")
     return service("python", **settings)

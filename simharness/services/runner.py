@@ -28,6 +28,7 @@ from simharness.model.service_test import (
     ServiceTestDecl,
 )
 from simharness.model.world_requests import GetTest
+from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.properties._hypothesis import aimed_draws
 from simharness.services.world import World, call, record
 
@@ -64,6 +65,7 @@ def _reject(cause: Rejection, reason: str = "") -> None:
 
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
+    STALL_GATE.is_open = False  # the world opens it
     set_hypothesis_home_dir(".hypothesis")  # the default is a directory of the template
     declared = call(GetTest(), ServiceTestDecl)
     module_name, _, name = declared.function.partition(":")
@@ -74,19 +76,20 @@ def main() -> None:
     if sorted(test.system.by_peer) != sorted(declared.service_by_peer()):  # the file is older than the code
         _reject(Rejection.OTHER_PEERS, ", ".join(test.system.by_peer))
         return
-    sources = declared.arguments
+    sources, world, notes = declared.arguments, World(test.system), list[str]()
+    positional = (world,) if test.takes_world else ()
     try:
-        inspect.signature(test.function, follow_wrapped=False).bind(None, **sources)
+        inspect.signature(test.function, follow_wrapped=False).bind(*positional, **sources)
     except TypeError as mismatch:
         _reject(Rejection.OTHER_PARAMETERS, str(mismatch))
         return
     arguments = {parameter: decode(source, vars(module)) for parameter, source in sources.items()}
-    world, notes = World(test.system), list[str]()
     world._start_all()  # noqa: SLF001  # no API for users
     record(TEST_BEGAN, function=name, arguments=sources)
     try:
         with aimed_draws(notes):  # for `assume` and `note`
-            result = test.function(world, **arguments)
+            world._begin_test()  # noqa: SLF001  # as above
+            result = test.function(*positional, **arguments)
             result = asyncio.run(result) if inspect.iscoroutine(result) else result
     except UnsatisfiedAssumption:
         world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not discard a claim that is already broken

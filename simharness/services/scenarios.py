@@ -100,7 +100,7 @@ def _resolve(test: ServiceTest) -> _Resolved:
         "command": ["python", "-m", RUNNER, module],
         "preload": [*_RUNNER_IMPORTS, *as_tuple(own.get("preload", ()), "preload")],
     }
-    forced = [name for name, service in system.services.items() if service.executable]
+    forced = [name for name, service in {**system.services, TEST_PEER: system.test}.items() if service.executable]
     return _Resolved(module, configs, choose_runtime(configs, forced, root))
 
 

@@ -40,6 +40,7 @@ from simharness.properties.vacuity import goals_of_reads
 from simharness.run import Run
 from simharness.services.definitions import ServiceTest
 from simharness.services.fault_plan import SERVICE_FAULTS, FaultsAfterMessages
+from simharness.services.function_faults import FunctionFaults
 from simharness.services.scenarios import runtime_of, scenarios_of, with_current_system
 
 _LIMITS: Final = Limits(EXAMPLE_DISPATCHES, EXAMPLE_PENDING)
@@ -94,7 +95,8 @@ def _explicit_arguments(test: ServiceTest) -> Iterator[dict[str, Any]]:
 def _scenarios(test: ServiceTest, values: Mapping[str, Any]) -> st.SearchStrategy[Scenario]:
     """Return the scenarios of a test, without faults. `values` are the arguments that are not drawn."""
     function = test.function
-    for name, parameter in list(inspect.signature(function).parameters.items())[1:]:
+    for parameter in test.parameters:
+        name = parameter.name
         if name not in values and name not in test.strategies and parameter.default is parameter.empty:
             raise ArgumentError(f"{function.__name__}({name})", "has no strategy, and only pytest has fixtures")
     return scenarios_of(test, {**test.strategies, **{name: st.just(value) for name, value in values.items()}})
@@ -153,7 +155,7 @@ def _run(base: Scenario, draws: Draws) -> Example:
     except EngineAbort:  # a host cannot be built. A plain run ends in the same way, and keeps the error
         return run_example(base, kinds, _LIMITS)
     try:
-        FaultsAfterMessages(run, draws, kinds).advance(base.duration_ns)
+        FunctionFaults(run, draws, FaultsAfterMessages(run, draws, kinds)).advance(base.duration_ns)
         return Example(run.finish(base.name), effects, _LIMITS)
     except EngineAbort as abort:
         return Example(run.aborted(base.name, abort), effects, _LIMITS)
@@ -207,4 +209,8 @@ def _goals(run: Run, *, is_explicit: bool) -> Goals:
     goals = {Goal(GoalKind.FAULT, kind): True for block in blocks for kind in block["faults"]}
     if is_explicit:
         return goals
-    return goals | goals_of_reads(run) | ({EFFECT: False, INJECTED: bool(run.scenario.triggered)} if blocks else {})
+    # A stall of the test function says nothing about a block that was meant to hit services.
+    is_injected = bool(
+        run.scenario.triggered or (run.scenario.mutations and any(block["is_alone"] for block in blocks))
+    )
+    return goals | goals_of_reads(run) | ({EFFECT: False, INJECTED: is_injected} if blocks else {})

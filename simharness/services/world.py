@@ -63,6 +63,7 @@ from simharness.model.world_requests import (
     WorldRequest,
 )
 from simharness.processes.python.outage_errors import asks_for_retry, grpc_status, http_status
+from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.services.asserting import only_asserts
 from simharness.services.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.definitions import ServiceSystem, as_tuple
@@ -85,6 +86,8 @@ FAULTS: Final = (
     *(CLOCK_OFFSET, CLOCK_DRIFT, DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE),
 )
 """The kinds that `World.faults` can inject."""
+_OWN_FAULTS: Final = (STALL, PEER_PAUSE)
+"""The kinds that may hit the peer of the test. Any other would end the function, or needs a link."""
 _RETRY_SECONDS: Final = 90
 """Longer than the faults of a block, with the time that TCP then needs to resend."""
 _LAST_CALL_SECONDS: Final = 2
@@ -258,7 +261,9 @@ class World:
 
         Args:
             kinds: Such as `sim.RESTART`. The default is restarts, crashes, pauses, partitions, delays, resets and stalls.
-            services: The services that faults may hit. The default is all but those with `faults=False`.
+            services: The services that faults may hit. The default is all but those with `faults=False`. `test` is the peer of
+                the test function. Beside services it only stalls, for half a second in total. Alone, it stalls and pauses
+                for up to four seconds.
             linger_seconds: Faults go on for so long after the last statement, to hit the work that it has left to workers.
 
         Raises:
@@ -271,8 +276,15 @@ class World:
         for kind in kinds:
             if kind not in FAULTS:
                 raise ArgumentError(f"world.faults({kind!r})", f"choose from {', '.join(FAULTS)}")
-        exposed = [peer for peer, service in self._system.by_peer.items() if service.faults]
-        peers = self._peers(services) if services else exposed
+        if not self._system.services:
+            raise ArgumentError(
+                "world.faults", "a test without services has faults from its first line; remove the block"
+            )
+        everyone = {**self._system.by_peer, TEST_PEER: self._system.test}
+        peers = self._peers(services) if services else [peer for peer, service in everyone.items() if service.faults]
+        if peers == [TEST_PEER] and not (services and set(kinds).issubset(_OWN_FAULTS)):
+            rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only {' and '.join(_OWN_FAULTS)}"
+            raise ArgumentError("world.faults(services)", rule)
         self._blocks.append(FaultBlock(self, kinds or DEFAULT_FAULTS, peers, linger_seconds))
         return self._blocks[-1]
 
@@ -426,7 +438,19 @@ class World:
         if self._has_open_block or self._is_cut:
             raise ArgumentError("world.faults", _OVERLAP)
         # A fault would have no effect on a service that the test has killed.
-        record(FAULTS_BEGAN, faults=kinds, peers=[peer for peer in peers if peer not in self._killed])
+        services = [peer for peer in peers if peer not in (*self._killed, TEST_PEER)]
+        # Beside services the test function is their client, and a pause would only make its own timeouts expire.
+        is_alone = list(peers) == [TEST_PEER]
+        own = [kind for kind in kinds if TEST_PEER in peers and kind in (_OWN_FAULTS if is_alone else (STALL,))]
+        record(FAULTS_BEGAN, faults=own if is_alone else kinds, peers=services, own_faults=own, is_alone=is_alone)
+        STALL_GATE.is_open = STALL in own
+        if own:
+            call(GetFaultTimeLeft())  # a process learns of a fault only when it waits for the engine
+
+    def _begin_test(self) -> None:
+        """Open a block that never ends, if there are no services. Threads may outlive the function, and race there too."""
+        if not self._system.services and self._system.test.faults:
+            self._open_block(_OWN_FAULTS, [TEST_PEER])
 
     def _peers(self, names: str | Sequence[str]) -> list[str]:
         groups = [(name,) if name == TEST_PEER else self._system.peers(name) for name in as_tuple(names, "services")]
@@ -498,7 +522,7 @@ class FaultBlock:
     """The result of `World.faults`."""
 
     def __init__(self, world: World, kinds: Sequence[str], peers: Sequence[str], linger_seconds: float) -> None:
-        if not peers or TEST_PEER in peers:
+        if not peers:
             raise ArgumentError("world.faults(services)", "name a service that faults may hit")
         self._world, self._kinds, self._peers, self._linger_seconds = world, kinds, peers, linger_seconds
         self.state = BlockState.UNUSED
@@ -510,6 +534,7 @@ class FaultBlock:
     def __exit__(self, _type: object, error: object, _traceback: object) -> None:
         if error is None:
             time.sleep(self._linger_seconds)
+        STALL_GATE.is_open = False
         record(FAULTS_ENDED)
         if isinstance(error, AssertionError):  # the run ends now, so that its report shows nothing that came later
             self.state = BlockState.FAILED

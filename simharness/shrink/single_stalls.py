@@ -40,7 +40,9 @@ def with_single_stalls(scenario: Scenario, stalled: Sequence[EventRecord]) -> It
     tried = [*latest.values()][:_MAX_LINES]
     yield from (having(single) for single, _ in tried)
     for nth in _EARLY_VISITS:
-        yield from (having(replace(source, prob_ppm=None, line=single.line, nth=nth)) for single, source in tried)
+        yield from (
+            having(replace(source, prob_ppm=None, total_ns=None, line=single.line, nth=nth)) for single, source in tried
+        )
     if singles:
         yield having(*[single for single, _ in singles])
 

@@ -173,12 +173,11 @@ def test_the_function_draws_with_data_and_its_file_repeats_the_values() -> None:
         (lambda: sim.service("a", replicas=0), "sim.service(replicas): must"),
         (lambda: sim.service("a", restart="never"), "on-failure, always, no"),
         (lambda: sim.service("a", depends_on="b"), "Did you mean after"),
-        (sim.system, "at least one service"),
         (lambda: sim.system(a="python -m a"), "the result of `sim.service"),
         (lambda: sim.system(test=sim.service("a")), "are taken"),
         (lambda: sim.system(a=sim.service("a", after="b")), "not 'b'"),
         (lambda: sim.system(a=sim.service("a", after="b"), b=sim.service("b", after="a")), "has a cycle"),
-        (lambda: sim.test(cases.get), "the result of `sim.system"),
+        (lambda: sim.test(sim.redis()), "the result of `sim.system"),
         (lambda: sim.test(cases.ONE)(lambda world: None)(), "top level of the module"),  # noqa: PLW0108  # delays it
         (cases.is_wrapped, "below `@sim.test`"),
         (lambda: sim.test(cases.ONE, size=sim.ints(1, 2))(cases.get), "has no parameter size"),

@@ -22,6 +22,7 @@ class ActiveStall:
         self.end_ns = origin_ns + fault.at_ns + fault.duration_ns
         self.left = MAX_STALLS if fault.line is None else fault.nth or 1
         """The stalls that it may still draw, or the visits of its line until it stalls."""
+        self._spent_ns = 0
         self._random = _random.Random(seed + (fault.at_ns << 64))
 
     def below(self, limit: int) -> int:
@@ -38,9 +39,17 @@ class ActiveStall:
 
     def length_ns(self, timers_ns: Iterable[int], *, needs_timer: bool) -> int:
         """Return how long a stall lasts: until just after one of the timers, which are relative to now, or for a random time."""
-        longest_ns = self.fault.delay_ns
+        longest_ns, total_ns = self.fault.delay_ns, self.fault.total_ns
         if self.fault.line is not None:
             return longest_ns
+        if total_ns is not None:
+            # Half of the rest, so that later code stalls too. Even the shortest stall lets other threads run.
+            longest_ns = min(longest_ns, (total_ns - self._spent_ns - self.left) // 2)
+        length_ns = self._draw_length_ns(longest_ns, timers_ns, needs_timer=needs_timer)
+        self._spent_ns += length_ns
+        return length_ns
+
+    def _draw_length_ns(self, longest_ns: int, timers_ns: Iterable[int], *, needs_timer: bool) -> int:
         near = [in_ns + _AFTER_TIMER_NS for in_ns in timers_ns if 0 < in_ns <= longest_ns - _AFTER_TIMER_NS]
         if near and (needs_timer or self.below(2)):
             return near[self.below(len(near))]

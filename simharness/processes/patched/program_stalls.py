@@ -14,6 +14,7 @@ from simharness.processes.host.stall_faults import StallFaults
 from simharness.processes.patched.scheduler import ThreadScheduler
 from simharness.processes.python import frames, waiters
 from simharness.processes.python.frames import SourceLine
+from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.processes.python.stall_points import StallPoints, label_of, running_profiler, store_locals, timers_of
 
 
@@ -33,7 +34,8 @@ class ProgramStalls(StallPoints):
             self._faults.add(fault, origin_ns)
 
     def _is_active(self) -> bool:
-        return self._faults.is_active(self._scheduler.time_source.now_ns) and not self._log.is_closed
+        lasts = self._faults.is_active(self._scheduler.time_source.now_ns)
+        return lasts and STALL_GATE.is_open and not self._log.is_closed
 
     def watch_thread(self) -> None:
         """Start or stop to watch the running thread. If the only thread runs an event loop, the stalls of the loop are enough."""

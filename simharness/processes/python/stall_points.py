@@ -12,6 +12,7 @@ import dis
 import sys
 from abc import ABC, abstractmethod
 from functools import cache
+from pathlib import Path
 from types import FrameType
 from typing import Any, Final
 
@@ -32,6 +33,11 @@ _CALLERS: Final = frozenset(
 _PROGRAM, _STANDARD, _STAND_IN, _HIDDEN = range(4)
 """Sorts of code. Hidden code runs where a real program has no call, or only if a module was not preloaded."""
 _HIDDEN_FILES: Final = ("/processes/python/object_hashes.py", "/processes/traced/warm/process.py")
+_PACKAGE: Final = Path(__file__).parents[2]
+_TEST_API: Final = f"{_PACKAGE}/services/"
+"""The runner of a test function, and `world`. As the standard library, they have no points, but the code that they call has."""
+_TEST_TOOLS: Final = (f"{_PACKAGE}/", "/site-packages/hypothesis/", "/site-packages/_pytest/")
+"""What a test function calls to draw and to check. It is not under test, so each call is one step."""
 _store_locals: Final = ctypes.pythonapi.PyFrame_LocalsToFast if sys.version_info < (3, 13) else None
 
 
@@ -39,8 +45,9 @@ _store_locals: Final = ctypes.pythonapi.PyFrame_LocalsToFast if sys.version_info
 def _sort_of(file: str) -> int:
     if file.startswith("<frozen importlib") or file.endswith(_HIDDEN_FILES):
         return _HIDDEN
-    origin = SourceLine(file, 0, "").origin
-    return {CodeOrigin.SIMULATOR: _STAND_IN, CodeOrigin.STANDARD_LIBRARY: _STANDARD}.get(origin, _PROGRAM)
+    if file.startswith(_TEST_API) or SourceLine(file, 0, "").origin is CodeOrigin.STANDARD_LIBRARY:
+        return _STANDARD
+    return _STAND_IN if any(folder in file for folder in _TEST_TOOLS) else _PROGRAM
 
 
 @cache

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from simharness.processes.python import frames, stall_points, waiters
 from simharness.processes.python.frames import CodeOrigin, SourceLine
+from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.processes.python.thread_tracing import trace_function
 from simharness.processes.traced.guest import request
 
@@ -82,6 +83,8 @@ class GuestStalls(stall_points.StallPoints):
 
     def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
         """Ask the tracer. If the only thread runs an event loop of asyncio, the stalls of the loop are enough."""
+        if not STALL_GATE.is_open:
+            return
         is_single = len(threading._active) == 1  # type: ignore[attr-defined]  # `active_count` would take a lock
         if loop is None and is_single and isinstance(asyncio._get_running_loop(), asyncio.BaseEventLoop):
             return

@@ -1,0 +1,100 @@
+"""The fault plan of the test function itself: stalls and pauses of its peer (ruling SV10)."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from hypothesis import strategies as st
+
+from simharness.model.fault_names import PEER_PAUSE, STALL
+from simharness.model.mutations import PeerPause, Stall
+from simharness.model.records import EventRecord
+from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
+from simharness.model.units import NS_PER_MS
+from simharness.properties._hypothesis import Draws
+from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.plan import FaultPlan
+from simharness.properties.faults.while_working import WorkSchedule
+from simharness.properties.simulation import Simulation
+
+_TOTAL_ALONE_MS: Final = 4_000
+"""How long faults may delay a function that is all there is to hit. That is less than the usual timeout of five seconds."""
+_TOTAL_AS_CLIENT_MS: Final = 500
+"""The same beside services. Another thread can finish several requests in it, and a timeout of a second does not expire."""
+_STALL_AS_CLIENT_MS: Final = 100
+_PAUSES_MS: Final = st.sampled_from((100, 300, 600, 1_100, 2_100, 3_100))
+"""Each is a little more than a common period or timeout."""
+_KINDS_ALONE: Final = st.sampled_from((None, *[STALL] * 11, *[PEER_PAUSE] * 4))
+"""The first example has no fault. An example has one kind, so that the kinds need not share the total."""
+_KINDS_AS_CLIENT: Final = st.sampled_from((None, STALL))
+"""Watching the function takes processor time, and most tests with services look for bugs elsewhere."""
+_STALLS_MS: Final = Faults().stall_ms
+_STALL_PPM: Final = st.sampled_from((300_000, 100_000, 30_000, 200_000, 300_000, 100_000, 30_000, 10_000, 3_000, 1_000))
+"""Many functions have only some dozen points. The low chances are for those with many thousands."""
+
+
+class FunctionFaults(FaultPlan):
+    """Stalls or pauses the peer of the test inside its blocks. `of_services` is the plan for all other peers."""
+
+    def __init__(self, run: Simulation, draws: Draws, of_services: FaultPlan) -> None:
+        super().__init__(run)
+        self._draws, self._of_services, self._seen = draws, of_services, 0
+        self._has_stalls = False
+        self._pauses: WorkSchedule | None = None
+        self._pause_left_ms, self._paused_until_ns = _TOTAL_ALONE_MS, 0
+
+    def advance(self, to_ns: int) -> None:
+        """Run one instant at a time, so that a fault can begin with its block.
+
+        Raises:
+            EngineAbort: If the run is aborted.
+        """
+        run = self._run
+        while not run.has_ended and run.next_ns < to_ns:
+            self._of_services.advance(run.next_ns + 1)
+            self._after_instant()
+        self._of_services.advance(to_ns)
+
+    def _after_instant(self) -> None:
+        run = self._run
+        new, self._seen = run.records[self._seen :], len(run.records)
+        if run.has_ended:
+            return
+        events = [item.event for item in new if isinstance(item, EventRecord) and item.host_id == TEST_PEER]
+        edges = [event for event in events if event["kind"] in (FAULTS_BEGAN, FAULTS_ENDED)]
+        if edges:
+            self._pauses = None
+            if edges[-1]["kind"] == FAULTS_BEGAN:
+                self._begin_block(edges[-1])
+        elif self._pauses is not None and run.now_ns > self._paused_until_ns and self._pauses.is_due():
+            self._pause()
+
+    def _begin_block(self, block: Mapping[str, Any]) -> None:
+        allowed, is_alone = block["own_faults"], block["is_alone"]
+        # One fault serves all blocks: it lasts to the end of the run, and the peer does not stall between its blocks.
+        if not allowed or self._has_stalls:
+            return
+        kind = self._draws(_KINDS_ALONE if is_alone else _KINDS_AS_CLIENT)
+        if kind is not None and kind not in allowed:
+            kind = allowed[0]
+        if kind == STALL:
+            self._stall(is_alone=is_alone)
+        elif kind == PEER_PAUSE:
+            self._pauses = WorkSchedule(self._draws)
+
+    def _stall(self, *, is_alone: bool) -> None:
+        run, self._has_stalls = self._run, True
+        stall = Stall(
+            at_ns=run.now_ns,
+            peer=TEST_PEER,
+            duration_ns=max(1, run.base.duration_ns - run.now_ns),
+            delay_ns=(self._draws(_STALLS_MS) if is_alone else _STALL_AS_CLIENT_MS) * NS_PER_MS,
+            prob_ppm=self._draws(_STALL_PPM),
+            total_ns=(_TOTAL_ALONE_MS if is_alone else _TOTAL_AS_CLIENT_MS) * NS_PER_MS,
+        )
+        run.inject(stall)
+
+    def _pause(self) -> None:
+        if length_ms := min(self._draws(_PAUSES_MS), self._pause_left_ms):
+            self._pause_left_ms -= length_ms
+            self._paused_until_ns = self._run.now_ns + length_ms * NS_PER_MS
+            self._run.inject(PeerPause(at_ns=self._run.now_ns, peer=TEST_PEER, duration_ns=length_ms * NS_PER_MS))
