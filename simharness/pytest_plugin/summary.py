@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.table import Table
 
 from simharness.checks.typo_hint import remark
-from simharness.model.program_events import ignored_lines
+from simharness.model.program_events import PROGRAM_FILES_UNSEEN, ignored_lines
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.service_test import is_test_event
 from simharness.model.units import NS_PER_S
@@ -25,6 +25,10 @@ _EVENT: Final = "event:"
 _MAX_RAREST: Final = 3
 _MIN_WIDTH: Final = 120
 _CAPTION: Final = "An example has one verdict for each assertion. A second run only checks determinism."
+_FILES_UNSEEN: Final = (
+    "could not try a crash between two changes of files: this machine lacks the seccomp notifications of Linux. "
+    "Use a Linux virtual machine, or `executable=True`"
+)
 _OUTCOMES: Final = ("Pass", "Fail", "Inconclusive")
 
 
@@ -115,6 +119,8 @@ def covered(summaries: Sequence[PropertySummary], *, is_timed: bool = False) -> 
         yield f"{item.name} " + (
             f"never reached: {', '.join(missed)}" if missed else "reached all its faults and declared events"
         )
+        if events.get(PROGRAM_FILES_UNSEEN):
+            yield f"{item.name} {_FILES_UNSEEN}"
         yield from (f"{item.name} ignored {line}" for line in ignored_lines(ignored_counts(item.counters)))
 
 

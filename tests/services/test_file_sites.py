@@ -12,6 +12,9 @@ from simharness.processes.host.file_names import without_values
 from simharness.processes.host.file_sites import FileSites
 from simharness.processes.patched.host import ProgramHost
 from simharness.processes.patched.template_process import TemplateKey, warm_template
+from simharness.properties.coverage import count
+from simharness.properties.effects import Effects
+from simharness.pytest_plugin.summary import PropertySummary, covered
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved
 from tests.processes.traced.support import what_is_missing
@@ -104,7 +107,10 @@ def test_a_run_says_so_if_it_cannot_see_the_changes(monkeypatch: pytest.MonkeyPa
         return launch(host, *arguments)
 
     monkeypatch.setattr(ProgramHost, "_launch", launch_unseen)
-    assert [event.host for event in save("program", "in_place").trace.of_kind("ProgramFilesUnseen")] == ["api"]
+    run = save("program", "in_place")
+    assert [event.host for event in run.trace.of_kind("ProgramFilesUnseen")] == ["api"]
+    counters = dict(count(run.records, run.scenario, (), Effects()))
+    assert "could not try a crash between" in "".join(covered([PropertySummary(name="test", counters=counters)]))
 
 
 @pytest.mark.parametrize(
