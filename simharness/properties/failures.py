@@ -15,6 +15,7 @@ from simharness.checks.named_check import NamedCheck
 from simharness.model.assertions import Evidence, Verdict
 from simharness.model.disk import interrupted_call_note
 from simharness.model.execution import DEFAULT_LIMITS, Limits
+from simharness.model.interactions import Site
 from simharness.model.kind import PeerFacts
 from simharness.model.mutations import as_table, kind_of
 from simharness.model.program_events import PROCESS_KINDS, PROGRAM_FAILED, failure_title, program_report
@@ -23,7 +24,7 @@ from simharness.model.safe_repr import file_and_line, printable, responsible_fra
 from simharness.model.scenario import PeerDecl, Scenario, mutation_counts
 from simharness.model.service_test import TEST_PEER
 from simharness.model.units import NS_PER_MS
-from simharness.properties.session_options import Session, short
+from simharness.properties.session_options import Options, Session, short
 from simharness.properties.steps.code import example_code
 from simharness.properties.steps.rules_hold import RulesHold
 from simharness.properties.steps.step import Replayed
@@ -94,6 +95,20 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     """The number of examples that its search has run, with this one; 0 if no example of a search has failed."""
     hash_seeds: tuple[int, ...] = ()
     """Two values of `PYTHONHASHSEED` with which its scenario gives different events, or none. Its replay has the first."""
+    number: int = 1
+    """Its place among the distinct failures of its search. Each has a folder of its own."""
+    options: Options | None = None
+    """The options of the search that has found it, if they are not those of the session."""
+
+    @property
+    def signature(self) -> str:
+        """What has failed, without times and drawn values."""
+        return self.label or self.kind
+
+    @property
+    def sites(self) -> tuple[Site, ...]:
+        """The sites at which its scenario has faults."""
+        return tuple(dict.fromkeys(fault.after.site for fault in self.scenario.triggered if fault.after.site))
 
     @property
     def shown_by_file(self) -> bool:
@@ -220,7 +235,7 @@ def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
     run = (_run_line(failure, session),) if failure.shown_by_file or not failure.test_id else ()
     if not failure.test_id:
         return run
-    options = session.options
+    options = failure.options or session.options
     if options.seconds and failure.examples:  # a slower machine would not reach the example in that time
         options = msgspec.structs.replace(options, seconds=None, examples=failure.examples)
     search = shlex.join(("pytest", failure.test_id, *options.words()))
@@ -275,7 +290,8 @@ def folder(failure: Failure, session: Session) -> str:
 
 def folder_name(failure: Failure) -> str:
     """Return the name of a failure's folder."""
-    return file_name(failure.test_id, failure.property_name)
+    name = file_name(failure.test_id, failure.property_name)
+    return name if failure.number == 1 else f"{name}-{failure.number}"
 
 
 def file_name(test_id: str, property_name: str) -> str:

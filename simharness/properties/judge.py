@@ -13,6 +13,7 @@ from simharness.model.interrupts import runner_exceptions
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
 from simharness.properties import _hypothesis
+from simharness.properties.distinct_failures import DistinctFailures
 from simharness.properties.failures import Failure, failure_error
 from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.goals import CLAIM
@@ -50,6 +51,10 @@ class Judge:
     def _stats(self) -> PropertyStats:
         return self.session.stats(self.name)
 
+    @property
+    def _distinct(self) -> DistinctFailures:
+        return DistinctFailures(self.session, self.name)
+
     def judge(self, example: Example, origin: Callable[[], Origin], *, twice: bool = False) -> None:
         """Add a finished example to the statistics. If it has failed, report it, shrink it and raise its failure.
 
@@ -59,7 +64,7 @@ class Judge:
             twice: Run the example again to check determinism. The first example of a search always runs twice.
 
         Raises:
-            PropertyFailedError: If the example fails.
+            PropertyFailedError: If the example fails. If it repeats an earlier failure, the error has that one.
         """
         __tracebackhide__ = True
         example = without_debugger(example, self.session.kinds, example.run.scenario)
@@ -79,16 +84,31 @@ class Judge:
         if result.failure is None:
             session.observer.searching(self.name, self.max_examples, stats)
             return
-        # Each further run of a real system takes seconds. So the user gets the report first, and a better one replaces it.
+        failure = replace(result.failure, number=self._distinct.next_number)
+        if (earlier := self._distinct.repeated_by(failure)) is not None:
+            session.observer.searching(self.name, self.max_examples, stats)
+        raise failure_error(earlier or self._examine(failure, example, result, origin), session) from None
+
+    def _examine(
+        self, failure: Failure, example: Example, result: ExampleResult, origin: Callable[[], Origin]
+    ) -> Failure:
+        """Report a new failure, run it again and shrink it. Return the result, or the earlier failure that it has shrunk to."""
+        session, distinct = self.session, self._distinct
+        distinct.store(failure)  # Ctrl-C may come at any time from here on
         source = origin()
+        # Each further run of a real system takes seconds. So the user gets the report first, and a better one replaces it.
         with runner_exceptions(), debugging(None):  # no later run may skip the test, or stop at a breakpoint
-            failure = self._report(result.failure, source)
+            failure = self._report(failure, source)
             if (divergence := self._divergence(example, result, twice=True)) is not None:
-                failure = self._report(divergence, source)
-            if self.shrinks:
+                failure = self._report(replace(divergence, number=failure.number), source)
+            # One bug may show at dozens of sites. With a single site, a shrink would not make it any more distinct.
+            if self.shrinks and (len(failure.sites) != 1 or not distinct.with_signature_of(failure)):
                 failure = shrink_failure(failure, source, session, example.limits)
-                stats.failures = {failure.kind: failure}
-        raise failure_error(failure, session) from None
+                distinct.store(failure)
+        if (earlier := distinct.repeated_by(failure)) is not None:
+            del distinct.by_number[failure.number]
+            session.observer.withdrawn(failure, earlier)
+        return earlier or failure
 
     def abandon(self) -> None:
         """Count an example that `assume` has ended."""
@@ -131,8 +151,9 @@ class Judge:
             blob=_hypothesis.reproduce_failure_line() if self.prints_blob else "",
             examples=self._stats.examples,
         )
-        self._stats.failures = {failure.kind: failure}
+        self._distinct.store(failure)
         self.session.observer.found(failure)
-        self._stats.failures[failure.kind] = failure = with_steps(failure, origin, failure.scenario)
+        failure = with_steps(failure, origin, failure.scenario)
+        self._distinct.store(failure)
         self.session.observer.failed(failure)
         return failure

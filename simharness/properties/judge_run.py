@@ -185,7 +185,5 @@ def add_to_stats(stats: PropertyStats, seed: int, result: ExampleResult) -> None
         stats.rows.append(compact({"example": stats.examples, "seed": seed, **verdict.as_json()}))
     stats.counters.update(result.counters)
     add_goals(stats.goals, result.goals)
-    if result.failure is not None:
-        if worst_outcome(result.verdicts) != "Fail":  # an abort, or lost determinism
-            stats.outcomes["Fail"] += 1
-        stats.failures[result.failure.kind] = result.failure
+    if result.failure is not None and worst_outcome(result.verdicts) != "Fail":  # an abort, or lost determinism
+        stats.outcomes["Fail"] += 1

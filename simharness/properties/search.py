@@ -1,7 +1,7 @@
 """The search for a failure, which is the same for a property and for a service test."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
@@ -14,11 +14,12 @@ from simharness.model.interrupts import handlers_interrupting, is_interrupt
 from simharness.model.progress import at_checkpoints
 from simharness.model.scenario import Scenario
 from simharness.properties import _hypothesis, session_options
-from simharness.properties.failures import PropertyFailedError
+from simharness.properties.distinct_failures import deciding_failure, goes_on_after
+from simharness.properties.failures import Failure, PropertyFailedError, failure_error
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example
-from simharness.properties.settings import OwnSettings, choose_settings
+from simharness.properties.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.properties.steps.step import is_skip
 from simharness.shrink.origin import Origin
 
@@ -78,8 +79,40 @@ def search(test: Searchable) -> None:
         PropertyFailedError: If an example fails.
     """
     __tracebackhide__ = True
-    with handlers_interrupting(), session_options.current().around_search(test):
+    session = session_options.current()
+    failures = session.stats(test.name).failures
+    failures.clear()  # a test may search several times under one name
+    with handlers_interrupting(), session.around_search(test):
         run_examples(test)
+        _raise_deciding(failures.values())
+
+
+def search_each(tests: Iterable[Searchable]) -> None:
+    """Run several searches of one test. A failure that does not end its search does not end the later ones either.
+
+    Raises:
+        PropertyFailedError: If an example fails.
+    """
+    __tracebackhide__ = True
+    failures: list[Failure] = []
+    for test in tests:
+        try:
+            search(test)
+        except PropertyFailedError as error:
+            if not goes_on_after(error.failure, session_options.current()):
+                raise
+            failures.append(error.failure)
+        except BaseException as error:
+            if not (failures and is_skip(error)):  # a skip must not hide the earlier failures
+                raise
+    _raise_deciding(failures)
+
+
+def _raise_deciding(failures: Iterable[Failure]) -> None:
+    __tracebackhide__ = True
+    session = session_options.current()
+    if (failure := deciding_failure(failures, session)) is not None:
+        raise failure_error(failure, session)
 
 
 class _ExampleOverran(KeyboardInterrupt):
@@ -117,10 +150,10 @@ def _abandoned_when(is_overrun: Callable[[], bool], notes: list[str]) -> Iterato
 
 
 def run_examples(test: Searchable) -> None:
-    """Let Hypothesis draw examples, until one fails or their number or time is used up.
+    """Let Hypothesis draw examples, until a failure ends the search or their number or time is used up.
 
     Raises:
-        PropertyFailedError: If an example fails.
+        PropertyFailedError: If a failure ends the search. The others are in the statistics.
     """
     __tracebackhide__ = True
     session = session_options.current()
@@ -134,6 +167,7 @@ def run_examples(test: Searchable) -> None:
         machine=test.class_name,
         runtime=test.runtime,
     )
+    stats = session.stats(test.name)
     run_example, has_failed = test.runner(judge, chosen.hypothesis), False
     is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
     is_overrun = session.observer.stopwatch(seconds + GRACE_SECONDS) if seconds else lambda: False
@@ -142,14 +176,16 @@ def run_examples(test: Searchable) -> None:
         __tracebackhide__ = True
         nonlocal has_failed
         try:
-            with _abandoned_when(lambda: not has_failed and is_overrun(), session.stats(test.name).notes):
+            with _abandoned_when(lambda: not has_failed and is_overrun(), stats.notes):
                 run_example(data)
+        except PropertyFailedError as error:
+            # The judge has repeated and shrunk it. Hypothesis would run it twice more, and call lost determinism flaky.
+            if not (error.failure in stats.failures.values() and goes_on_after(error.failure, session)):
+                raise _SearchEnded(error) from None
         except BaseException as error:
-            if has_failed and is_skip(error):  # Hypothesis tries other examples after a failure; they must not hide it
+            if (has_failed or stats.failures) and is_skip(error):  # the examples after a failure must not hide it
                 hypothesis.reject()
-            # The judge has repeated and shrunk a failure. Hypothesis would run it twice more, and call lost determinism flaky.
-            # It would also repeat and shrink `pytest.xfail` and `pytest.exit`.
-            if isinstance(error, PropertyFailedError) or is_interrupt(error):
+            if is_interrupt(error):  # Hypothesis would repeat and shrink `pytest.xfail` and `pytest.exit`
                 raise _SearchEnded(error) from None
             has_failed |= not isinstance(error, _hypothesis.REJECTED)
             raise
@@ -157,6 +193,15 @@ def run_examples(test: Searchable) -> None:
         if not has_failed and is_time_up():
             raise _SearchEnded
 
+    try:
+        _as_hypothesis_test(example, test, chosen)()
+    except _SearchEnded as end:
+        if end.error is not None:
+            raise end.error from None
+
+
+def _as_hypothesis_test(example: Callable[[st.DataObject], None], test: Searchable, chosen: SearchSettings) -> Any:
+    """Return Hypothesis' loop over a function, with the settings and the decorators of a test."""
     example.__name__ = test.name
     setattr(example, _hypothesis.DATABASE_KEY, test.name.encode())
     loop: Any = chosen.hypothesis(hypothesis.given(st.data())(example))
@@ -164,8 +209,4 @@ def run_examples(test: Searchable) -> None:
         loop = hypothesis.seed(chosen.seed)(loop)
     if test.settings.reproduce_failure is not None:
         loop = hypothesis.reproduce_failure(*test.settings.reproduce_failure)(loop)
-    try:
-        loop()
-    except _SearchEnded as end:
-        if end.error is not None:
-            raise end.error from None
+    return loop

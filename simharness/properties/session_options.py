@@ -84,6 +84,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """`--sim-shrink-seconds`: the real time after which shrinking stops. Only pytest has a clock, so only it sets one."""
     twice: bool = False
     """Run every example twice and compare the digests."""
+    keep_going: bool = False
+    """Go on after a failure, and report each distinct one."""
     coverage: bool = False
     overrides: Overrides = Overrides()
     """`--bug` and `--sim-option`."""
@@ -106,6 +108,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             words.append(f"--sim-seconds={self.seconds}")
         if self.examples:
             words.append(f"--sim-examples={self.examples}")
+        if self.keep_going:
+            words.append("--sim-keep-going")
         if self.hypothesis_profile:
             words.append(f"--hypothesis-profile={self.hypothesis_profile}")
         if self.twice:
@@ -114,7 +118,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PropertyStats:
-    """The results of one property: examples, verdicts, counters, and the latest failure of each kind."""
+    """The results of one property: examples, verdicts, counters, and the failures of its latest search."""
 
     def __init__(self) -> None:
         self.examples = 0
@@ -128,8 +132,8 @@ class PropertyStats:
         self.rows: list[bytes] = []
         self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}
         """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""
-        self.failures: dict[str, Any] = {}
-        """The last `Failure` of each failure kind, after shrinking."""
+        self.failures: dict[int, Any] = {}
+        """Each distinct `Failure` by its number; see `distinct_failures`."""
         self.virtual_ns = 0
         """The virtual time of all examples."""
         self.records = 0
@@ -172,6 +176,9 @@ class Observer:
     def shrunk(self, failure: Any) -> None:
         """Handle the result of a shrink."""
 
+    def withdrawn(self, failure: Any, earlier: Any) -> None:
+        """Handle a reported failure that has shrunk to a repeat of an earlier one."""
+
 
 class Session:
     """One session: its options, the host kinds it knows, and a stats for each property."""
@@ -184,6 +191,8 @@ class Session:
         """Encloses each search. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
         self.test_id = ""
         """Node id of the running test, if pytest runs it."""
+        self.expects: Callable[[Exception], bool] | None = None
+        """Tells whether the `xfail` marker of the running test expects an error. None if no marker names one."""
         self.applied_overrides: set[int] = set()
         """The bugs and options that the running test has set in a peer, as indices of `Overrides.settings`."""
         self._by_name: dict[str, dict[str, PropertyStats]] = {}

@@ -376,6 +376,7 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
             runtime=failure.runtime,
             blob=failure.blob,
             examples=failure.examples,
+            number=failure.number,
             can_shrink_more=failure.shown_by_file and not shrunk.complete,
         )
         # The steps run once more, outside Hypothesis' shrinker, which drops the notes.

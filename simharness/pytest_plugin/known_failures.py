@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from simharness.bundle.files import write_file
 from simharness.model.errors import InputError, RefusedError
-from simharness.properties.failures import Failure, PropertyFailedError, failure_error, file_name
+from simharness.properties.distinct_failures import DistinctFailures, goes_on_after, is_expected
+from simharness.properties.failures import Failure, failure_error, file_name
 from simharness.properties.judge_run import add_to_stats, judge_first_run, run_example, without_debugger
 from simharness.properties.search import Searchable, run_examples
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session
@@ -83,16 +84,13 @@ class KnownFailures:
         key: Identifies the record, together with the name of the property.
         session: The running test.
         root: The root directory of pytest. Unlike the working directory, it is the same in each session of a project.
-        expects: Tells whether the test's `xfail` marker expects an error. None if no marker names one.
 
     Raises:
         InputError: If the file of the records is damaged.
     """
 
-    def __init__(
-        self, test: Searchable, key: str, session: Session, root: Path, expects: Callable[[Exception], bool] | None
-    ) -> None:
-        self._test, self._session, self._expects = test, session, expects
+    def __init__(self, test: Searchable, key: str, session: Session, root: Path) -> None:
+        self._test, self._session, self._distinct = test, session, DistinctFailures(session, test.name)
         self._remembers = choose_settings(test.settings, session.options).remembers
         name, options = test.name, session.options
         # A file holds the planted bugs and options of its session, so it says nothing about a session with others.
@@ -106,8 +104,8 @@ class KnownFailures:
         self._left_out: dict[_Record, str] = {}
         """The records whose search `--sim-examples` or `--sim-seconds` leaves no room for, each with its note."""
         self._examples_before = 0
-        self.expected: Failure | None = None
-        """A known failure that still fails, as the marker expects. It must not hide others, so the search runs too."""
+        self._new: dict[int | None, _Record] = {}
+        """The records of this session, by the number of their failure."""
         if not self._remembers and os.path.exists(self._path):  # noqa: PTH110  # `Path.exists` can raise
             self._stats.notes.append(f"the known failure {self._shown_path} did not run: {_SWITCHED_OFF}")
 
@@ -118,7 +116,7 @@ class KnownFailures:
             announce: Shows a line before an additional search.
 
         Raises:
-            PropertyFailedError: If one fails, and that is not expected. The session then has the options of its search.
+            PropertyFailedError: If one fails, and that ends the test. The session then has the options of its search.
         """
         __tracebackhide__ = True
         session, own = self._session, self._session.options
@@ -131,7 +129,7 @@ class KnownFailures:
             return
         self._repeated = list(dict.fromkeys(record.search_options(own) for record in passed))
         # If any seed will do, the session takes that of a failure, and saves one search.
-        if own.seed == own.random_seed and self._expects is None:
+        if own.seed == own.random_seed and session.expects is None:
             own = next((other for other in self._repeated if replace(other, seed=own.seed) == own), own)
         for options in self._repeated:
             line = f"repeats the search that failed earlier: {' '.join(options.words())}"
@@ -139,10 +137,9 @@ class KnownFailures:
             if options != own:
                 announce(f"{self._test.name}: {line}\n  To skip it, remove {self._shown_path}")
                 session.options = options
-                try:
-                    run_examples(self._test)
-                except PropertyFailedError as error:
-                    self._raise_unless_expected(error)
+                run_examples(self._test)
+                for failure in list(self._distinct.by_number.values()):  # their reports name the search that found them
+                    self._distinct.store(replace(failure, options=failure.options or options))
         session.options = own
 
     def _within_limit(self, passed: list[_Record], own: Options) -> Options:
@@ -155,7 +152,7 @@ class KnownFailures:
         self._examples_before = self._stats.examples
         # If any seed will do, take that of a search that may fit. With one that cannot, each session would run the same examples.
         fitting = [record for record in passed if not own.examples or own.examples >= self._size(record)]
-        if fitting and own.seed == own.random_seed and self._expects is None:
+        if fitting and own.seed == own.random_seed and self._session.expects is None:
             return replace(own, seed=fitting[0].seed)
         return own
 
@@ -166,7 +163,7 @@ class KnownFailures:
         ).hypothesis.max_examples
 
     def _still_fails(self, record: _Record) -> bool:
-        """Run the scenario file of a record. Raise a failure that is not expected."""
+        """Run the scenario file of a record. Raise a failure that ends the test."""
         __tracebackhide__ = True
         session = self._session
         if not record.scenario:
@@ -181,38 +178,51 @@ class KnownFailures:
         result = judge_first_run(example, session.kinds, test_id=session.test_id)
         if result.failure is None:
             return False
-        failure = replace(result.failure, known_from=self._shown_path, machine=self._test.class_name)
+        failure = replace(
+            result.failure,
+            known_from=self._shown_path,
+            machine=self._test.class_name,
+            runtime=self._test.runtime,
+            number=self._distinct.next_number,
+            options=session.options,
+        )
         self._stats.examples += 1
         add_to_stats(self._stats, example.run.scenario.seed, replace(result, failure=failure))
-        self._raise_unless_expected(failure_error(failure, session))
+        if self._distinct.repeated_by(failure) is None:
+            self._distinct.store(failure)
+        if not goes_on_after(failure, session):
+            raise failure_error(failure, session)
         return True
 
-    def _raise_unless_expected(self, error: PropertyFailedError) -> None:
-        __tracebackhide__ = True
-        if self._expects is None or not self._expects(error):
-            raise error
-        self.expected = error.failure
-        self._stats.failures.clear()  # the folder of the test is for the failure that ends it
-
     def remember(self, failure: Failure | None) -> None:
-        """Store the failure of this session; None for one that has no scenario.
+        """Store a failure of this session, in place of its earlier form; None for one that has no scenario.
 
         The earlier ones stay, even if they have passed: code that is broken in a new way may not reach them.
         """
-        session, options = self._session, self._session.options
+        session = self._session
+        options = (failure and failure.options) or session.options
         if not self._remembers or (failure is not None and failure.known_from):
             return
-        if failure and self.expected and self._expects and self._expects(failure_error(failure, session)):
+        known = [other for other in self._distinct.by_number.values() if other.known_from]
+        if failure and is_expected(failure, session) and any(is_expected(other, session) for other in known):
             return  # else each session would add another record of the expected failure
-        record = _Record(
+        self._new[None if failure is None else failure.number] = _Record(
             seed=options.seed,
             profile=options.profile.name,
             examples=(failure.examples or None) if options.seconds and failure else options.examples,
             scenario=failure.toml() if failure is not None and failure.shown_by_file else "",
             test_id=session.test_id,
         )
+        self._write()
+
+    def withdraw(self, failure: Failure) -> None:
+        """Remove the record of a failure of this session that repeats another."""
+        if self._new.pop(failure.number, None) is not None:
+            self._write()
+
+    def _write(self) -> None:
         with suppress(OSError, RefusedError):  # the report of a failure says if nothing can be written
-            write_file(self._path, msgspec.json.encode(list(dict.fromkeys((*self._records, record)))))
+            write_file(self._path, msgspec.json.encode(list(dict.fromkeys((*self._records, *self._new.values())))))
 
     def forget(self) -> None:
         """Remove the records whose file and search have passed, after the session's own search has passed too."""

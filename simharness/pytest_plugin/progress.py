@@ -145,6 +145,13 @@ class TerminalObserver(Observer):
         self._show(f"{failure.property_name}: writing the report of the smaller example")
         self.announce(f"shrunk to {_size(failure.scenario)}\n  {self.reports.save(failure).files}")
 
+    def withdrawn(self, failure: Failure, earlier: Failure) -> None:
+        """Remove the files of a failure that repeats an earlier one."""
+        self.reports.remove(failure)
+        if self.known is not None:
+            self.known.withdraw(failure)
+        self.announce(f"that is failure {earlier.number} of {failure.property_name} again, so its files are removed")
+
     def _remember(self, failure: Failure) -> None:
         self._written = failure.scenario
         if self.known is not None:

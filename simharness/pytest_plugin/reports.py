@@ -1,11 +1,13 @@
 """The best report so far of each failure of the running test. It always matches the folder of that failure (ruling V27)."""
 
+import shutil
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from simharness.bundle.files import write_file
 from simharness.model.errors import RefusedError
+from simharness.model.safe_repr import without_controls
 from simharness.properties.failures import VIEW, Failure, describe, folder, folder_name, replay_lines
 from simharness.properties.session_options import Session
 from simharness.pytest_plugin import artefacts
@@ -30,8 +32,20 @@ class Report(NamedTuple):
         return describe(self.failure, session, self.history, has_page=self.is_complete)
 
 
+def listed(reports: Sequence[Report], session: Session) -> str:
+    """Return the reports of a test for a terminal. Several begin with a list of their signatures and sites."""
+    if len(reports) == 1:
+        return reports[0].text(session)
+    lines = [f"{len(reports)} distinct failures"]
+    for number, (failure, *_) in enumerate(reports, 1):
+        lines += [f"  {number}. {failure.signature}", *(f"     fault at {site}" for site in failure.sites)]
+        lines.append(f"     {folder(failure, session)}/")
+    texts = [f"failure {number} of {len(reports)}: {item.text(session)}" for number, item in enumerate(reports, 1)]
+    return "\n\n".join((without_controls("\n".join(lines)), *texts))
+
+
 class Reports:
-    """Writes the folders of the failures of one test. A later failure of a property replaces the earlier one."""
+    """Writes the folders of the failures of one test. A failure replaces the earlier one that has its number."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -47,8 +61,14 @@ class Reports:
         return report
 
     def best_so_far(self, failure: Failure) -> Report:
-        """Return the last saved report of the property that has this failure. Nothing runs, so it suits Ctrl-C."""
+        """Return the last saved report of a failure. Nothing runs, so it suits Ctrl-C."""
         return self._by_folder.get(folder_name(failure)) or self.save(failure, may_run=False)
+
+    def remove(self, failure: Failure) -> None:
+        """Remove the folder of a failure, if this test has written it."""
+        self._by_folder.pop(folder_name(failure), None)
+        if artefacts.is_written(failure, self._session):
+            shutil.rmtree(artefacts.path_of(failure, self._session), ignore_errors=True)
 
     def save_smaller(self, failure: Failure) -> None:
         """Add the scenario of a running shrink to its folder. A page for each one would cost more than the shrink."""

@@ -21,6 +21,7 @@ from simharness.model.safe_repr import file_and_line, responsible_frame, without
 from simharness.model.scenario import Scenario
 from simharness.overrides import Overrides
 from simharness.properties import session_options
+from simharness.properties.distinct_failures import is_expected
 from simharness.properties.failures import SHARED_STATE, Failure, PropertyFailedError, failure_error, folder
 from simharness.properties.faults.allowed import ENDS
 from simharness.properties.judge_run import divergence_failure
@@ -41,7 +42,7 @@ from simharness.pytest_plugin.collect import (
 )
 from simharness.pytest_plugin.known_failures import KnownFailures, failed_tests
 from simharness.pytest_plugin.progress import TerminalObserver
-from simharness.pytest_plugin.reports import SMALLER, Report, Reports
+from simharness.pytest_plugin.reports import SMALLER, Report, Reports, listed
 from simharness.run import Run, simulate
 from simharness.scenario.loader import load
 from simharness.sweep.process_comparison import Comparison, compare_processes, uses_own_hosts
@@ -92,6 +93,7 @@ def options_of(config: pytest.Config) -> Options:
         examples=given("--sim-examples"),
         shrink_seconds=given("--sim-shrink-seconds") or session_state.SHRINK_SECONDS,
         twice=bool(given("--sim-check-determinism")),
+        keep_going=bool(given("--sim-keep-going")),
         coverage=bool(given("--sim-coverage")),
         overrides=overrides,
         seed=int(seed) if str(seed).lstrip("-").isdigit() else seed,
@@ -199,9 +201,10 @@ class Recorder:
         __tracebackhide__ = True
         session = self._session
         session.options = self._seeded_options(test.settings)
+        session.expects = _expectation_of(self._item)  # only now, because a fixture may add the marker
         self._searches.append(test)
         try:
-            known = KnownFailures(test, self._key(), session, self._config.rootpath, _expectation_of(self._item))
+            known = KnownFailures(test, self._key(), session, self._config.rootpath)
         except InputError as error:  # no line of the user's code has caused it
             raise pytest.fail.Exception(without_controls(str(error)), pytrace=False) from None
         stats = session.stats(test.name)
@@ -216,10 +219,10 @@ class Recorder:
             except PropertyFailedError as error:
                 failure = self._with_difference(test, error.failure)
             else:
-                failure = self._judge_passed(test) or known.expected
+                failure = self._judge_passed(test)
             if failure is not None:
                 failure = replace(failure, runtime=test.runtime)
-                stats.failures = {failure.kind: failure}
+                stats.failures[failure.number] = failure
                 raise failure_error(failure, session)  # noqa: TRY301  # it is remembered like any other
         except Exception as error:
             if not (is_interrupt(error) or isinstance(error, UnavailableError)):
@@ -342,7 +345,8 @@ class Recorder:
         )
         if not (by_name or is_search):
             return
-        failures = [failure for stats in by_name.values() for failure in stats.failures.values()]
+        found = [failure for stats in by_name.values() for failure in stats.failures.values()]
+        failures = [failure for failure in found if not is_expected(failure, self._session)]
         text = "\n\n".join(self._interrupted_text(self._observer.reports.best_so_far(failure)) for failure in failures)
         summaries = self._summaries(is_green=False)
         examples = sum(stats.examples for stats in by_name.values())
@@ -386,7 +390,8 @@ class Recorder:
 
     def _write_files(self, report: pytest.TestReport, error: BaseException | None, *, is_shared: bool) -> None:
         """Write the failures and the verdicts of the running test. Its report gets the text of its failure, and the paths."""
-        session = self._session
+        session, raised = self._session, error.failure if isinstance(error, PropertyFailedError) else None
+        shown: list[Report] = []
         for name, stats in session.open_stats().items():
             for failure in stats.failures.values():
                 if error is not None and is_interrupt(error):  # a timeout of the test, so nothing may run again
@@ -395,8 +400,8 @@ class Recorder:
                     continue
                 saved = self._observer.reports.save(failure)
                 report.sections.append(("simharness", saved.files))
-                if isinstance(error, PropertyFailedError) and error.failure is failure:
-                    report.longrepr = saved.text(session)
+                if failure is raised or (session.options.keep_going and not is_expected(failure, session)):
+                    shown.append(saved)
             shared = is_shared or name in self._shared_names
             try:
                 artefacts.write_rows(
@@ -404,6 +409,10 @@ class Recorder:
                 )
             except RefusedError as refusal:
                 report.sections += [] if stats.failures else [("simharness", artefacts.not_written(refusal))]
+        if shown and raised is not None:
+            report.longrepr = listed(shown, session)
+        elif shown:  # another error has ended the search, and its traceback stays
+            report.sections.append(("simharness", listed(shown, session)))
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:

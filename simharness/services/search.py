@@ -30,7 +30,7 @@ from simharness.properties.search import (
     Keep,
     Searchable,
     hand_over,
-    search,
+    search_each,
 )
 from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.properties.settings import OwnSettings, changed_settings
@@ -60,9 +60,11 @@ def run_test(test: ServiceTest, fixed: Mapping[str, Any]) -> None:
     name, own = test.bound_name(), _own_settings(test)
     count = min(own.values.get("max_examples", DEFAULT_MAX_EXAMPLES), _EXPLICIT_EXAMPLES)
     few = replace(own, values={**own.values, "max_examples": count})
-    for number, values in enumerate(_explicit_arguments(test), 1):
-        search(_searchable(f"{name}_example_{number}", few, test, {**fixed, **values}, is_explicit=True))
-    search(_searchable(name, own, test, fixed))
+    explicit = [
+        _searchable(f"{name}_example_{number}", few, test, {**fixed, **values}, is_explicit=True)
+        for number, values in enumerate(_explicit_arguments(test), 1)
+    ]
+    search_each((*explicit, _searchable(name, own, test, fixed)))
 
 
 def searchable_for_sweep(test: ServiceTest) -> Searchable:

@@ -107,7 +107,7 @@ def test_the_planted_bug_is_found_and_shrunk(found):
     played = simulate(loads(failure.toml(), KINDS), KINDS)
     assert [verdict.outcome for verdict in played.verdicts] == ["Fail"]
     assert played.digest == failure.digest
-    assert stats.failures["event_count"].toml() == failure.toml()
+    assert stats.failures[1].toml() == failure.toml()
 
 
 def test_a_healthy_space_passes_within_its_budget():
@@ -267,7 +267,7 @@ def test_nondeterminism_is_found_and_shown():
     """Law 3: the first example of a property runs twice; a difference names the first divergent record."""
     stats, error = explore(Leaks)
     assert error.failure.kind == "nondeterminism"
-    assert list(stats.failures) == ["nondeterminism"]
+    assert [failure.kind for failure in stats.failures.values()] == ["nondeterminism"]
     assert any('first run:  {"virtual_time_ns":' in line for line in error.failure.evidence)
     assert any('"kind":"Serial"' in line for line in error.failure.evidence)
 

@@ -1,0 +1,100 @@
+"""A search goes on after a failure, and reports each distinct one (ruling V28)."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.model.interactions import INTERACTION, Site
+from simharness.model.mutations import After, Triggered
+from simharness.properties.distinct_failures import DistinctFailures
+from simharness.properties.failures import Failure
+from simharness.properties.session_options import Options, Session
+from tests.properties.running import project, run_pytest
+
+_TWO_BUGS = """
+import signal
+import pytest
+from hypothesis import strategies as st
+from hypothesis.stateful import initialize
+import simharness as sim
+
+class Host:
+    def __init__(self, context): pass
+    def start(self, now_ns): return []
+    def recv(self, message, now_ns): return []
+
+KIND = sim.JsonKind("test_two:KIND", Host)
+
+class TwoBugs(sim.SimulationMachine):
+    scenarios, faults = sim.meshes(KIND, peers=1), sim.faults(sim.RESTART)
+    max_duration_ms, max_examples = 100, 15
+
+    @initialize(number=st.integers(0, 2))
+    def holds(self, number):
+        stats = sim.properties.session_options.current().stats(self.name)
+        if 2 in stats.failures and stats.examples > stats.failures[2].examples:
+            {after_both}
+        assert number != 0, "frequent"
+        assert number != 1, "rare"
+"""
+
+
+def session(directory: Path, *options: str, after_both: str = "pass", more: str = "") -> tuple[int, str]:
+    project(directory, test_two=_TWO_BUGS.format(after_both=after_both) + more)
+    done = run_pytest(directory, "-q", "--hypothesis-seed=1", *options, env={"PYTHONHASHSEED": "0"})
+    return done.returncode, done.stdout
+
+
+def records(directory: Path) -> int:
+    (path,) = directory.glob(".simharness/known/*")
+    return len(json.loads(path.read_bytes()))
+
+
+@pytest.mark.slow
+def test_each_distinct_failure_has_its_files_and_its_record(tmp_path: Path) -> None:
+    """The skip that follows them hides neither. Later sessions replay them, and add no record."""
+    code, text = session(tmp_path, "--sim-keep-going", after_both="pytest.skip()")
+    assert (code, "2 distinct failures" in text, records(tmp_path)) == (1, True, 2), text
+    folders = re.findall(r"^     (\.simharness/failures/\S+)$", text, re.MULTILINE)
+    headers = [tmp_path.joinpath(folder, "scenario.toml").read_text("utf-8") for folder in folders]
+    assert sorted(re.findall(r"# failure: .*number != (\d)", "".join(headers))) == ["0", "1"]
+    assert all(tmp_path.joinpath(folder, "view.html").exists() for folder in folders)
+    assert re.search(r"replay: +pytest .* --sim-keep-going", text)
+    for options, count in ((["--sim-keep-going"], 2), ([], 1)):
+        code, text = session(tmp_path, *options)
+        assert (code, text.count("\nknown:    found earlier"), records(tmp_path)) == (1, count, 2), text
+
+
+@pytest.mark.slow
+def test_ctrl_c_reports_all_failures_so_far(tmp_path: Path) -> None:
+    code, text = session(tmp_path, "--sim-keep-going", after_both="signal.raise_signal(signal.SIGINT)")
+    assert (code, "Error: frequent" in text, "Error: rare" in text, records(tmp_path)) == (2, True, True, 2), text
+
+
+@pytest.mark.slow
+def test_an_expected_failure_does_not_end_the_first_search(tmp_path: Path) -> None:
+    marker = "pytest.mark.xfail(raises=pytest.RaisesExc(AssertionError, match='Error: frequent'))(TwoBugs)"
+    code, text = session(tmp_path, more=marker)
+    assert (code, "Error: rare" in text, "Error: frequent" in text, records(tmp_path)) == (1, True, False, 2), text
+
+
+def test_a_failure_with_further_faults_is_a_repeat() -> None:
+    base = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None)
+
+    def failure(number: int, label: str, *summaries: str) -> Failure:
+        sites = [Site(service="api", type="request", other="db", summary=summary) for summary in summaries]
+        heal = sim.mutations.Heal(at_ns=0)
+        faults = tuple(Triggered(after=After(event=INTERACTION, site=site), mutation=heal) for site in sites)
+        scenario = replace(base, triggered=faults)
+        return Failure(property_name="x", kind="k", headline="", label=label, scenario=scenario, number=number)
+
+    distinct = DistinctFailures(Session(Options(keep_going=True)), "x")
+    distinct.store(first := failure(1, "lost", "COMMIT"))
+    assert distinct.repeated_by(first) is None
+    assert distinct.repeated_by(failure(2, "lost", "BEGIN", "COMMIT")) is first
+    assert distinct.repeated_by(failure(2, "lost", "BEGIN")) is None
+    assert distinct.repeated_by(failure(2, "twice", "COMMIT")) is None
