@@ -5,6 +5,8 @@ from contextlib import ExitStack
 from heapq import heappush
 from typing import Any, Final, NoReturn
 
+from msgspec.structs import replace
+
 from simharness.engine.event_counts import EventCounts
 from simharness.engine.peer_state import PeerState
 from simharness.engine.queue import (
@@ -54,6 +56,7 @@ from simharness.model.kind import Kind
 from simharness.model.mutations import (
     RECORDER,
     After,
+    ConnectionFault,
     GiveCommand,
     Mutation,
     PeerKill,
@@ -164,6 +167,7 @@ class HostRuntime:
         self._killed: set[int] = set()  # messages whose relay notices were cancelled, because their relay was killed
         self._current: PeerState | None = None
         self.event_counts = EventCounts()
+        self._latest_ports: dict[Site, int | None] = {}
         self._triggers: list[tuple[Triggered, range]] = []
         """The mutations that wait for an event, each with its sequence numbers: one for every peer that it may hit."""
         self._without_target: list[Triggered] = []
@@ -407,6 +411,7 @@ class HostRuntime:
     def _count_visit(self, host_id: str, event: dict[str, Any]) -> None:
         """Count an interaction for its site too, because a fault can wait for a visit of that site."""
         if (interaction := interaction_of(event)) is not None:
+            self._latest_ports[interaction.site] = interaction.tcp_port
             self.event_counts.add(interaction.site, host_id, self._now_ns)
             self._enqueue_triggered(host_id, interaction.site)
 
@@ -441,7 +446,11 @@ class HostRuntime:
     def _aim(self, triggered: Triggered, numbers: range, event_ns: int, host_id: str) -> None:
         """Enqueue the mutations that follow an event of a host."""
         kinds = {peer.id: peer.decl.kind for peer in self._peers.values()}
-        mutations = resolve_targets(triggered.mutation, event_ns + triggered.after.delay_ns, host_id, kinds)
+        fault, site = triggered.mutation, triggered.after.site
+        # Ports change with the arguments of a test. So a file names the visit, and the port is looked up in each run.
+        if isinstance(fault, ConnectionFault) and site is not None and fault.other is not None and fault.port is None:
+            fault = replace(fault, port=self._latest_ports[site])
+        mutations = resolve_targets(fault, event_ns + triggered.after.delay_ns, host_id, kinds)
         if not mutations:
             self._without_target.append(triggered)
         for number, mutation in zip(numbers, mutations, strict=False):

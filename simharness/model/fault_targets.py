@@ -10,6 +10,8 @@ from msgspec.structs import replace
 from simharness.model.links import LinkRef
 from simharness.model.mutations import (
     AimedMutation,
+    ConnectionDrop,
+    ConnectionReset,
     Heal,
     LinkMutation,
     MessageDelay,
@@ -37,6 +39,8 @@ def peers_hit(fault: Mutation) -> tuple[str, ...]:
             return fault.peers
         case RelayPeerConnDown():
             return (fault.source, fault.target)
+        case ConnectionReset(other=str(other)) | ConnectionDrop(other=str(other)):
+            return (fault.peer, other)
         case _ if isinstance(fault, AimedMutation):
             return (fault.peer,)
         case _ if isinstance(fault, LinkMutation):

@@ -47,6 +47,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     other_peer: str
     connection: int = 0
     """The number of its TCP connection, or of its pair of UDP ports, in the run. 0 for a file."""
+    tcp_port: int | None = None
+    """The port of the client of that connection. None without TCP."""
     writes: Writes
     """For a reply: whether its request writes."""
     is_routine: bool = False

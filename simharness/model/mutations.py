@@ -483,6 +483,10 @@ class ConnectionReset(_Mutation, frozen=True, kw_only=True, tag="connection_rese
     peer: str
     connection: int = 0
     """Its index among the open connections to other peers, oldest first, modulo their number."""
+    other: str | None = None
+    """Only the connections to this peer count. After a site, only the connection of that visit does."""
+    port: int | None = None
+    """Only the connections with this port at one end count."""
 
 
 class ConnectionDrop(_Mutation, frozen=True, kw_only=True, tag="connection_drop"):
@@ -495,7 +499,9 @@ class ConnectionDrop(_Mutation, frozen=True, kw_only=True, tag="connection_drop"
     peer: str
     duration_ns: int
     connection: int = 0
-    """As in `ConnectionReset`."""
+    """As in `ConnectionReset`, like the next two."""
+    other: str | None = None
+    port: int | None = None
 
 
 class DnsFailure(_Mutation, frozen=True, kw_only=True, tag="dns_failure"):
@@ -737,6 +743,8 @@ def resolve_targets(mutation: Mutation, at_ns: int, recorder: str, kinds: Mappin
         changed["peers_b"] = apart
     if isinstance(mutation, ClockOffset):  # a clock never shows a time before 0
         changed["offset_ns"] = max(-at_ns, mutation.offset_ns)
+    if isinstance(mutation, ConnectionFault) and mutation.other == RECORDER:
+        changed["other"] = recorder
     peer = getattr(mutation, "peer", None)
     if peer is None:
         return (msgspec.structs.replace(mutation, **changed),)

@@ -52,7 +52,9 @@ class Inject(_Request, frozen=True):
 
 
 class GetFaultTimeLeft(_Request, frozen=True):
-    """Asks for the nanoseconds until the last drawn fault is over."""
+    """Asks for the nanoseconds until `after_ns` after the last drawn fault is over; 0 without such a fault."""
+
+    after_ns: int = 0
 
 
 class GetMore(_Request, frozen=True):

@@ -3,6 +3,7 @@
 `tests/private_names.toml` lists each private name with the reason, and `pyproject.toml` allows only tested versions.
 """
 
+import sys
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -108,6 +109,16 @@ class Draws:
             self._data.prefix = (*self.choices, *choices, *_PADDING)
             self._data.max_choices = len(self._data.prefix)
 
+    def recorded(self) -> bytes | None:
+        """Return what `record` has stored at this place, if Hypothesis repeats an example; else None."""
+        given_next = (self._data.prefix or ())[len(self.choices) :][:1]
+        return next((choice for choice in given_next if isinstance(choice, bytes)), None)
+
+    def record(self, value: bytes) -> None:
+        """Store a value among the choices. Then they repeat an example that has depended on earlier ones."""
+        self._data.max_length += 2 * len(value)  # an example that has run must not be discarded as too large
+        self._data.draw_bytes(forced=value)
+
     def serve(self, machine: RuleBasedStateMachine) -> None:
         """Make `st.runner()` and bundles draw from a machine."""
         self._data.hypothesis_runner = machine
@@ -116,6 +127,13 @@ class Draws:
 def current_draws() -> Draws:
     """Return the draws of the example that Hypothesis is running."""
     return Draws(current_build_context().data)
+
+
+def seeded_draws(seed: str | None) -> Draws:
+    """Return draws that a text determines, and that are no choices of the running example. None gives the simplest values."""
+    data = ConjectureData.for_choices((0,) * _BYTES) if seed is None else ConjectureData(random=Random(seed))  # noqa: S311  # seeded
+    data.max_length = sys.maxsize
+    return Draws(data)
 
 
 @contextmanager

@@ -149,6 +149,11 @@ class PropertyStats:
         self.notes: list[str] = []
         """Lines about known failures whose scenario file did not run, and about an example that was stopped."""
 
+    def start_sites(self) -> SiteList:
+        """Begin a new list and return it. One test may run the same search twice, and no list carries over."""
+        self.sites = SiteList()
+        return self.sites
+
 
 class Observer:
     """Is notified of the progress of a property. This one does nothing."""

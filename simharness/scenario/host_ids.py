@@ -10,7 +10,7 @@ from simharness.scenario.merged_tables import Document
 from simharness.scenario.schema import Complain
 
 _PEER_LISTS: Final = ("peers", "peers_a", "peers_b", "observers")
-_PEER_NAMES: Final = {"peer": "peer", "source": "from", "target": "to"}
+_PEER_NAMES: Final = {"peer": "peer", "other": "other", "source": "from", "target": "to"}
 
 
 class PeerIds(tuple[str, ...]):  # noqa: SLOT001  # a tuple cannot have slots

@@ -1,59 +1,105 @@
-"""The fault plan of a service test: faults follow the messages inside the blocks of `world.faults` (ruling SV3)."""
+"""The fault plan of a service test: faults strike at the sites inside the blocks of `world.faults` (rulings SV3, SV7)."""
 
-from typing import Final
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
 
-import msgspec
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from simharness.model.errors import ArgumentError
-from simharness.model.fault_ends import end_of
+from simharness.model.fault_ends import end_of, over_ns
 from simharness.model.fault_targets import aimed_at
-from simharness.model.interactions import interaction_of
+from simharness.model.interactions import INTERACTION, Interaction, Site, interaction_of
 from simharness.model.kind import KindRegistry
 from simharness.model.links import LinkRef
-from simharness.model.mutations import RECORDER, After, Triggered
-from simharness.model.records import EventRecord
+from simharness.model.mutations import (
+    RECORDER,
+    After,
+    ConnectionDrop,
+    ConnectionFault,
+    ConnectionReset,
+    Mutation,
+    PeerPause,
+    Triggered,
+    kind_of,
+    resolve_targets,
+)
+from simharness.model.records import EventRecord, MutationRecord
+from simharness.model.scenario import Scenario
 from simharness.model.service_test import FAULTS_BEGAN, TEST_PEER
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import Draws
+from simharness.properties.coverage import count
+from simharness.properties.effects import Effects
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.faults.plan import FaultPlan
+from simharness.properties.faults.site_list import Outcome, Pair, Rank
 from simharness.properties.faults.state import FaultState
 from simharness.properties.simulation import Simulation
 from simharness.properties.strategies import POOL, logarithmic
-from simharness.run import kinds_of
+from simharness.run import Run, kinds_of
 from simharness.services import world
-from simharness.services.message_weights import FULL_WEIGHT, MessageWeights
+from simharness.services.outcomes import WAYS, End, listed_site, rank_of, ways_at
+from simharness.services.planner import Aim, Assignment, Findings, Sighting
 
 SERVICE_FAULTS: Final = Faults(kinds=world.FAULTS, duration_ms=logarithmic(100, 10_000))
 """All that a block may allow. Some faults outlast the usual timeout of five seconds."""
-_MAX_FAULTS: Final = 3
-"""Faults in one block that follow the requests of one service, and their replies."""
-_MEAN_GAPS: Final = st.sampled_from((None, 4, 8, None, 4, 8, 2, 16, 1))
-"""The mean number of messages of full weight between two faults; None for no faults. A block may have 3 of them or 100."""
+_BRIEF_MS: Final = 500
+"""Another request can run to its end in this time, and a timeout of one second does not expire."""
+_LONG_MS: Final = 10_000
+_DURATIONS_MS: Final = {
+    Outcome.HELD_BRIEFLY: _BRIEF_MS,
+    **dict.fromkeys((Outcome.HELD_LONG, Outcome.CALLER_PAUSED, Outcome.REPLY_LOST, Outcome.REQUEST_LOST), _LONG_MS),
+}
+"""TCP repeats a lost message, so it is only lost if its sender gives up first. Other outcomes have a drawn duration."""
+_MAX_AIMED: Final = 4
+"""Pairs that strike in one example. They may follow each other, and together must not outlast `world.retry`."""
+_IN_FLIGHT_NS: Final = 1_000
+"""So long after a message was sent, it has not arrived."""
+
+_MAX_RANDOM: Final = 3
+"""Random faults in one block that follow the requests of one service, and their replies."""
+_MEAN_GAPS: Final = st.sampled_from((None, 4, 8, 2, 4, 8, 2, 16, 1))
+"""The mean number of writes between two random faults; None for no faults. A block may have 3 of them or 100."""
 _GAPS: Final = st.sampled_from(range(POOL))
-_DELAYS_NS: Final = st.sampled_from((*[1_000] * 9, NS_PER_MS, 30 * NS_PER_MS, 300 * NS_PER_MS))
-"""Most faults come before the answer to their message. Later ones hit work that sends nothing."""
+_DELAYS_NS: Final = st.sampled_from((*[_IN_FLIGHT_NS] * 9, NS_PER_MS, 30 * NS_PER_MS, 300 * NS_PER_MS))
+"""Most random faults come before the answer to their message. Later ones hit work that sends nothing."""
+_WRITE: Final = 1_024
+_OTHER: Final = _WRITE // 16
+"""How much of a gap the first visit of a site fills."""
 
 
-class _FaultSchedule:
-    """Chooses the messages of one service that faults follow.
+def require_possible_kinds(block: Mapping[str, Any], base: Scenario, host_kinds: KindRegistry) -> None:
+    """Check the event that has begun a block.
+
+    Raises:
+        ArgumentError: If it names a kind of faults that the system cannot have.
+    """
+    state = FaultState(base, kinds_of(base, host_kinds), block["peers"])
+    for kind in block["faults"]:
+        if block["peers"] and not FAULTS[kind].possible(state):
+            raise ArgumentError("world.faults", f"{kind} is not possible on this system")
+
+
+class _RandomSchedule:
+    """Chooses the messages of one service that random faults follow.
 
     Each service has its own. With one for all, the first service in a chain would take the faults, and a worker would get none.
     """
 
     def __init__(self, draws: Draws) -> None:
         self._draws, self._mean_gap = draws, draws(_MEAN_GAPS)
-        self._left = _MAX_FAULTS if self._mean_gap else 0
+        self._left = _MAX_RANDOM if self._mean_gap else 0
         self._gap = self._draw_gap()
 
     def _draw_gap(self) -> int:
-        return 2 * self._mean_gap * FULL_WEIGHT * self._draws(_GAPS) // POOL if self._mean_gap and self._left else 0
+        return 2 * self._mean_gap * _WRITE * self._draws(_GAPS) // POOL if self._mean_gap and self._left else 0
 
-    def is_due(self, weight: int) -> bool:
-        """Count a message, and tell whether a fault follows it."""
-        self._gap -= weight
+    def is_due(self, rank: Rank, nth: int) -> bool:
+        """Count the nth visit of a site, and tell whether a fault follows it. Later visits count less, or polling would get all."""
+        self._gap -= max(1, (_WRITE if rank is Rank.WRITE else _OTHER) // nth)
         if self._gap >= 0 or not self._left:
             return False
         self._left -= 1
@@ -61,70 +107,157 @@ class _FaultSchedule:
         return True
 
 
-class FaultsAfterMessages(FaultPlan):
-    """Lets faults follow random messages, each with a chance in proportion to its weight."""
+class _Strike(NamedTuple):
+    """A pair whose fault was injected."""
 
-    def __init__(self, run: Simulation, draws: Draws, host_kinds: KindRegistry) -> None:
+    pair: Pair
+    faults: list[Mutation]
+    """With their times and targets."""
+    ends: tuple[str, str]
+    over_ns: int
+
+
+class FaultsAtSites(FaultPlan):
+    """Lets the pairs of an assignment strike, adds its random faults, and notes the sites that the run visits."""
+
+    def __init__(self, run: Simulation, draws: Draws, host_kinds: KindRegistry, assignment: Assignment) -> None:
         super().__init__(run)
-        self._draws, self._host_kinds = draws, host_kinds
-        self._weights, self._seen = MessageWeights(), 0
+        self._draws, self._host_kinds, self._assignment = draws, host_kinds, assignment
+        self._findings, self._seen = Findings(), 0
+        self._waiting = {aim: draws.pick(range(aim.visits)) for aim in assignment.aims}
+        """Each aim that has not struck, with the visits that it still lets pass."""
+        self._strikes: list[_Strike] = []
+        self._visits = Counter[Site]()
+        self._has_had_fault = False
         # Of the latest block: the kinds of faults, the peers that they may hit, and a schedule for each client.
         self._kinds: list[str] = []
         self._exposed: list[str] = []
-        self._schedules: dict[str, _FaultSchedule] = {}
+        self._schedules: dict[str, _RandomSchedule] = {}
 
     def advance(self, to_ns: int) -> None:
         """Run one instant at a time, so that a fault can come right after its message.
 
         Raises:
             EngineAbort: If the run is aborted.
-            ArgumentError: If a block names a fault that the system cannot have.
         """
         run = self._run
         while not run.has_ended and run.next_ns < to_ns:
             run.advance(run.next_ns + 1)
             new, self._seen = run.records[self._seen :], len(run.records)
             for record in new:
-                if isinstance(record, EventRecord) and self._is_due(record) and self._exposed and not run.has_ended:
-                    run.inject_after(*self._draw_fault(record))
+                if isinstance(record, MutationRecord):
+                    self._has_had_fault = bool(run.triggered)  # what the test does by hand is a part of its workload
+                elif isinstance(record, EventRecord):
+                    if record.host_id == TEST_PEER and record.event["kind"] == FAULTS_BEGAN:
+                        self._begin_block(record.event)
+                    elif (visit := interaction_of(record.event)) is not None:
+                        self._visit(visit)
         run.advance(to_ns)
 
-    def _is_due(self, record: EventRecord) -> bool:
-        """Count an event, and tell whether a fault follows it. One may follow a message, or the start of a block."""
-        event, sender = record.event, str(record.host_id)
-        if sender == TEST_PEER and event["kind"] == FAULTS_BEGAN:
-            self._kinds, self._exposed, self._schedules = event["faults"], event["peers"], {}
-            client, weight = TEST_PEER, FULL_WEIGHT
-        elif (
-            (visit := interaction_of(event))
-            and not visit.site.is_file
-            and (visit.peer in self._exposed or visit.other_peer in self._exposed)
-        ):
-            client, weight = visit.client, self._weights.weigh(visit)
-        else:
-            return False
-        if client not in self._schedules:
-            self._schedules[client] = _FaultSchedule(self._draws)
-        return self._schedules[client].is_due(weight)
+    def findings(self, run: Run, effects: Effects) -> Findings:
+        """Return what the finished run has shown. A pair counts as tried only if its faults have had an effect."""
+        counters, findings = count(run.records, run.scenario, (), effects), self._findings
+        findings.tried = [
+            strike.pair
+            for strike in self._strikes
+            if all(
+                fault.at_ns <= run.termination.at_ns and FAULTS[kind_of(fault)].effect(fault, effects)
+                for fault in strike.faults
+            )
+        ]
+        findings.has_effect = any(counters[kind] for kind in world.FAULTS)
+        return findings
 
-    def _draw_fault(self, record: EventRecord) -> list[Triggered]:
-        """Return a fault at one end of a message, and its end. At the start of a block it hits any service."""
-        draws, exposed, kind = self._draws, self._exposed, self._draws.pick(self._kinds)
-        visit = interaction_of(record.event)
-        sender, receiver = str(record.host_id), visit.other_peer if visit else draws.pick(exposed)
-        hits_sender = sender in exposed and (receiver not in exposed or draws.pick((True, False)))
+    def _begin_block(self, block: Mapping[str, Any]) -> None:
+        self._exposed, self._schedules = block["peers"], {}
+        self._kinds = [kind for kind in block["faults"] if self._exposed and FAULTS[kind].possible(self._state())]
+        if not (self._kinds and self._assignment.has_random_faults) or self._run.has_ended:
+            return
+        # A stall, or a wrong clock, is no outcome of a site. Such a fault should cover the work, so it begins with the block.
+        others = [kind for kind in self._kinds if all(kind != way.kind for _, way in WAYS)]
+        if not self._assignment.aims:  # else the example might have no fault at all
+            self._inject_random(None, self._draws.pick(self._kinds))
+        elif others:
+            self._inject_random(None, self._draws.pick(others))
+
+    def _visit(self, visit: Interaction) -> None:
+        self._visits[visit.site] += 1
+        if not self._kinds or not (visit.peer in self._exposed or visit.other_peer in self._exposed):
+            return
+        findings, rank, ways = self._findings, rank_of(visit), ways_at(visit, self._kinds, self._exposed)
+        site = listed_site(visit.site)
+        findings.visits[site] = self._visits[site] or 1  # a server may push data without a request
+        latest = self._strikes[-1].pair if self._strikes else None
+        for pair_and_way in ways:
+            findings.seen.setdefault(pair_and_way, Sighting(rank, self._has_had_fault, latest))
+        # A fault can follow only the latest visit of a site, and one instant may have several.
+        can_follow = self._visits[visit.site] == self._run.visits(visit.site) and not self._run.has_ended
+        for aim in [aim for aim in self._waiting if (aim.pair, aim.way) in ways]:
+            self._waiting[aim] -= 1
+            if can_follow and self._waiting[aim] < 0 and self._is_free(aim, visit):
+                del self._waiting[aim]
+                self._strike(aim, visit)
+        if self._assignment.has_random_faults and can_follow:
+            if visit.client not in self._schedules:
+                self._schedules[visit.client] = _RandomSchedule(self._draws)
+            if self._schedules[visit.client].is_due(rank, self._visits[visit.site]):
+                self._inject_random(visit, self._draws.pick(self._kinds))
+
+    def _is_free(self, aim: Aim, visit: Interaction) -> bool:
+        """Tell whether a pair may strike now. While another one lasts at the same peers, each would hide the other."""
+        busy = [peer for strike in self._strikes if self._run.now_ns <= strike.over_ns for peer in strike.ends]
+        is_hidden = not aim.is_recovery and (visit.peer in busy or visit.other_peer in busy)
+        return len(self._strikes) < _MAX_AIMED and not is_hidden
+
+    def _strike(self, aim: Aim, visit: Interaction) -> None:
+        duration_ns = (_DURATIONS_MS.get(aim.pair.outcome) or self._draws(SERVICE_FAULTS.duration_ms)) * NS_PER_MS
+        fault = self._draw_fault(aim.way.kind, visit.other_peer, aim.way.end)
+        if isinstance(fault, PeerPause | ConnectionDrop):
+            fault = replace(fault, duration_ns=duration_ns)
+        faults = [fault]
+        if aim.way.loses_message:
+            faults.append(ConnectionReset(at_ns=0, peer=visit.other_peer, other=RECORDER))
+        entries = [entry for fault in faults for entry in self._inject(fault, visit, _IN_FLIGHT_NS, duration_ns)]
+        event_ns, kinds = self._run.now_ns - 1, {peer.id: peer.kind for peer in self._run.base.peers}
+        timed = {
+            entry.mutation: resolve_targets(entry.mutation, event_ns + entry.after.delay_ns, visit.peer, kinds)[0]
+            for entry in entries
+        }
+        ends = visit.peer, visit.other_peer
+        self._strikes.append(
+            _Strike(aim.pair, [timed[fault] for fault in faults], ends, max(map(over_ns, timed.values())))
+        )
+
+    def _inject_random(self, visit: Interaction | None, kind: str) -> None:
+        """Inject a fault at one end of a message. At the start of a block it hits any service."""
+        draws, exposed = self._draws, self._exposed
+        receiver = visit.other_peer if visit else draws.pick(exposed)
+        hits_sender = visit and visit.peer in exposed and (receiver not in exposed or draws.pick((True, False)))
+        fault = self._draw_fault(kind, receiver, End.SENDER if hits_sender else End.RECEIVER, is_exact=False)
+        self._inject(fault, visit, draws(_DELAYS_NS), draws(SERVICE_FAULTS.duration_ms) * NS_PER_MS)
+
+    def _state(self) -> FaultState:
+        """Return the state of the peers as if none were down."""
+        return FaultState(self._run.base, kinds_of(self._run.base, self._host_kinds), self._exposed)
+
+    def _draw_fault(self, kind: str, receiver: str, end: End, *, is_exact: bool = True) -> Mutation:
+        """Return a fault at one end of a message. An exact one hits the connection of that message, and no other."""
         # `RECORDER` is whichever replica sends the message, so the fault stays in place while the arguments shrink.
-        peer, other = (RECORDER, receiver) if hits_sender else (receiver, RECORDER)
-        base = self._run.base
-        state = FaultState(base, kinds_of(base, self._host_kinds), exposed)  # as if no peer were down
-        if not FAULTS[kind].possible(state):
-            raise ArgumentError("world.faults", f"{kind} is not possible on this system")
-        drawn = draws(FAULTS[kind].draws(SERVICE_FAULTS, state, self._run.now_ns))
+        peer, other = (RECORDER, receiver) if end is End.SENDER else (receiver, RECORDER)
+        drawn = self._draws(FAULTS[kind].draws(SERVICE_FAULTS, self._state(), self._run.now_ns))
         outward, inward = LinkRef(source=peer, target=other), LinkRef(source=other, target=peer)
         fault = aimed_at(drawn, peer=peer, cut=outward, links=(outward, inward))
-        event, site = record.event["kind"], visit.site if visit else None
-        nth = self._run.event_counts[event] if site is None else self._run.visits(site)
-        after = After(event=event, site=site, nth=nth, delay_ns=draws(_DELAYS_NS))
-        later = msgspec.structs.replace(after, delay_ns=after.delay_ns + draws(SERVICE_FAULTS.duration_ms) * NS_PER_MS)
-        ends = [Triggered(after=later, mutation=end) for end in end_of(fault, 0, base)]
-        return [Triggered(after=after, mutation=fault), *ends]
+        return replace(fault, connection=0, other=other) if is_exact and isinstance(fault, ConnectionFault) else fault
+
+    def _inject(self, fault: Mutation, visit: Interaction | None, delay_ns: int, duration_ns: int) -> list[Triggered]:
+        """Let a fault follow a visit, or else the start of the block. Return it with its ends, if it needs any."""
+        run = self._run
+        if visit is None:
+            after = After(event=FAULTS_BEGAN, nth=run.event_counts[FAULTS_BEGAN], delay_ns=delay_ns)
+        else:
+            after = After(event=INTERACTION, site=visit.site, nth=run.visits(visit.site), delay_ns=delay_ns)
+        later = replace(after, delay_ns=delay_ns + duration_ns)
+        entries = [Triggered(after=after, mutation=fault)]
+        entries += [Triggered(after=later, mutation=end) for end in end_of(fault, 0, run.base)]
+        run.inject_after(*entries)
+        return entries

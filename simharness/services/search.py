@@ -1,6 +1,7 @@
 """The search of a service test. Hypothesis draws the arguments, a plan chooses the faults, and the judge decides."""
 
 import inspect
+import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -10,10 +11,11 @@ from typing import Any, Final
 import pytest
 from hypothesis import reject
 from hypothesis import strategies as st
-from msgspec import structs
+from msgspec import msgpack, structs
 
 from simharness.model.errors import ArgumentError, EngineAbort
 from simharness.model.execution import Limits
+from simharness.model.mutations import Mutation, Triggered
 from simharness.model.records import EventRecord
 from simharness.model.scenario import Scenario
 from simharness.model.service_test import FAULTS_BEGAN, TEST_IMPORTED, TEST_PEER, TEST_REJECTED, Rejection
@@ -27,6 +29,7 @@ from simharness.properties.search import (
     EXAMPLE_DISPATCHES,
     EXAMPLE_PENDING,
     RUNS_TWICE,
+    ExampleRunner,
     Keep,
     Searchable,
     hand_over,
@@ -36,16 +39,19 @@ from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.properties.settings import OwnSettings, changed_settings
 from simharness.properties.shrinking import MachineOrigin
 from simharness.properties.simulation import Simulation
+from simharness.properties.strategies import seeds
 from simharness.properties.vacuity import goals_of_reads
 from simharness.run import Run
 from simharness.services.definitions import ServiceTest
-from simharness.services.fault_plan import SERVICE_FAULTS, FaultsAfterMessages
+from simharness.services.fault_plan import SERVICE_FAULTS, FaultsAtSites, require_possible_kinds
 from simharness.services.function_faults import FunctionFaults
+from simharness.services.planner import ONLY_RANDOM, Assignment, Findings, Planner
 from simharness.services.scenarios import runtime_of, scenarios_of, with_current_system
 
 _LIMITS: Final = Limits(EXAMPLE_DISPATCHES, EXAMPLE_PENDING)
 _EXPLICIT_EXAMPLES: Final = 10
 """How often the arguments of an `@example` run, each time with other faults."""
+_RecordedFaults = tuple[tuple[Mutation, ...], tuple[Triggered, ...]]
 
 
 def run_test(test: ServiceTest, fixed: Mapping[str, Any]) -> None:
@@ -116,17 +122,22 @@ def _searchable(
     """Return one search of a test. `is_explicit` marks that of an `@example`; each example gets the `goals`."""
     scenarios = _scenarios(test, values)
 
-    def draw_and_run(judge: Judge | Keep, _data: st.DataObject) -> None:
+    def draw_and_run(judge: Judge | Keep, planner: Planner | None, _data: st.DataObject) -> None:
         __tracebackhide__ = True
         draws = _hypothesis.current_draws()  # unlike `data`, it tells the choices of the arguments, to shrink them
         base, choices = draws.with_choices(scenarios)
         twice = draws(RUNS_TWICE)
-        example = _run(structs.replace(base, name=name), draws)
+        assignment = ONLY_RANDOM if planner is None else planner.next_assignment()
+        example, findings = _run_or_repeat(structs.replace(base, name=name), draws, assignment)
         _require_same_system(test, example.run)
+        for block in _events_of_test(example.run, FAULTS_BEGAN):
+            require_possible_kinds(block, base, session_options.current().kinds)
         # The scenario of a run ends when its test does, and without the debugger the test may take longer.
         whole = structs.replace(example.run.scenario, duration_ns=base.duration_ns)
         example = without_debugger(example, session_options.current().kinds, whole)
         _end_if_rejected(example.run, judge)
+        if planner is not None and findings is not None:
+            planner.merge(assignment, findings, session_options.current().stats(name).examples + 1)
         example = example._replace(goals=(goals or {}) | _goals(example.run, is_explicit=is_explicit))
         origin = partial(
             MachineOrigin,
@@ -139,31 +150,58 @@ def _searchable(
         )
         hand_over(judge, example, origin, twice=twice)
 
+    def runner(judge: Judge | Keep, _settings: object) -> ExampleRunner:
+        # An example of a sweep depends on its seed alone, so it has no list.
+        planner = Planner(judge.session.stats(name).start_sites()) if isinstance(judge, Judge) else None
+        return partial(draw_and_run, judge, planner)
+
     return Searchable(
         name=name,
         settings=own,
         limits=_LIMITS,
-        runner=lambda judge, _: partial(draw_and_run, judge),
+        runner=runner,
         runtime=str(runtime_of(test)),
         update_saved=partial(with_current_system, test),
     )
 
 
-def _run(base: Scenario, draws: Draws) -> Example:
-    """Run a scenario under the fault plan, until the test function ends."""
-    kinds, effects = session_options.current().kinds, Effects()
+def _run_or_repeat(base: Scenario, draws: Draws, assignment: Assignment) -> tuple[Example, Findings | None]:
+    """Run an example. If Hypothesis repeats one, it has its old faults, and no findings.
+
+    The faults depend on earlier examples, but Hypothesis must be able to repeat an example from its choices alone: after an
+    error, from its database, and for `@reproduce_failure`. So the faults themselves become the last choice.
+    """
+    seed = f"{base.seed} {draws(seeds())}"
+    if (recorded := draws.recorded()) is not None:
+        timed, triggered = msgpack.decode(zlib.decompress(recorded), type=_RecordedFaults)
+        example, findings = (
+            _run(structs.replace(base, mutations=timed, triggered=triggered), None, Assignment())[0],
+            None,
+        )
+    else:
+        example, findings = _run(base, None if assignment == Assignment() else seed, assignment)
+    scenario = example.run.scenario
+    draws.record(zlib.compress(msgpack.encode((scenario.mutations, scenario.triggered))))
+    return example, findings
+
+
+def _run(base: Scenario, seed: str | None, assignment: Assignment) -> tuple[Example, Findings]:
+    """Run a scenario under the fault plan, until the test function ends. Without a seed, the plan draws no fault."""
+    kinds, effects, draws = session_options.current().kinds, Effects(), _hypothesis.seeded_draws(seed)
     try:
         run = Simulation(base, kinds, (), effects, _LIMITS)
     except EngineAbort:  # a host cannot be built. A plain run ends in the same way, and keeps the error
-        return run_example(base, kinds, _LIMITS)
+        return run_example(base, kinds, _LIMITS), Findings()
+    plan = FaultsAtSites(run, draws, kinds, assignment)
     try:
-        FunctionFaults(run, draws, FaultsAfterMessages(run, draws, kinds)).advance(base.duration_ns)
-        return Example(run.finish(base.name), effects, _LIMITS)
+        FunctionFaults(run, draws, plan).advance(base.duration_ns)
+        finished = run.finish(base.name)
     except EngineAbort as abort:
-        return Example(run.aborted(base.name, abort), effects, _LIMITS)
+        finished = run.aborted(base.name, abort)
     finally:
         with suppress(EngineAbort):  # the run has reported it, or an earlier error comes first
             run.close()
+    return Example(finished, effects, _LIMITS), plan.findings(finished, effects)
 
 
 def _events_of_test(run: Run, kind: str) -> list[Mapping[str, Any]]:

@@ -78,11 +78,12 @@ DEFAULT_FAULTS: Final = (
     PARTITION,
     LATENCY_SPIKE,
     CONNECTION_RESET,
+    CONNECTION_DROP,
     STALL,
 )
 FAULTS: Final = (
     *DEFAULT_FAULTS,
-    *(PROCESS_SIGNAL, PEER_SLOW, ONE_WAY_CUT, LOSS_BURST, CONNECTION_DROP, DNS_FAILURE, DNS_DELAY),
+    *(PROCESS_SIGNAL, PEER_SLOW, ONE_WAY_CUT, LOSS_BURST, DNS_FAILURE, DNS_DELAY),
     *(CLOCK_OFFSET, CLOCK_DRIFT, DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE),
 )
 """The kinds that `World.faults` can inject."""
@@ -90,6 +91,8 @@ _OWN_FAULTS: Final = (STALL, PEER_PAUSE)
 """The kinds that may hit the peer of the test. Any other would end the function, or needs a link."""
 _RETRY_SECONDS: Final = 90
 """Longer than the faults of a block, with the time that TCP then needs to resend."""
+_RECOVERY_SECONDS: Final = 6
+"""A block stays open so long after a fault, to test the code that recovers. Many clients wait five seconds to reconnect."""
 _LAST_CALL_SECONDS: Final = 2
 """The last call of `eventually` begins at its deadline, so it gets this long to return."""
 _NOT_EVALUATED: Final = (GeneratorType, AsyncGeneratorType, map, filter)
@@ -260,11 +263,13 @@ class World:
         Only an `AssertionError` leaves at once, so the test must not catch that outside the block.
 
         Args:
-            kinds: Such as `sim.RESTART`. The default is restarts, crashes, pauses, partitions, delays, resets and stalls.
+            kinds: Such as `sim.RESTART`. The default is restarts, crashes, pauses, partitions, delays, resets and drops of
+                connections, and stalls.
             services: The services that faults may hit. The default is all but those with `faults=False`. `test` is the peer of
                 the test function. Beside services it only stalls, for half a second in total. Alone, it stalls and pauses
                 for up to four seconds.
             linger_seconds: Faults go on for so long after the last statement, to hit the work that it has left to workers.
+                After a fault they go on until six seconds after its end, to hit the recovery. With 0 they do neither.
 
         Raises:
             InputError: If a kind or a service is unknown, or if the block overlaps another block or a `partition`.
@@ -532,8 +537,9 @@ class FaultBlock:
         self.state = BlockState.OPEN
 
     def __exit__(self, _type: object, error: object, _traceback: object) -> None:
-        if error is None:
+        if error is None and self._linger_seconds:
             time.sleep(self._linger_seconds)
+            time.sleep(call(GetFaultTimeLeft(_RECOVERY_SECONDS * NS_PER_S), int) / NS_PER_S)
         STALL_GATE.is_open = False
         record(FAULTS_ENDED)
         if isinstance(error, AssertionError):  # the run ends now, so that its report shows nothing that came later

@@ -273,7 +273,7 @@ def rename_peers(entries: Iterable[_Entry], ids: Mapping[str, str | None]) -> tu
             value = getattr(entry, field)
             if value is None:
                 continue
-            if field in ("peer", "source", "target"):
+            if field in ("peer", "other", "source", "target"):
                 changed[field] = ids.get(value, value)
             elif field in ("peers", "peers_a", "peers_b", "observers"):
                 changed[field] = tuple(filter(None, [ids.get(peer, peer) for peer in value]))

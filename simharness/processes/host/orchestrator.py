@@ -242,8 +242,8 @@ class Orchestrator:
                 return self._events.get(kind, [])
             case Inject(fault):
                 self._inject(msgspec.structs.replace(fault, at_ns=now_ns))
-            case GetFaultTimeLeft():
-                return max([0, *[over_ns(mutation) - now_ns for _, mutation in self.engine.aimed_triggers()]])
+            case GetFaultTimeLeft(after_ns):
+                return max([0, *[over_ns(fault) + after_ns - now_ns for _, fault in self.engine.aimed_triggers()]])
         return None
 
     def next_reply(self, port: int) -> Received:

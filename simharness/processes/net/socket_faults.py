@@ -3,9 +3,10 @@
 from collections.abc import Callable
 from functools import partial
 
-from simharness.model.mutations import ConnectionDrop, DnsDelay, DnsFailure, kind_of
+from simharness.model.mutations import ConnectionDrop, ConnectionFault, DnsDelay, DnsFailure, kind_of
 from simharness.model.program_events import PROGRAM_SOCKET_FAULT
 from simharness.processes.net.stack import Stack
+from simharness.processes.net.stream import Connection
 from simharness.processes.patched.process_protocol import TurnStart
 
 
@@ -28,7 +29,7 @@ class SocketFaults:
         for source, packet in turn.packets:
             stack.receive(source, packet, now_ns)
         stack.advance(now_ns)
-        if (fault := turn.connection_fault) is not None and (connections := stack.remote_connections()):
+        if (fault := turn.connection_fault) is not None and (connections := _connections_of(fault, stack)):
             connection = connections[fault.connection % len(connections)]
             target = f"{stack.names.peer_at[connection.remote.address]}:{connection.remote.port}"
             record = partial(self._record, PROGRAM_SOCKET_FAULT, fault=kind_of(fault), target=target)
@@ -45,3 +46,13 @@ class SocketFaults:
             self._record(PROGRAM_SOCKET_FAULT, fault=kind_of(fault), target=name)
         delay_ns = max([fault.delay_ns for fault in active if isinstance(fault, DnsDelay)], default=0)
         return delay_ns, any(isinstance(fault, DnsFailure) for fault in active)
+
+
+def _connections_of(fault: ConnectionFault, stack: Stack) -> list[Connection]:
+    """Return the connections of which a fault hits one, oldest first."""
+    return [
+        connection
+        for connection in stack.remote_connections(with_accepting=fault.port is not None)
+        if fault.other in (None, stack.names.peer_at[connection.remote.address])
+        and fault.port in (None, connection.local.port, connection.remote.port)
+    ]

@@ -122,12 +122,16 @@ class Stack:
                 connection.reset()
                 self.update(connection)
 
-    def remote_connections(self) -> list[Connection]:
-        """Return the connections to other machines that can still carry data, oldest first."""
+    def remote_connections(self, *, with_accepting: bool = False) -> list[Connection]:
+        """Return the connections to other machines that can still carry data, oldest first.
+
+        `with_accepting` adds those that only the client has opened so far. Its first request may already be in flight.
+        """
+        states = (TcpState.OPEN, TcpState.ACCEPTING) if with_accepting else (TcpState.OPEN,)
         return [
             connection
             for connection in self._connections.values()
-            if connection.state is TcpState.OPEN
+            if connection.state in states
             and connection.expires_ns is None
             and not self._is_local(connection.remote.address)
         ]

@@ -148,6 +148,7 @@ class InteractionReader:
             peer=peer,
             other_peer=other,
             connection=connection.number,
+            tcp_port=None if connection.first_sequence is None else connection.client[1],
             writes=intent.writes,
             is_routine=intent.is_routine,
         )

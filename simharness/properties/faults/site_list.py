@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from simharness.model.interactions import Site
 
-MAX_MISSES: Final = 3
+MAX_MISSES: Final = 6
 """A pair is given up after so many examples that have aimed at it in vain. Its site may need rare arguments."""
 MAX_SITES: Final = 200
 """Further sites are only counted. Without a limit, names that the readers take for no values would keep a list open for ever."""
@@ -23,6 +23,7 @@ class Outcome(Enum):
     HELD_BRIEFLY = "it is held briefly"
     REQUEST_LOST = "the request is lost"
     HELD_LONG = "it is held beyond timeouts"
+    CALLER_PAUSED = "the caller is paused beyond timeouts"
     OTHER_EXITS = "the other process dies"
     OTHER_LOSES_POWER = "the other machine dies"
 
@@ -58,7 +59,7 @@ class Entry:
     tried_in: list[int] = field(default_factory=list)
     """The examples in which the fault has struck. The first example of a search is 1."""
     misses: int = 0
-    """The examples that have aimed at the pair, and in which it has not struck."""
+    """The examples that have aimed at the pair in vain, since a fault last struck at its site."""
 
     @property
     def is_unreached(self) -> bool:

@@ -1,0 +1,193 @@
+"""`Planner`: decides which pairs of the list each example of a search aims at, and enters the results (ruling SV7)."""
+
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from simharness.model.interactions import Site
+from simharness.properties.faults.site_list import Entry, Outcome, Pair, Rank, SiteList
+from simharness.services.outcomes import WAYS, Way
+
+ROUND: Final = 4
+"""So many examples are planned together. None of them depends on the result of another, so they could run in parallel."""
+_RANDOM_TURNS: Final = (1,)
+"""These examples of a round also have random faults. They overlap, and have the kinds that are no outcome of a site."""
+_RANDOM_TURNS_WHEN_DONE: Final = (1, 3)
+_PAIRS: Final = 3
+"""How many pairs should strike in one example. An example is too expensive for one."""
+_WHOLE: Final = 100
+"""Shares are percentages."""
+
+
+class Aim(NamedTuple):
+    """A pair that an example is to try."""
+
+    pair: Pair
+    way: Way
+    visits: int
+    """The fault waits for one of so many visits of its site."""
+    is_recovery: bool
+    """Whether it may strike while an earlier fault lasts. Its site may exist only then."""
+
+
+class Assignment(NamedTuple):
+    """What one example is to do."""
+
+    aims: tuple[Aim, ...] = ()
+    has_random_faults: bool = False
+
+
+ONLY_RANDOM: Final = Assignment(has_random_faults=True)
+"""For an example that knows no other one, as in a sweep."""
+
+
+class Sighting(NamedTuple):
+    """The first visit in an example at which a pair could have been tried in some way."""
+
+    rank: Rank
+    is_after_fault: bool
+    after: Pair | None
+    """The latest pair that had struck."""
+
+
+@dataclass
+class Findings:
+    """What one example has shown."""
+
+    seen: dict[tuple[Pair, Way], Sighting] = field(default_factory=dict)
+    visits: Counter[Site] = field(default_factory=Counter)
+    """How often each site was called inside blocks."""
+    tried: list[Pair] = field(default_factory=list)
+    """The pairs whose fault has had an effect."""
+    has_effect: bool = False
+
+
+@dataclass
+class _Known:
+    """What the examples so far have shown of one site."""
+
+    examples: int = 0
+    fewest_visits: int = 0
+    most_visits: int = 0
+    is_plain: bool = False
+    """Whether an example has reached it before any fault."""
+    after: dict[Pair, None] = field(default_factory=dict)
+    """The faults that have led to it."""
+
+
+class Planner:
+    """Plans the examples of one search. It keeps its results in `sites`."""
+
+    def __init__(self, sites: SiteList) -> None:
+        self._list = sites
+        self._known: dict[Site, _Known] = {}
+        self._ways: dict[Pair, dict[Way, None]] = {}
+        self._round: list[Assignment] = []
+
+    def next_assignment(self) -> Assignment:
+        """Return what the next example is to do. The first has no fault: it shows the sites, and that the test passes at all."""
+        if not self._list.examples:
+            return Assignment()
+        if not self._round:
+            dealt, turns = Counter[Pair](), _RANDOM_TURNS_WHEN_DONE if self._list.is_done else _RANDOM_TURNS
+            self._round = [self._deal(dealt, is_random=turn in turns) for turn in range(ROUND)]
+        return self._round.pop(0)
+
+    def _deal(self, dealt: Counter[Pair], *, is_random: bool) -> Assignment:
+        """Take the pairs that were tried least, each at another site. `dealt` counts those of this round so far."""
+        outcomes = list(Outcome)
+        queue = sorted(
+            self._list,
+            key=lambda entry: (
+                len(entry.tried_in) + dealt[entry.pair],
+                entry.rank,
+                entry.after is not None,
+                outcomes.index(entry.pair.outcome),
+            ),
+        )
+        chosen: dict[Site, Entry] = {}
+        room = _WHOLE * (1 if is_random else _PAIRS)
+        for entry in queue:
+            if room <= 0:
+                break
+            if entry.pair.site in chosen:
+                continue
+            earlier = [] if entry.is_unreached else self._faults_before(entry, dealt)
+            if all(chosen.get(other.pair.site, other) is other for other in earlier):
+                added = [other for other in (*earlier, entry) if other.pair.site not in chosen]
+                chosen |= {other.pair.site: other for other in added}
+                room -= sum(map(self._cost, added))
+        # The arguments may lead to none of these sites. So one pair is at a site that most examples reach.
+        shares = {entry.pair: self._share(entry) for entry in queue if not (entry.is_unreached or entry.after)}
+        if not shares:
+            return ONLY_RANDOM
+        best = max(shares.values())
+        sure = next(entry for entry in (*chosen.values(), *queue) if shares.get(entry.pair) == best)
+        chosen[sure.pair.site] = sure
+        aims = [self._aim(entry, dealt, may_be_late=True) for entry in chosen.values()]
+        aims.append(self._aim(sure, dealt, may_be_late=False))
+        # A rare site is probably not reached, so the other examples of the round aim at the same pair.
+        dealt.update(entry.pair for entry in chosen.values() if 2 * self._share(entry) >= _WHOLE)
+        return Assignment(tuple(dict.fromkeys(aims)), has_random_faults=is_random)
+
+    def _share(self, entry: Entry) -> int:
+        """Return the share of the examples that reach the site of a pair. A recovery site comes with its fault, so all do."""
+        if entry.after is not None and not entry.is_unreached:
+            return _WHOLE
+        return _WHOLE * self._known[entry.pair.site].examples // self._list.examples
+
+    def _cost(self, entry: Entry) -> int:
+        """Return how much of an example a pair takes. One that has missed gets more room: other faults may have hidden it."""
+        return 0 if entry.is_unreached else self._share(entry) * (1 + entry.misses)
+
+    def _faults_before(self, entry: Entry, dealt: Counter[Pair]) -> list[Entry]:
+        """Return the fault that leads to a recovery site. If several do, each has its turn."""
+        leads = [lead for pair in self._known[entry.pair.site].after if (lead := self._list.get(pair))]
+        leads = [lead for lead in leads if lead.after is None and lead.pair.site != entry.pair.site]
+        return [leads[_turn(entry, dealt) % len(leads)]] if entry.after and leads else []
+
+    def _aim(self, entry: Entry, dealt: Counter[Pair], *, may_be_late: bool) -> Aim:
+        known, turn = self._known[entry.pair.site], _turn(entry, dealt)
+        ways = [way for outcome, way in WAYS if outcome is entry.pair.outcome and way in self._ways[entry.pair]]
+        # Until a pair has struck, it waits only for visits that each example had. Every other repetition may wait longer.
+        is_late = may_be_late and len(entry.tried_in) % 2 and not entry.misses
+        visits = known.most_visits if is_late else known.fewest_visits
+        return Aim(entry.pair, ways[turn % len(ways)], max(1, visits), is_recovery=entry.after is not None)
+
+    def merge(self, assignment: Assignment, findings: Findings, example: int) -> None:
+        """Enter the result of an example, which has this number in its search. Examples must come in their order."""
+        self._list.examples += 1
+        self._list.examples_with_effect += findings.has_effect
+        self._add_sites(findings)
+        struck_sites = [pair.site for pair in findings.tried]
+        aimed = {aim.pair.site: aim.pair for aim in assignment.aims}
+        for entry in self._list:
+            site = entry.pair.site
+            entry.after = None if self._known[site].is_plain else next(iter(self._known[site].after), None)
+            if entry.pair in findings.tried:
+                entry.tried_in.append(example)
+                entry.misses = 0
+            elif site in struck_sites:
+                entry.misses = entry.misses if entry.is_unreached else 0  # the site can be reached after all
+            elif site in aimed and (entry.pair == aimed[site] or site not in findings.visits):
+                entry.misses += 1  # without a visit, no other outcome would have struck either
+
+    def _add_sites(self, findings: Findings) -> None:
+        for (pair, way), sighting in findings.seen.items():
+            self._list.add(pair, sighting.rank)
+            if self._list.get(pair) is not None:
+                self._ways.setdefault(pair, {})[way] = None
+                known = self._known.setdefault(pair.site, _Known())
+                known.is_plain |= not sighting.is_after_fault
+                if sighting.after in findings.tried:
+                    known.after[sighting.after] = None
+        for site, visits in findings.visits.items():
+            if (known_site := self._known.get(site)) is not None:
+                known_site.fewest_visits = min(known_site.fewest_visits, visits) if known_site.examples else visits
+                known_site.most_visits = max(known_site.most_visits, visits)
+                known_site.examples += 1
+
+
+def _turn(entry: Entry, dealt: Counter[Pair]) -> int:
+    """Return how often examples have aimed at a pair. Each time it is tried in the next way."""
+    return len(entry.tried_in) + entry.misses + dealt[entry.pair]
