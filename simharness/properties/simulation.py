@@ -173,6 +173,10 @@ class Simulation:
             self._engine.inject_after(entry)
         self.triggered = (*self.triggered, *triggered)
 
+    def forget_waiting(self) -> None:
+        """Remove the mutations whose event has not occurred."""
+        self.triggered = self._engine.forget_triggered()
+
     def inject(self, mutation: Mutation) -> None:
         """Add a mutation dated now or later."""
         self._check_open()
@@ -215,7 +219,7 @@ class Simulation:
 
     def heal_all(self, quiet_ns: int) -> None:
         """End every fault, wait for the timed ones, then advance by `quiet_ns`, with a snapshot every second and at the end."""
-        self.triggered = self._engine.forget_triggered()
+        self.forget_waiting()
         # Wait also for what a fault would do at another peer. Else the limits below would exclude the events of this very run.
         due = self._due_times()
         self.advance(max([self.now_ns, *[due_ns + 1 for due_ns in due.values()]]))

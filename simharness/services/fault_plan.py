@@ -27,7 +27,7 @@ from simharness.model.mutations import (
 )
 from simharness.model.records import EventRecord, MutationRecord
 from simharness.model.scenario import Scenario
-from simharness.model.service_test import FAULTS_BEGAN, TEST_PEER
+from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import Draws
 from simharness.properties.coverage import count
@@ -126,6 +126,8 @@ class FaultsAtSites(FaultPlan):
         self._findings, self._seen = Findings(), 0
         self._waiting = {aim: draws.pick(range(aim.visits)) for aim in assignment.aims}
         """Each aim that has not struck, with the visits that it still lets pass."""
+        self._armed: dict[Aim, list[Triggered]] = {}
+        """The faults that wait for a change of a file."""
         self._strikes: list[_Strike] = []
         self._visits = Counter[Site]()
         self._has_had_fault = False
@@ -146,13 +148,22 @@ class FaultsAtSites(FaultPlan):
             new, self._seen = run.records[self._seen :], len(run.records)
             for record in new:
                 if isinstance(record, MutationRecord):
-                    self._has_had_fault = bool(run.triggered)  # what the test does by hand is a part of its workload
+                    # What the test does by hand is a part of its workload.
+                    self._has_had_fault |= len(run.triggered) > sum(map(len, self._armed.values()))
                 elif isinstance(record, EventRecord):
                     if record.host_id == TEST_PEER and record.event["kind"] == FAULTS_BEGAN:
                         self._begin_block(record.event)
+                    elif record.host_id == TEST_PEER and record.event["kind"] == FAULTS_ENDED:
+                        self.disarm()
                     elif (visit := interaction_of(record.event)) is not None:
                         self._visit(visit)
         run.advance(to_ns)
+
+    def disarm(self) -> None:
+        """Remove the faults that still wait for a change of a file. A scenario has only faults that have struck."""
+        if self._armed:
+            self._armed.clear()
+            self._run.forget_waiting()
 
     def findings(self, run: Run, effects: Effects) -> Findings:
         """Return what the finished run has shown. A pair counts as tried only if its faults have had an effect."""
@@ -171,7 +182,12 @@ class FaultsAtSites(FaultPlan):
     def _begin_block(self, block: Mapping[str, Any]) -> None:
         self._exposed, self._schedules = block["peers"], {}
         self._kinds = [kind for kind in block["faults"] if self._exposed and FAULTS[kind].possible(self._state())]
-        if not (self._kinds and self._assignment.has_random_faults) or self._run.has_ended:
+        if not self._kinds or self._run.has_ended:
+            return
+        for aim in self._waiting:
+            if aim.pair.site.is_file and aim.way.kind in self._kinds and len(self._strikes) < _MAX_AIMED:
+                self._arm(aim)
+        if not self._assignment.has_random_faults:
             return
         # A stall, or a wrong clock, is no outcome of a site. Such a fault should cover the work, so it begins with the block.
         others = [kind for kind in self._kinds if all(kind != way.kind for _, way in WAYS)]
@@ -190,12 +206,14 @@ class FaultsAtSites(FaultPlan):
         latest = self._strikes[-1].pair if self._strikes else None
         for pair_and_way in ways:
             findings.seen.setdefault(pair_and_way, Sighting(rank, self._has_had_fault, latest))
+        if visit.site.is_file:
+            self._visit_file(visit)
+            return
         # A fault can follow only the latest visit of a site, and one instant may have several.
         can_follow = self._visits[visit.site] == self._run.visits(visit.site) and not self._run.has_ended
         for aim in [aim for aim in self._waiting if (aim.pair, aim.way) in ways]:
             self._waiting[aim] -= 1
             if can_follow and self._waiting[aim] < 0 and self._is_free(aim, visit):
-                del self._waiting[aim]
                 self._strike(aim, visit)
         if self._assignment.has_random_faults and can_follow:
             if visit.client not in self._schedules:
@@ -203,30 +221,51 @@ class FaultsAtSites(FaultPlan):
             if self._schedules[visit.client].is_due(rank, self._visits[visit.site]):
                 self._inject_random(visit, self._draws.pick(self._kinds))
 
+    def _arm(self, aim: Aim) -> None:
+        """Inject the fault of a file ahead of its visit. The process must stop in the middle of a turn, before any event of it."""
+        site, fault = aim.pair.site, self._draw_fault(aim.way.kind, RECORDER, End.SENDER)
+        after = After(event=INTERACTION, site=site, nth=self._run.visits(site) + 1 + self._waiting[aim])
+        if all(entries[0].after != after for entries in self._armed.values()):
+            self._armed[aim] = self._inject(fault, after, self._duration_ns(aim))
+
+    def _visit_file(self, visit: Interaction) -> None:
+        for aim in [aim for aim in self._armed if aim.pair.site == visit.site]:
+            self._waiting[aim] -= 1
+            if self._waiting[aim] < 0:
+                entries = self._armed.pop(aim)
+                self._add_strike(aim, visit, [entries[0].mutation], entries)
+
     def _is_free(self, aim: Aim, visit: Interaction) -> bool:
         """Tell whether a pair may strike now. While another one lasts at the same peers, each would hide the other."""
         busy = [peer for strike in self._strikes if self._run.now_ns <= strike.over_ns for peer in strike.ends]
         is_hidden = not aim.is_recovery and (visit.peer in busy or visit.other_peer in busy)
         return len(self._strikes) < _MAX_AIMED and not is_hidden
 
+    def _duration_ns(self, aim: Aim) -> int:
+        return (_DURATIONS_MS.get(aim.pair.outcome) or self._draws(SERVICE_FAULTS.duration_ms)) * NS_PER_MS
+
     def _strike(self, aim: Aim, visit: Interaction) -> None:
-        duration_ns = (_DURATIONS_MS.get(aim.pair.outcome) or self._draws(SERVICE_FAULTS.duration_ms)) * NS_PER_MS
-        fault = self._draw_fault(aim.way.kind, visit.other_peer, aim.way.end)
-        if isinstance(fault, PeerPause | ConnectionDrop):
-            fault = replace(fault, duration_ns=duration_ns)
-        faults = [fault]
+        """Inject the fault of a pair while the message of a visit is in flight."""
+        fault, duration_ns = self._draw_fault(aim.way.kind, visit.other_peer, aim.way.end), self._duration_ns(aim)
+        faults = [replace(fault, duration_ns=duration_ns) if isinstance(fault, PeerPause | ConnectionDrop) else fault]
         if aim.way.loses_message:
             faults.append(ConnectionReset(at_ns=0, peer=visit.other_peer, other=RECORDER))
-        entries = [entry for fault in faults for entry in self._inject(fault, visit, _IN_FLIGHT_NS, duration_ns)]
+        after = self._after(visit, _IN_FLIGHT_NS)
+        entries = [entry for fault in faults for entry in self._inject(fault, after, duration_ns)]
+        self._add_strike(aim, visit, faults, entries)
+
+    def _add_strike(self, aim: Aim, visit: Interaction, faults: list[Mutation], entries: list[Triggered]) -> None:
+        """Note that the faults of a pair follow a visit of this instant. `entries` has them with their ends."""
+        del self._waiting[aim]
         event_ns, kinds = self._run.now_ns - 1, {peer.id: peer.kind for peer in self._run.base.peers}
         timed = {
             entry.mutation: resolve_targets(entry.mutation, event_ns + entry.after.delay_ns, visit.peer, kinds)[0]
             for entry in entries
         }
-        ends = visit.peer, visit.other_peer
-        self._strikes.append(
-            _Strike(aim.pair, [timed[fault] for fault in faults], ends, max(map(over_ns, timed.values())))
-        )
+        ends, end_ns = (visit.peer, visit.other_peer), max(map(over_ns, timed.values()))
+        self._strikes.append(_Strike(aim.pair, [timed[fault] for fault in faults], ends, end_ns))
+        if len(self._strikes) >= _MAX_AIMED:
+            self.disarm()
 
     def _inject_random(self, visit: Interaction | None, kind: str) -> None:
         """Inject a fault at one end of a message. At the start of a block it hits any service."""
@@ -234,7 +273,7 @@ class FaultsAtSites(FaultPlan):
         receiver = visit.other_peer if visit else draws.pick(exposed)
         hits_sender = visit and visit.peer in exposed and (receiver not in exposed or draws.pick((True, False)))
         fault = self._draw_fault(kind, receiver, End.SENDER if hits_sender else End.RECEIVER, is_exact=False)
-        self._inject(fault, visit, draws(_DELAYS_NS), draws(SERVICE_FAULTS.duration_ms) * NS_PER_MS)
+        self._inject(fault, self._after(visit, draws(_DELAYS_NS)), draws(SERVICE_FAULTS.duration_ms) * NS_PER_MS)
 
     def _state(self) -> FaultState:
         """Return the state of the peers as if none were down."""
@@ -249,15 +288,16 @@ class FaultsAtSites(FaultPlan):
         fault = aimed_at(drawn, peer=peer, cut=outward, links=(outward, inward))
         return replace(fault, connection=0, other=other) if is_exact and isinstance(fault, ConnectionFault) else fault
 
-    def _inject(self, fault: Mutation, visit: Interaction | None, delay_ns: int, duration_ns: int) -> list[Triggered]:
-        """Let a fault follow a visit, or else the start of the block. Return it with its ends, if it needs any."""
-        run = self._run
+    def _after(self, visit: Interaction | None, delay_ns: int) -> After:
+        """Return the trigger for a visit of this instant, or else for the start of the block."""
         if visit is None:
-            after = After(event=FAULTS_BEGAN, nth=run.event_counts[FAULTS_BEGAN], delay_ns=delay_ns)
-        else:
-            after = After(event=INTERACTION, site=visit.site, nth=run.visits(visit.site), delay_ns=delay_ns)
-        later = replace(after, delay_ns=delay_ns + duration_ns)
+            return After(event=FAULTS_BEGAN, nth=self._run.event_counts[FAULTS_BEGAN], delay_ns=delay_ns)
+        return After(event=INTERACTION, site=visit.site, nth=self._run.visits(visit.site), delay_ns=delay_ns)
+
+    def _inject(self, fault: Mutation, after: After, duration_ns: int) -> list[Triggered]:
+        """Inject a fault, and its ends if it needs any. Return them all."""
+        later = replace(after, delay_ns=after.delay_ns + duration_ns)
         entries = [Triggered(after=after, mutation=fault)]
-        entries += [Triggered(after=later, mutation=end) for end in end_of(fault, 0, run.base)]
-        run.inject_after(*entries)
+        entries += [Triggered(after=later, mutation=end) for end in end_of(fault, 0, self._run.base)]
+        self._run.inject_after(*entries)
         return entries

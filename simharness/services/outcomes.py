@@ -22,14 +22,14 @@ from simharness.properties.faults.site_list import Outcome, Pair, Rank
 
 
 class End(Enum):
-    """The end of a message that a fault is aimed at."""
+    """The end of a message that a fault is aimed at. A process that changes a file counts as a sender."""
 
     SENDER = auto()
     RECEIVER = auto()
 
 
 class Way(NamedTuple):
-    """One way to cause an outcome: a fault that begins while a message is in flight."""
+    """One way to cause an outcome: a fault that begins while a message is in flight, or at a change of a file."""
 
     type: str
     """The type of the interaction that the fault follows."""
@@ -51,10 +51,14 @@ _WAYS: Final[Mapping[Outcome, tuple[Way, ...]]] = {
         Way("reply", PROCESS_EXIT, _RECEIVER),
         Way("reply", RESTART, _RECEIVER),
         Way("reply", PROCESS_SIGNAL, _RECEIVER),
+        Way("changed", PROCESS_EXIT, _SENDER),
+        Way("changed", RESTART, _SENDER),
     ),
     Outcome.DIES_BEFORE: (
         Way("request", PROCESS_EXIT, _SENDER, loses_message=True),
         Way("request", RESTART, _SENDER, loses_message=True),
+        Way("change", PROCESS_EXIT, _SENDER),
+        Way("change", RESTART, _SENDER),
     ),
     Outcome.HELD_BRIEFLY: (
         # TCP sends the request again. Only its connection waits, so other requests of the same process overtake it.

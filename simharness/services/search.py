@@ -195,8 +195,10 @@ def _run(base: Scenario, seed: str | None, assignment: Assignment) -> tuple[Exam
     plan = FaultsAtSites(run, draws, kinds, assignment)
     try:
         FunctionFaults(run, draws, plan).advance(base.duration_ns)
+        plan.disarm()
         finished = run.finish(base.name)
     except EngineAbort as abort:
+        plan.disarm()
         finished = run.aborted(base.name, abort)
     finally:
         with suppress(EngineAbort):  # the run has reported it, or an earlier error comes first
