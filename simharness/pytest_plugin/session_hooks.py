@@ -3,7 +3,7 @@
 import os
 import sys
 from collections.abc import Callable, Collection, Generator, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, cast
 from unittest import SkipTest, TestCase
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from simharness.model.errors import InputError, RefusedError, UnavailableError
 from simharness.model.interrupts import is_interrupt, runner_exceptions
-from simharness.model.process import ended_by_signals
+from simharness.model.process import ended_by_signals, signals_blocked
 from simharness.model.progress import listening
 from simharness.model.safe_repr import file_and_line, responsible_frame, without_controls
 from simharness.model.scenario import Scenario
@@ -335,7 +335,14 @@ class Recorder:
             summaries.append(summary.summary_of(name, stats, requires, unused, is_green=is_green))
         return summaries
 
-    def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
+    @pytest.hookimpl(wrapper=True)
+    def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> Generator[None, None, None]:
+        """Ignore a second signal here. pytest formats a traceback first, which takes a while, and the report would be lost."""
+        with suppress(KeyboardInterrupt), ended_by_signals(), signals_blocked():
+            yield
+            self._report_interrupted(excinfo)
+
+    def _report_interrupted(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
         """Report the search that Ctrl-C has ended: its best failure so far, and its examples. pytest would drop the test."""
         item, by_name = self._item, self._session.open_stats()
         if item is None or not excinfo.errisinstance(KeyboardInterrupt):  # `pytest.exit` comes here too

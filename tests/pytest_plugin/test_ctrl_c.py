@@ -178,6 +178,23 @@ def test_a_timeout_during_shrinking_keeps_the_report(tmp_path):
     assert re.search(r"(?s)Failed: Timeout.*- simharness -.*NoGap.from_file.*/view.html", text), text
 
 
+_TWICE = """
+import signal
+from simharness.pytest_plugin.progress import TerminalObserver
+
+TerminalObserver.failed = lambda *_: signal.raise_signal(signal.SIGINT)
+
+def pytest_keyboard_interrupt():
+    signal.raise_signal(signal.SIGINT)
+    signal.raise_signal(signal.SIGTERM)
+"""
+
+
+def test_a_second_signal_does_not_take_the_report(tmp_path):
+    done = run_pytest(project(tmp_path, test_gap=STREAM_PROPERTY, conftest=_TWICE), "--hypothesis-seed=0")
+    assert (done.returncode, "NoGap.from_file" in done.stdout) == (pytest.ExitCode.INTERRUPTED, True), done.stdout
+
+
 def test_a_worker_of_xdist_prints_its_report_itself(tmp_path):
     """The report of the first failure also arrives before the test ends."""
     before, after = interrupt(service_project(tmp_path, fails=True), "'rerun_and_diff' in calls", "-n1")
