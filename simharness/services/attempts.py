@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from inspect import isawaitable
 from typing import Any
 
-from hypothesis.errors import UnsatisfiedAssumption
+from simharness.services.rejections import raise_first, rejection_of
 
 
 def growing_pauses(seconds: float, first: float = 0.05) -> Iterator[float]:
@@ -32,9 +32,7 @@ def is_pending(result: object) -> bool:
 async def gather_all(awaitables: Sequence[Awaitable[Any]]) -> list[Any]:
     """Wait until all have ended, then raise the first error or return the results."""
     results = await asyncio.gather(*awaitables, return_exceptions=True)
-    for result in results:
-        if isinstance(result, BaseException):
-            raise result
+    raise_first(results)
     return results
 
 
@@ -80,7 +78,7 @@ class Attempts:
 
     def _next_pause(self, last: object) -> float:
         error = last if isinstance(last, Exception) else None
-        if error is not None and (isinstance(error, UnsatisfiedAssumption) or self._is_fatal(error)):
+        if error is not None and (rejection_of(error) or self._is_fatal(error)):
             raise error
         pause = next(self._pauses, None)
         if pause is None:

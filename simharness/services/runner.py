@@ -16,7 +16,6 @@ from typing import Any
 
 from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
 from hypothesis.configuration import set_hypothesis_home_dir
-from hypothesis.errors import UnsatisfiedAssumption
 
 from simharness.model.plain_values import decode
 from simharness.model.service_test import (
@@ -30,6 +29,7 @@ from simharness.model.service_test import (
 from simharness.model.world_requests import GetTest
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.properties._hypothesis import aimed_draws
+from simharness.services.rejections import rejection_of
 from simharness.services.world import World, call, record
 
 
@@ -54,13 +54,8 @@ class _RewritingFinder(importlib.abc.MetaPathFinder):
         return spec
 
 
-def _exception_of(function: str) -> tuple[type[BaseException], ...]:
-    """Return the exception of `pytest.skip`, `xfail` or `exit`. pytest is slow to import, and a test that calls it has done so."""
-    return (getattr(sys.modules["pytest"], function).Exception,) if "pytest" in sys.modules else ()
-
-
-def _reject(cause: Rejection, reason: str = "") -> None:
-    record(TEST_REJECTED, cause=cause.value, reason=reason)
+def _reject(cause: Rejection, reason: str = "", **more: object) -> None:
+    record(TEST_REJECTED, cause=cause.value, reason=reason, **more)
 
 
 def main() -> None:
@@ -91,24 +86,16 @@ def main() -> None:
             world._begin_test()  # noqa: SLF001  # as above
             result = test.function(*positional, **arguments)
             result = asyncio.run(result) if inspect.iscoroutine(result) else result
-    except UnsatisfiedAssumption:
-        world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not discard a claim that is already broken
-        _reject(Rejection.ASSUME)
-        return
-    except _exception_of("skip") as skipped:
-        world._check_forbidden_kinds()  # noqa: SLF001  # as above
-        _reject(Rejection.SKIP, str(skipped))
-        return
-    except _exception_of("xfail") as expected:
-        _reject(Rejection.XFAIL, str(expected))
-        return
-    except _exception_of("exit") as exited:
-        _reject(Rejection.EXIT, str(exited))
-        return
     except BaseException as error:
-        for note in notes:
-            error.add_note(note)
-        raise
+        if (rejection := rejection_of(error)) is None:
+            for note in notes:
+                error.add_note(note)
+            raise
+        world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not discard a claim that is already broken
+        cause, raised = rejection
+        more = {"returncode": getattr(raised, "returncode", None)} if cause is Rejection.EXIT else {}
+        _reject(cause, "" if cause is Rejection.ASSUME else str(raised), **more)
+        return
     world._check_forbidden_kinds()  # noqa: SLF001  # as above
     if result is not None:
         raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")

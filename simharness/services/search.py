@@ -232,7 +232,7 @@ def _end_if_rejected(run: Run, judge: Judge | Keep) -> None:
     for event in _events_of_test(run, TEST_REJECTED):
         cause = Rejection(event["cause"])
         if cause is Rejection.EXIT:
-            pytest.exit(event["reason"])
+            pytest.exit(event["reason"], event["returncode"])
         if cause is Rejection.XFAIL:
             pytest.xfail(event["reason"])
         if cause is Rejection.SKIP:

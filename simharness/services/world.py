@@ -67,6 +67,7 @@ from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.services.asserting import only_asserts
 from simharness.services.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.definitions import ServiceSystem, as_tuple
+from simharness.services.rejections import raise_first
 
 _T = TypeVar("_T")
 _P = ParamSpec("_P")
@@ -248,9 +249,7 @@ class World:
             return NoResults()
         with ThreadPoolExecutor(len(calls), "client") as pool:
             futures = [pool.submit(function, *arguments) for arguments in calls]
-        for error in [future.exception() for future in futures]:  # each is read, so only the first one is reported
-            if error is not None:
-                raise error
+        raise_first([future.exception() for future in futures])  # each is read, so only one is reported
         results = [future.result() for future in futures]
         return gather_all(results) if any(map(is_pending, results)) and all(map(isawaitable, results)) else results
 

@@ -128,6 +128,19 @@ def test_the_function_may_skip() -> None:
 
 
 @pytest.mark.slow
+def test_a_skip_does_not_hide_the_error_of_another_call() -> None:
+    with pytest.raises((PropertyFailedError, pytest.skip.Exception), match="ZeroDivisionError"):
+        cases.skips_beside_an_error()
+
+
+@pytest.mark.slow
+def test_an_exit_is_not_repeated_and_keeps_its_status() -> None:
+    with pytest.raises(pytest.exit.Exception) as raised:
+        cases.exits_in_a_retry()
+    assert raised.value.returncode == 7
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["python app.py", "python -m app"])
 def test_modules_beside_the_test_win_over_those_of_the_working_directory(command: str, tmp_path) -> None:
     for folder, claim in ((tmp_path, "False"), (tmp_path / "inner", "world.logs('app') == ['inner']")):

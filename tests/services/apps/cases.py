@@ -235,6 +235,16 @@ def skips(world):
 
 
 @sim.test(ONE)
+def skips_beside_an_error(world):
+    world.concurrently(lambda number: 1 / 0 if number else pytest.skip(), range(2))
+
+
+@sim.test(ONE)
+def exits_in_a_retry(world):
+    world.eventually(lambda: pytest.exit("enough", 7))
+
+
+@sim.test(ONE)
 def rejects(world):
     assume(False)
 
