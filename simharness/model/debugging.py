@@ -46,6 +46,8 @@ class Debugging:
     """Each frees the terminal while a debugger uses it, from the capture of pytest or from a progress bar."""
     has_opened: bool = False
     """Whether a debugger has opened in a run that was not repeated without one since."""
+    is_at_error: bool = False
+    """Whether the debugger of `error` is still open. The failure must not end the run then: a command may wait for a service."""
     waited_ms: int = 0
     """The real time that prompts have taken. It does not count for `--sim-seconds`."""
 

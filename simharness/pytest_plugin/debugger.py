@@ -22,6 +22,9 @@ _POST_MORTEM: Final = "pdbinvoke"
 _QUIT: Final = "Quitting debugger"
 """pytest ends a session with these words after `quit`."""
 _NO_FRAME: Final = "simharness: no Python code has raised this failure, so no debugger opens. Use breakpoint()"
+_CUT_OFF: Final = (
+    "simharness: the debugger is closed, because the run or its peer has ended while a command was waiting"
+)
 
 
 class Debuggers:
@@ -104,6 +107,8 @@ class Debuggers:
                 return
         if not setting.has_opened:
             writer.line(_NO_FRAME)
+        elif setting.is_at_error:
+            writer.line(_CUT_OFF)
 
 
 def _repeat(failure: Failure) -> Run:

@@ -215,11 +215,12 @@ def test_a_breakpoint_without_a_terminal_is_one_sentence(tmp_path: Path, options
 
 
 def test_pdb_opens_in_the_frame_of_the_error(tmp_path: Path, *, executable: bool) -> None:
-    """First in the test function, then in the service."""
+    """First in the test function, then in the service. The failure does not end the run while a command waits."""
     write_project(tmp_path, executable=executable)
-    typed = ("p total + 1\n", "c\n", "p order * 2\n", "\x04")
+    request, sleep = "p total + urlopen('http://api:8000/').status\n", "import time; time.sleep(1)\n"
+    typed = (request, "c\n", sleep, "p order * 2\n", "\x04")
     code, shown = at_terminal(tmp_path, (*PYTEST, "--pdb", "-k", "asserts or crashes"), *typed)
-    expected = r"peer test.*-> assert total == 0.*\b43\n.*peer api.*-> \{\}\[order\].*'crashcrash'.*Quitting debugger"
+    expected = r"peer test.*-> assert total == 0.*\b242\n.*peer api.*-> \{\}\[order\].*'crashcrash'.*Quitting debugger"
     assert (code, bool(re.search(expected, shown, re.DOTALL))) == (2, True), shown
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from simharness.model.debugging import current_debugging
 from simharness.model.fault_ends import over_ns
 from simharness.model.host import (
     Action,
@@ -126,7 +127,7 @@ class Orchestrator:
         self._events: dict[str, list[dict[str, Any]]] = {}
         self._replies: dict[int, bytes] = {}
         self._reader = InteractionReader(test.service_by_peer())
-        self._allows_faults = self._is_over = False
+        self._allows_faults = self._is_over = self._is_end_postponed = False
         self.file_sites = {
             peer: FileSites(peer, name, partial(self._is_killed_at, peer))
             for peer, name in test.service_by_peer().items()
@@ -145,6 +146,8 @@ class Orchestrator:
 
     def observe(self, peer: str, actions: Sequence[Action], now_ns: int) -> Iterator[Action]:
         """Yield the actions of a host, with its requests served. Inside a block of faults, its interactions follow as events."""
+        if self._is_end_postponed:
+            self._end_run()
         if peer in self.file_sites:
             yield from [RecordEvent(change.as_event()) for change in self.file_sites[peer].take_turn()]
         sends: list[Send] = []
@@ -184,8 +187,14 @@ class Orchestrator:
             kind == PROGRAM_FAILED or (peer == TEST_PEER and kind in (TEST_RETURNED, TEST_REJECTED))
         ):
             self._is_over = True
-            self.engine.end_now()
+            self._end_run()
         return RecordEvent(dict(event))
+
+    def _end_run(self) -> None:
+        """End the run. While a debugger is open at the failure, its commands need the services, so the end is postponed."""
+        self._is_end_postponed = current_debugging().is_at_error
+        if not self._is_end_postponed:
+            self.engine.end_now()
 
     def _all_faults(self) -> list[Mutation]:
         faults = [*self._faults, *[mutation for _, mutation in self.engine.aimed_triggers()]]
@@ -217,7 +226,7 @@ class Orchestrator:
         else:
             service.state = PeerState.FAILED if has_failed else PeerState.EXITED
         if peer == TEST_PEER:
-            self.engine.end_now()
+            self._end_run()
 
     def _on_request(self, envelope: Envelope, now_ns: int) -> ScheduleTimer:
         """Serve a request, and return the timer at which the next datagram of its reply arrives."""

@@ -30,6 +30,7 @@ def answer_debugger(request: DebuggerRequest, peer: str, now_ns: int) -> Debugge
         setting.waited_ms += int((real_seconds() - start) * 1000)
         return DebuggerAnswer(is_open=True, line=line)
     if request.action in {"resume", "quit"}:
+        setting.is_at_error = False
         with _terminal(setting):
             sys.stdout.write(without_controls(request.text))
         if request.action == "quit":
@@ -45,7 +46,7 @@ def answer_debugger(request: DebuggerRequest, peer: str, now_ns: int) -> Debugge
             )
         # The escape code clears a status line.
         sys.stdout.write(f"\r\x1b[Kdebugger in peer {peer} at {now_ns // NS_PER_MS} ms; virtual time stands still\n")
-    setting.has_opened = True
+    setting.has_opened, setting.is_at_error = True, request.action == "at_error"
     return DebuggerAnswer(is_open=True)
 
 
