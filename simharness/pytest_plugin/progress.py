@@ -17,6 +17,7 @@ from rich.progress import Progress
 
 from simharness.child_process import real_seconds
 from simharness.model.debugging import current_debugging
+from simharness.model.records import ENGINE_EVENTS
 from simharness.model.safe_repr import without_controls
 from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.service_test import is_test_event
@@ -62,12 +63,24 @@ class TerminalObserver(Observer):
         """The steps of its programs that were shown. Empty if it has no programs."""
         self._is_first_example = True
         self._is_line_due: Callable[[], bool] = lambda: True
+        self._has_erased_line = False
+        """Whether a line of ours has replaced the one that pytest has begun on the terminal."""
         self._at_line_start = False
         """Whether the last line of a log is ours, and complete. pytest leaves its own lines open."""
 
     def begin(self, name: str) -> None:
         """Prepare for the search of a property."""
         self._name, self._steps, self._is_first_example, self._at_line_start = name, set(), True, False
+
+    def end(self) -> None:
+        """Replace the status with the line that pytest had begun. It goes on there with the outcome of the test."""
+        if self._has_erased_line:
+            self._has_erased_line = False
+            reporter = self._config.pluginmanager.getplugin("terminalreporter")
+            # pytest has no public name for that text. Without it, the line is only cleared.
+            begun = getattr(reporter and self._config.get_terminal_writer(), "_current_line", "")
+            with self._terminal() as file:
+                print(_CLEAR + begun, end="", file=file, flush=True)
 
     def step(self, text: str, in_each_run: bool) -> None:  # noqa: FBT001  # a `Listener`
         """Show a slow step of programs, such as a set-up. Those of each run are shown in the first example only."""
@@ -83,12 +96,13 @@ class TerminalObserver(Observer):
 
     def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
         """Show how many examples ran, and the rarest events that they reached."""
+        seen = {
+            name.removeprefix("event:"): count for name, count in stats.counters.items() if name.startswith("event:")
+        }
         events = sorted(
-            (count, event)
-            for event, count in stats.counters.items()
-            if event.startswith("event:") and not is_test_event(event.removeprefix("event:"))
+            (count, kind) for kind, count in seen.items() if kind not in ENGINE_EVENTS and not is_test_event(kind)
         )
-        rare = ", ".join(f"{event.removeprefix('event:')} {count}" for count, event in events[:_MAX_EVENTS])
+        rare = ", ".join(f"{kind} {count}" for count, kind in events[:_MAX_EVENTS])
         total = "" if self._session.options.seconds else f" of {max_examples}"
         text = f"{name}: {stats.examples}{total} examples, {stats.virtual_ns // NS_PER_S} s of virtual time"
         self._show(f"{text}; {rare}", line=text, is_due=self._is_first_example)
@@ -160,6 +174,7 @@ class TerminalObserver(Observer):
     def announce(self, text: str) -> None:
         """Print a line at once, on a terminal and in a log."""
         with self._terminal() as file:
+            self._has_erased_line = file.isatty()
             start = _CLEAR if file.isatty() else "" if self._at_line_start else "\n"
             print(f"{start}simharness: {without_controls(text)}", file=file, flush=True)
         self._at_line_start, self._is_line_due = bool(self._steps), self.stopwatch(_SECONDS_PER_LINE)
@@ -174,7 +189,7 @@ class TerminalObserver(Observer):
         if not self._has_terminal:
             return
         with self._terminal() as file:
-            self._has_terminal = file.isatty()
+            self._has_terminal = self._has_erased_line = file.isatty()
             if self._has_terminal:
                 file.write(_CLEAR + without_controls(text)[: self._clock.console.width - 1])
                 file.flush()

@@ -192,8 +192,11 @@ class Recorder:
         __tracebackhide__ = True
         self._observer.begin(test.name)
         # A CI service cancels a job with SIGTERM. That gets the same report as Ctrl-C.
-        with ended_by_signals(), listening(self._observer.step), self._around_search(test):
-            yield
+        try:
+            with ended_by_signals(), listening(self._observer.step), self._around_search(test):
+                yield
+        finally:
+            self._observer.end()
 
     @contextmanager
     def _around_search(self, test: Searchable) -> Iterator[None]:

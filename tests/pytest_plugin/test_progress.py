@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from _pytest._io import TerminalWriter
 from hypothesis import find
 
 from simharness import meshes
@@ -38,7 +39,7 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     observer = TerminalObserver(config, session)
     stats = PropertyStats()
     stats.examples, stats.virtual_ns = 7, 9_000_000_000
-    stats.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "partition": 1})
+    stats.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "event:CacheStateChange": 1, "partition": 1})
     scenario = find(meshes("echo", peers=2), lambda _: True)
     failure = Failure(property_name="p", kind="event_count", headline="it failed", scenario=scenario, test_id="t.py::T")
 
@@ -56,6 +57,20 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     assert f"/view.html\n  written: {folder(failure, session)}/\n" in text
     assert ("p: 7 of 100 examples, 9 s of virtual time; BecameLeader 2, Voted 5"[:79] in text) is is_terminal
     assert ("shrinking: 2 peers, 0 faults" in text) is is_terminal
+
+
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_the_line_of_pytest_comes_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_terminal: bool) -> None:
+    """Else the outcome of the test would follow the last status, in place of the name of the test."""
+    screen, writer = Screen(is_terminal=is_terminal), TerminalWriter(io.StringIO())
+    monkeypatch.setattr(sys, "stderr", screen)
+    plugins = SimpleNamespace(getplugin={"terminalreporter": object()}.get)
+    config: Any = SimpleNamespace(pluginmanager=plugins, get_terminal_writer=lambda: writer)
+    observer = TerminalObserver(config, Session(Options(directory=str(tmp_path))))
+    writer.write("collected 3 items\ntest_shop.py ..")
+    observer.comparing("p")
+    observer.end()
+    assert screen.getvalue().rpartition("\r\x1b[K")[2] == ("test_shop.py .." if is_terminal else "")
 
 
 def test_a_log_gets_a_line_after_a_fixed_amount_of_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
