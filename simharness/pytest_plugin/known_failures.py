@@ -30,7 +30,7 @@ _FORGOTTEN: Final = "that search passed, so the known failure is forgotten"
 _REPEATED_AND_FORGOTTEN: Final = "this search includes the one that failed earlier, so the known failure is forgotten"
 _STAYS: Final = (
     "the known failure {} stays: its file does not fail, but {} has left out the search that found it. "
-    "A session without that option repeats it: {}"
+    "To repeat that search, leave the option out, or replace it with {}"
 )
 
 
