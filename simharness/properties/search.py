@@ -188,13 +188,20 @@ def run_examples(test: Searchable) -> None:
             if is_interrupt(error):  # Hypothesis would repeat and shrink `pytest.xfail` and `pytest.exit`
                 raise _SearchEnded(error) from None
             has_failed |= not isinstance(error, _hypothesis.REJECTED)
-            raise
+            if has_failed or not is_time_up():  # the limit also holds if `assume` rejects every example
+                raise
         # Hypothesis repeats an example with another error. If that passes, it must still report the first run.
         if not has_failed and is_time_up():
             raise _SearchEnded
 
+    _run_to_end(_as_hypothesis_test(example, test, chosen))
+
+
+def _run_to_end(loop: Callable[[], object]) -> None:
+    """Run Hypothesis' loop, and raise the failure or the interrupt that has ended it early."""
+    __tracebackhide__ = True
     try:
-        _as_hypothesis_test(example, test, chosen)()
+        loop()
     except _SearchEnded as end:
         if end.error is not None:
             raise end.error from None

@@ -56,7 +56,8 @@ _INTERRUPTED: Final = "_simharness_interrupted"
 """The attribute that marks the report of a search that Ctrl-C has ended before any failure."""
 _NO_EXAMPLE: Final = "no example was judged. `phases` of Hypothesis' loaded profile must have `Phase.generate`"
 _NO_TIME: Final = (
-    "the search was too short: no example has ended. Nothing has failed, but that is no Pass. Raise --sim-seconds"
+    "the search was too short: no example has ended, except those that `assume` has rejected. "
+    "Nothing has failed, but that is no Pass. Raise --sim-seconds"
 )
 
 

@@ -36,3 +36,23 @@ def test_an_example_that_overruns_the_time_gets_no_verdict(tmp_path: Path) -> No
     assert (done.returncode, "too short: no example has ended" in done.stdout) == (1, True), done.stdout
     assert "the last example was stopped without a verdict" in done.stdout
     assert not list(tmp_path.glob(".simharness/**/*.toml"))
+
+
+_REJECTS = """
+import simharness as sim
+from hypothesis import assume, strategies as st
+from simharness.pytest_plugin.progress import TerminalObserver
+
+TerminalObserver.stopwatch = lambda _, seconds: lambda: seconds == 1  # the time is up, but not its grace
+
+@sim.test(sim.system(api=sim.service("python api.py", ready="up")), number=st.integers(0, 2))
+def test_rejects(world, number):
+    assume(False)
+"""
+
+
+@pytest.mark.slow
+def test_the_time_also_ends_a_search_whose_examples_are_rejected(tmp_path: Path) -> None:
+    project(tmp_path, test_x=_REJECTS, api="import time\nprint('up')\ntime.sleep(999)")
+    done = run_pytest(tmp_path, "--sim-seconds=1")
+    assert (done.returncode, "too short: no example has ended" in done.stdout) == (1, True), done.stdout
