@@ -31,6 +31,13 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         """Whether it is a change of a file, such as `rename state.json`. A kill without a delay then falls inside the turn."""
         return self.type in ("change", "changed")
 
+    @property
+    def listed(self) -> "Site":
+        """The site under which a search lists this one. A reply belongs to the site of its request."""
+        if self.type != "reply":
+            return self
+        return msgspec.structs.replace(self, service=self.other, type="request", other=self.service)
+
     def __str__(self) -> str:
         """Return a text for people, such as `db to worker: reply to COMMIT`."""
         if self.is_file:

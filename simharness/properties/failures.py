@@ -108,7 +108,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def sites(self) -> tuple[Site, ...]:
         """The sites at which its scenario has faults."""
-        return tuple(dict.fromkeys(fault.after.site for fault in self.scenario.triggered if fault.after.site))
+        return tuple(dict.fromkeys(fault.after.site.listed for fault in self.scenario.triggered if fault.after.site))
 
     @property
     def shown_by_file(self) -> bool:

@@ -87,7 +87,11 @@ class Judge:
         failure = replace(result.failure, number=self._distinct.next_number)
         if (earlier := self._distinct.repeated_by(failure)) is not None:
             session.observer.searching(self.name, self.max_examples, stats)
-        raise failure_error(earlier or self._examine(failure, example, result, origin), session) from None
+        stats.failed_examples[stats.examples] = failure.number  # for the page, if Ctrl-C comes
+        failure = earlier or self._examine(failure, example, result, origin)
+        stats.failed_examples[stats.examples] = failure.number
+        stats.sites.blame(stats.examples, failure.sites)
+        raise failure_error(failure, session) from None
 
     def _examine(
         self, failure: Failure, example: Example, result: ExampleResult, origin: Callable[[], Origin]

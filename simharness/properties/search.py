@@ -19,6 +19,7 @@ from simharness.properties.failures import Failure, PropertyFailedError, failure
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example
+from simharness.properties.session_options import PropertyStats
 from simharness.properties.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.properties.steps.step import is_skip
 from simharness.shrink.origin import Origin
@@ -150,7 +151,7 @@ def _abandoned_when(is_overrun: Callable[[], bool], notes: list[str]) -> Iterato
 
 
 def run_examples(test: Searchable) -> None:
-    """Let Hypothesis draw examples, until a failure ends the search or their number or time is used up.
+    """Let Hypothesis draw examples, until a failure ends the search or their number, their time or their list is used up.
 
     Raises:
         PropertyFailedError: If a failure ends the search. The others are in the statistics.
@@ -172,6 +173,8 @@ def run_examples(test: Searchable) -> None:
     is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
     is_overrun = session.observer.stopwatch(seconds + GRACE_SECONDS) if seconds else lambda: False
 
+    examples_before = stats.examples
+
     def example(data: st.DataObject) -> None:
         __tracebackhide__ = True
         nonlocal has_failed
@@ -191,7 +194,9 @@ def run_examples(test: Searchable) -> None:
             if has_failed or not is_time_up():  # the limit also holds if `assume` rejects every example
                 raise
         # Hypothesis repeats an example with another error. If that passes, it must still report the first run.
-        if not has_failed and is_time_up():
+        if not has_failed and (
+            is_time_up() or (session.options.all_faults and _is_list_done(stats, examples_before, chosen))
+        ):
             raise _SearchEnded
 
     _run_to_end(_as_hypothesis_test(example, test, chosen))
@@ -205,6 +210,11 @@ def _run_to_end(loop: Callable[[], object]) -> None:
     except _SearchEnded as end:
         if end.error is not None:
             raise end.error from None
+
+
+def _is_list_done(stats: PropertyStats, examples_before: int, chosen: SearchSettings) -> bool:
+    # An empty list is done at once. The search must not be shorter for that than without `--sim-all-faults`.
+    return stats.sites.is_done if stats.sites else stats.examples - examples_before >= chosen.examples_without_list
 
 
 def _as_hypothesis_test(example: Callable[[st.DataObject], None], test: Searchable, chosen: SearchSettings) -> Any:

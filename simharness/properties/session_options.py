@@ -84,6 +84,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """`--sim-shrink-seconds`: the real time after which shrinking stops. Only pytest has a clock, so only it sets one."""
     twice: bool = False
     """Run every example twice and compare the digests."""
+    all_faults: bool = False
+    """A service test runs until its list of single faults is done. `seconds` and `examples` are then upper limits."""
     keep_going: bool = False
     """Go on after a failure, and report each distinct one."""
     coverage: bool = False
@@ -108,6 +110,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             words.append(f"--sim-seconds={self.seconds}")
         if self.examples:
             words.append(f"--sim-examples={self.examples}")
+        if self.all_faults:
+            words.append("--sim-all-faults")
         if self.keep_going:
             words.append("--sim-keep-going")
         if self.hypothesis_profile:
@@ -134,6 +138,8 @@ class PropertyStats:
         """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""
         self.failures: dict[int, Any] = {}
         """Each distinct `Failure` by its number; see `distinct_failures`."""
+        self.failed_examples: dict[int, int] = {}
+        """The number of the failure of each failing example, by the number of the example."""
         self.virtual_ns = 0
         """The virtual time of all examples."""
         self.records = 0

@@ -15,7 +15,7 @@ DEFAULT_MAX_STEPS: Final = 40
 """The `max_steps` of a property that sets none."""
 _DEFAULTS: Final = {"max_examples": DEFAULT_MAX_EXAMPLES, "stateful_step_count": DEFAULT_MAX_STEPS}
 _UNLIMITED: Final = 1_000_000_000
-"""The number of examples of a search that a time ends."""
+"""The number of examples of a search that a time or the end of its list ends."""
 _NAMES: Final = tuple([name for name in signature(settings.__init__).parameters if name not in ("self", "parent")])
 _HYPOTHESIS_STEPS: Final = 50
 """Hypothesis' default of `stateful_step_count`."""
@@ -50,6 +50,8 @@ class SearchSettings:
     """For Hypothesis' loop, which only draws examples. The other fields have what we do in its place."""
     seed: Any
     """None lets Hypothesis choose."""
+    examples_without_list: int
+    """Where `--sim-all-faults` ends a search that has no list of single faults, such as that of a property."""
     shrinks: bool
     remembers: bool
     """Whether failures run first in later sessions."""
@@ -60,7 +62,7 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
     """Return the settings of a search.
 
     A value comes from the test, else from `--sim-profile`, else from Hypothesis' loaded profile, else from our defaults.
-    `--sim-profile` then scales the number of examples; `--sim-examples` and `--sim-seconds` replace it.
+    `--sim-profile` then scales the number of examples; `--sim-examples`, `--sim-seconds` and `--sim-all-faults` replace it.
     """
     profile = options.profile
     # Hypothesis' profile derandomizes in CI. There `--sim-profile=nightly` must still get a new seed each night.
@@ -72,8 +74,9 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
     is_fixed = own.seed is not None or own.reproduce_failure is not None
     remembers = not is_fixed and Phase.reuse in phases and values.get("database", True) is not None
     examples = options.examples or profile.examples(values["max_examples"])
+    is_open_ended = options.seconds or (options.all_faults and not options.examples)
     for_loop: dict[str, Any] = {
-        "max_examples": _UNLIMITED if options.seconds else examples,
+        "max_examples": _UNLIMITED if is_open_ended else examples,
         "derandomize": False,  # the seed has that effect, and a report can name it
         # Each failure is shrunk as it is found (see `shrinking`), which takes too long to look for more.
         "phases": [phase for phase in phases if phase not in (Phase.shrink, Phase.explain)],
@@ -90,6 +93,7 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
     return SearchSettings(
         hypothesis=settings(**values | for_loop),
         seed=seed,
+        examples_without_list=_UNLIMITED if options.seconds else examples,
         shrinks=profile.shrinks and Phase.shrink in phases,
         remembers=remembers,
         prints_blob=bool(values.get("print_blob")),

@@ -1,4 +1,4 @@
-"""The files that a session writes: a folder for every failing test, and the verdicts of every property."""
+"""The files that a session writes: a folder for every failure, the verdicts of every property, the page of a search."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -12,13 +12,15 @@ from simharness.model.debugging import debugging
 from simharness.model.errors import EngineAbort, InputError, RefusedError
 from simharness.model.execution import MAX_MESSAGES
 from simharness.model.scenario import mutation_counts
-from simharness.properties.failures import VIEW, Failure, folder_name, look_lines, replay_lines
-from simharness.properties.session_options import Session
+from simharness.properties.failures import VIEW, Failure, file_name, folder_name, look_lines, replay_lines
+from simharness.properties.session_options import PropertyStats, Session
+from simharness.pytest_plugin.site_summary import SiteSummary
 from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
 from simharness.view.failure_history import fault_lines, history_lines
 from simharness.view.run_page import draw_run, history_of
 from simharness.view.run_view import record_run
+from simharness.view.search_page import draw_search
 
 _REPORT: Final = "report.md"
 """It marks the folder of a failure."""
@@ -160,6 +162,21 @@ def report(failure: Failure, session: Session, history: Sequence[str] = (), *, h
 def _section(heading: str, lines: Sequence[str]) -> tuple[str, ...]:
     """Return a section of the report; nothing if it has no lines."""
     return (f"## {heading}", "", *(f"    {line}" for line in lines), "") if lines else ()
+
+
+def write_search_page(name: str, summary: SiteSummary, stats: PropertyStats, session: Session) -> str:
+    """Write `searches/<test>.html`, and return its path as messages show it, or why it was not written."""
+
+    def link_to(failure: Failure) -> str:
+        page = VIEW if path_of(failure, session).joinpath(VIEW).exists() else _REPORT
+        return f"../failures/{folder_name(failure)}/{page}"
+
+    file = f"searches/{file_name(session.test_id, name)}.html"
+    try:
+        write_file(Path(session.root, file), draw_search(summary.name, summary.lines(), stats, link_to).encode())
+    except RefusedError as error:
+        return not_written(error)
+    return f"{session.options.artefacts}/{file}"
 
 
 def write_rows(name: str, rows: Iterable[bytes], session: Session) -> None:

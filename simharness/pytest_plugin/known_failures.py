@@ -42,6 +42,7 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
     test_id: str = ""
     examples: int | None = None
     """The size of the search, if an option has set it."""
+    all_faults: bool = False
 
     def __post_init__(self) -> None:
         if self.profile not in PROFILES:
@@ -49,7 +50,8 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
 
     def search_options(self, options: Options) -> Options:
         """Return the options of a session with the seed and the size of the search that failed."""
-        return replace(options, seed=self.seed, profile=PROFILES[self.profile], examples=self.examples, seconds=None)
+        size = {"examples": self.examples, "seconds": None, "all_faults": self.all_faults}
+        return replace(options, seed=self.seed, profile=PROFILES[self.profile], **size)
 
 
 def failed_tests(options: Options, root: Path) -> set[str]:
@@ -212,6 +214,7 @@ class KnownFailures:
             examples=(failure.examples or None) if options.seconds and failure else options.examples,
             scenario=failure.toml() if failure is not None and failure.shown_by_file else "",
             test_id=session.test_id,
+            all_faults=options.all_faults,
         )
         self._write()
 
@@ -227,7 +230,8 @@ class KnownFailures:
     def forget(self) -> None:
         """Remove the records whose file and search have passed, after the session's own search has passed too."""
         options, stats = self._session.options, self._stats
-        examples = options.examples or stats.examples - self._examples_before
+        is_exact = options.examples and not options.all_faults  # the end of the list may come before that number
+        examples = (options.examples if is_exact else 0) or stats.examples - self._examples_before
         # The session's own search has repeated that of a record if it has the same seed, and at least as many examples.
         kept = [record for record in self._left_out if record.seed != options.seed or examples < self._size(record)]
         outdated = [note for record, note in self._left_out.items() if record not in kept]

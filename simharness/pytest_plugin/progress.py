@@ -103,8 +103,11 @@ class TerminalObserver(Observer):
             (count, kind) for kind, count in seen.items() if kind not in ENGINE_EVENTS and not is_test_event(kind)
         )
         rare = ", ".join(f"{kind} {count}" for count, kind in events[:_MAX_EVENTS])
-        total = "" if self._session.options.seconds else f" of {max_examples}"
+        options = self._session.options
+        total = "" if options.seconds or options.all_faults else f" of {max_examples}"
         text = f"{name}: {stats.examples}{total} examples, {stats.virtual_ns // NS_PER_S} s of virtual time"
+        if stats.sites:
+            text += f", {sum(bool(entry.tried_in) for entry in stats.sites)} of {len(stats.sites)} single faults"
         self._show(f"{text}; {rare}", line=text, is_due=self._is_first_example)
         self._is_first_example = False
         lines = (stats.records + stats.examples * _RECORDS_PER_EXAMPLE) // _RECORDS_PER_LINE

@@ -27,7 +27,7 @@ from simharness.properties.faults.allowed import ENDS
 from simharness.properties.judge_run import divergence_failure
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.search import Searchable
-from simharness.properties.session_options import PROFILES, ROOT, Options, Session, with_session_options
+from simharness.properties.session_options import PROFILES, ROOT, Options, PropertyStats, Session, with_session_options
 from simharness.properties.settings import OwnSettings, SettingError, choose_settings
 from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin import artefacts, session_state, summary
@@ -43,6 +43,7 @@ from simharness.pytest_plugin.collect import (
 from simharness.pytest_plugin.known_failures import KnownFailures, failed_tests
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.pytest_plugin.reports import SMALLER, Report, Reports, listed
+from simharness.pytest_plugin.site_summary import SiteSummary, summarize_sites
 from simharness.run import Run, simulate
 from simharness.scenario.loader import load
 from simharness.sweep.process_comparison import Comparison, compare_processes, uses_own_hosts
@@ -94,6 +95,7 @@ def options_of(config: pytest.Config) -> Options:
         examples=given("--sim-examples"),
         shrink_seconds=given("--sim-shrink-seconds") or session_state.SHRINK_SECONDS,
         twice=bool(given("--sim-check-determinism")),
+        all_faults=bool(given("--sim-all-faults")),
         keep_going=bool(given("--sim-keep-going")),
         coverage=bool(given("--sim-coverage")),
         overrides=overrides,
@@ -337,7 +339,15 @@ class Recorder:
             # The quiet phase ends all faults, also with mutations that the property does not name.
             unused = () if test is None else ENDS.difference(test.faults.kinds, requires)
             summaries.append(summary.summary_of(name, stats, requires, unused, is_green=is_green))
+            summaries[-1].lists = [self._site_summary(name, stats)] if stats.sites.examples else []
         return summaries
+
+    def _site_summary(self, name: str, stats: PropertyStats) -> SiteSummary:
+        """Count what a service test has tried, and write its page if it has any site."""
+        parameters = getattr(self._item, "callspec", None)
+        counts = summarize_sites(name if parameters is None else f"{name}[{parameters.id}]", stats.sites)
+        page = artefacts.write_search_page(name, counts, stats, self._session) if counts.pairs else ""
+        return replace(counts, page=page)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> Generator[None, None, None]:
@@ -366,7 +376,9 @@ class Recorder:
         )
         if self._is_worker:  # the controller of pytest-xdist is interrupted too, and reads no more reports
             table = summary.table(summaries, width=0, colour=False)
-            self._observer.announce("\n".join(filter(None, (f"{item.nodeid}: {reason}", text, table))))
+            self._observer.announce(
+                "\n".join(filter(None, (f"{item.nodeid}: {reason}", text, table, *summary.tried(summaries))))
+            )
             return
         self._observer.announce(f"{item.nodeid}: {reason}")
         outcome: Any = "failed" if failures else "skipped"
@@ -450,6 +462,8 @@ class Recorder:
         terminalreporter.write_line(f"simharness: {' '.join(self._seeded_options(OwnSettings()).words())}")
         for line in (*summary.runtimes(totals), *summary.covered(totals, is_timed=bool(self._options.seconds))):
             terminalreporter.write_line(f"simharness: {without_controls(line)}")
+        for text in summary.tried(totals):
+            terminalreporter.write_line(f"simharness: {without_controls(text)}")
         for line in summary.silent_counters(totals):
             is_error = self._session.options.coverage
             terminalreporter.write_line(f"simharness: {without_controls(line)}", red=is_error, yellow=not is_error)

@@ -32,6 +32,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--sim-profile": {"metavar": "NAME", "help": "size of the search: fix, dev, ci or nightly (default: dev)"},
     "--sim-seconds": {"metavar": "N", "type": _positive, "help": "search each property for N seconds of real time"},
     "--sim-examples": {"metavar": "N", "type": _positive, "help": "run N examples of each property"},
+    "--sim-all-faults": {"action": "store_true", "help": "run a service test until each single fault was tried"},
     "--sim-keep-going": {"action": "store_true", "help": "go on after a failure, and report each distinct one"},
     "--sim-shrink-seconds": {
         "metavar": "N",

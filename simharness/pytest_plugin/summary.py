@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from operator import attrgetter
 from typing import Any, Final
 
 import msgspec
@@ -17,6 +18,7 @@ from simharness.model.units import NS_PER_S
 from simharness.properties.coverage import DECIDED, INCONCLUSIVE, ignored_counts
 from simharness.properties.goals import GoalKind
 from simharness.properties.session_options import PropertyStats
+from simharness.pytest_plugin.site_summary import SiteSummary
 from simharness.registry import KINDS
 
 _REMARKABLE_PERCENT: Final = 10
@@ -53,6 +55,8 @@ class PropertySummary(msgspec.Struct, kw_only=True):
     """The counters of the faults that can apply, and of the events that the host kinds declare."""
     is_green: bool = True
     """Whether its tests have passed. A vacuous property fails its test without a failing example."""
+    lists: list[SiteSummary] = []
+    """For a service test: the list of single faults of each test that has this name."""
 
 
 def summary_of(
@@ -116,12 +120,21 @@ def covered(summaries: Sequence[PropertySummary], *, is_timed: bool = False) -> 
             if not item.counters.get(name)
         ]
         yield f"{item.name} covered {'; '.join(parts)}"
-        yield f"{item.name} " + (
-            f"never reached: {', '.join(missed)}" if missed else "reached all its faults and declared events"
-        )
+        if missed:
+            yield f"{item.name} never reached: {', '.join(missed)}"
+        elif not item.lists:  # a service test has far more faults than kinds of them, and `tried` counts those
+            yield f"{item.name} reached each kind of fault and each declared event"
         if events.get(PROGRAM_FILES_UNSEEN):
             yield f"{item.name} {_FILES_UNSEEN}"
         yield from (f"{item.name} ignored {line}" for line in ignored_lines(ignored_counts(item.counters)))
+
+
+def tried(summaries: Sequence[PropertySummary]) -> Iterator[str]:
+    """Yield a text for each search of a service test: how much of its list it has tried, and where its page is."""
+    # The workers of pytest-xdist report in any order.
+    for found in sorted((found for item in summaries for found in item.lists), key=attrgetter("name", "page")):
+        lines = [*found.lines(), *([f"look at: {found.page}"] if found.page else [])]
+        yield f"{found.name}: " + "\n  ".join(lines)
 
 
 def _remarks(stats: PropertyStats) -> dict[str, str]:
@@ -191,6 +204,7 @@ def added_up(reported: Sequence[Any]) -> list[PropertySummary]:
         total.reachable = list(dict.fromkeys((*total.reachable, *item.reachable)))
         total.runtime = total.runtime or item.runtime
         total.left_out = total.left_out or item.left_out
+        total.lists = [*total.lists, *item.lists]
         total.notes = [*total.notes, *item.notes]
         total.remarks = {**item.remarks, **total.remarks}
     return list(totals.values())

@@ -41,7 +41,7 @@ from simharness.properties.simulation import Simulation
 from simharness.properties.strategies import POOL, logarithmic
 from simharness.run import Run, kinds_of
 from simharness.services import world
-from simharness.services.outcomes import WAYS, End, listed_site, rank_of, ways_at
+from simharness.services.outcomes import WAYS, End, rank_of, ways_at
 from simharness.services.planner import Aim, Assignment, Findings, Sighting
 
 SERVICE_FAULTS: Final = Faults(kinds=world.FAULTS, duration_ms=logarithmic(100, 10_000))
@@ -201,7 +201,7 @@ class FaultsAtSites(FaultPlan):
         if not self._kinds or not (visit.peer in self._exposed or visit.other_peer in self._exposed):
             return
         findings, rank, ways = self._findings, rank_of(visit), ways_at(visit, self._kinds, self._exposed)
-        site = listed_site(visit.site)
+        site = visit.site.listed
         findings.visits[site] = self._visits[site] or 1  # a server may push data without a request
         latest = self._strikes[-1].pair if self._strikes else None
         for pair_and_way in ways:

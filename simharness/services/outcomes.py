@@ -4,8 +4,6 @@ from collections.abc import Collection, Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from simharness.model.fault_names import (
     CONNECTION_DROP,
     CONNECTION_RESET,
@@ -17,7 +15,7 @@ from simharness.model.fault_names import (
     PROCESS_SIGNAL,
     RESTART,
 )
-from simharness.model.interactions import Interaction, Site
+from simharness.model.interactions import Interaction
 from simharness.properties.faults.site_list import Outcome, Pair, Rank
 
 
@@ -99,11 +97,6 @@ _OF_CONNECTIONS: Final = (CONNECTION_RESET, CONNECTION_DROP)
 _OF_THE_NETWORK: Final = (*_OF_CONNECTIONS, PARTITION, ONE_WAY_CUT, LATENCY_SPIKE)
 
 
-def listed_site(site: Site) -> Site:
-    """Return the site under which an interaction is listed. A reply belongs to the site of its request."""
-    return replace(site, service=site.other, type="request", other=site.service) if site.type == "reply" else site
-
-
 def rank_of(visit: Interaction) -> Rank:
     """Return the rank of the site of an interaction."""
     if visit.writes != "no":
@@ -113,7 +106,7 @@ def rank_of(visit: Interaction) -> Rank:
 
 def ways_at(visit: Interaction, kinds: Collection[str], exposed: Collection[str]) -> list[tuple[Pair, Way]]:
     """Return all that can go wrong at an interaction, in a block that allows these kinds of faults at these peers."""
-    site = listed_site(visit.site)
+    site = visit.site.listed
     left_out = {Rank.WRITE: (), Rank.READ: _ONLY_AT_WRITES, Rank.HANDSHAKE: _NOT_AT_HANDSHAKES}[rank_of(visit)]
 
     def is_possible(way: Way) -> bool:

@@ -105,6 +105,15 @@ class Planner:
                 outcomes.index(entry.pair.outcome),
             ),
         )
+        # Another failure has hidden this pair. With other faults beside it, the same failure would probably come again.
+        if hidden := next(
+            (entry for entry in queue if entry.hidden_in and entry.is_open and not dealt[entry.pair]), None
+        ):
+            alone = [
+                self._aim(entry, dealt, may_be_late=False) for entry in (*self._faults_before(hidden, dealt), hidden)
+            ]
+            dealt[hidden.pair] += 1
+            return Assignment(tuple(alone))
         chosen: dict[Site, Entry] = {}
         room = _WHOLE * (1 if is_random else _PAIRS)
         for entry in queue:

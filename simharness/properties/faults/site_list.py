@@ -1,7 +1,7 @@
 """`SiteList`: the single faults that one search tries, each a pair of a site and an outcome (ruling SV7)."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum
 from typing import Final, NamedTuple
@@ -10,6 +10,8 @@ from simharness.model.interactions import Site
 
 MAX_MISSES: Final = 6
 """A pair is given up after so many examples that have aimed at it in vain. Its site may need rare arguments."""
+_MAX_HIDDEN: Final = 3
+"""A pair is also given up after so many examples that have failed for another reason. A failure may need no fault at all."""
 MAX_SITES: Final = 200
 """Further sites are only counted. Without a limit, names that the readers take for no values would keep a list open for ever."""
 
@@ -58,13 +60,15 @@ class Entry:
     """For a site of recovery code, which no run has reached without a fault: the fault that leads there."""
     tried_in: list[int] = field(default_factory=list)
     """The examples in which the fault has struck. The first example of a search is 1."""
+    hidden_in: list[int] = field(default_factory=list)
+    """The examples in which it has struck, but which have failed for another reason. They do not count as tried."""
     misses: int = 0
     """The examples that have aimed at the pair in vain, since a fault last struck at its site."""
 
     @property
     def is_unreached(self) -> bool:
         """Whether the search has given it up without having tried it."""
-        return not self.tried_in and self.misses >= MAX_MISSES
+        return not self.tried_in and (self.misses >= MAX_MISSES or len(self.hidden_in) >= _MAX_HIDDEN)
 
     @property
     def is_open(self) -> bool:
@@ -104,6 +108,13 @@ class SiteList:
     def is_done(self) -> bool:
         """Whether each pair was tried or given up. Before the first example nothing is known, so nothing is done."""
         return self.examples > 0 and not any(entry.is_open for entry in self._entries.values())
+
+    def blame(self, example: int, sites: Collection[Site]) -> None:
+        """Note that the failure of an example needs only these sites. It says nothing about its other pairs, so they stay open."""
+        for entry in self._entries.values():
+            if example in entry.tried_in and entry.pair.site not in sites:
+                entry.tried_in.remove(example)
+                entry.hidden_in.append(example)
 
     def add(self, pair: Pair, rank: Rank, after: Pair | None = None) -> None:
         """List a pair that an example could have tried. `after` is the fault that came before its site, if any did."""

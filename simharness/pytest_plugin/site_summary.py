@@ -1,0 +1,73 @@
+"""How much of its list of single faults a search has tried (ruling V29)."""
+
+import msgspec
+
+from simharness.properties.faults.site_list import Rank, SiteList
+
+
+class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """The counts of one list, in the form that a worker sends to the controller."""
+
+    name: str
+    """That of the test, with its parameters. Each has a list of its own."""
+    examples: int
+    examples_with_fault: int
+    sites: int
+    pairs: int
+    tried: int
+    unreached: int
+    """The pairs that the search has given up. They are never counted as tried."""
+    pairs_at_writes: int
+    tried_at_writes: int
+    unlisted_sites: int
+    page: str = ""
+    """The path of its page, or why that was not written."""
+
+    def lines(self) -> list[str]:
+        """Return what was tried, and then what is left."""
+        first = f"{_count(self.examples, 'example')}, {self.examples_with_fault} with a fault."
+        if not self.pairs:
+            return [f"{first} No site was found for a single fault."]
+        tried = f"Tried {_share(self.tried, self.pairs)} single faults at {_count(self.sites, 'site')}"
+        if self.pairs_at_writes:
+            tried += f", and {_share(self.tried_at_writes, self.pairs_at_writes)} at writes"
+        lines = [f"{first} {tried}."]
+        if self.unreached:
+            lines.append(f"{self.unreached} could not be reached: their fault never struck, or another failure hid it.")
+        if self.unlisted_sites:
+            lines.append(f"The list is full, and leaves out {_count(self.unlisted_sites, 'more site')}.")
+        if left := self.pairs - self.tried - self.unreached:
+            subject = f"The other {left}" if self.unreached else "All of them"
+            lines.append(f"{subject} need about {_count(self._examples_for(left), 'more example')} (--sim-all-faults).")
+        return lines
+
+    def _examples_for(self, left: int) -> int:
+        """Estimate the examples for some pairs, at the rate so far. The first example tries none."""
+        if not self.tried:
+            return left
+        return max(1, left * (self.examples - 1) // (self.tried + self.unreached))
+
+
+def summarize_sites(name: str, sites: SiteList) -> SiteSummary:
+    """Count the entries of a list."""
+    at_writes = [entry for entry in sites if entry.rank is Rank.WRITE]
+    return SiteSummary(
+        name=name,
+        examples=sites.examples,
+        examples_with_fault=sites.examples_with_effect,
+        sites=len(sites.sites),
+        pairs=len(sites),
+        tried=sum(bool(entry.tried_in) for entry in sites),
+        unreached=sum(entry.is_unreached for entry in sites),
+        pairs_at_writes=len(at_writes),
+        tried_at_writes=sum(bool(entry.tried_in) for entry in at_writes),
+        unlisted_sites=len(sites.unlisted),
+    )
+
+
+def _share(part: int, whole: int) -> str:
+    return f"all {whole}" if part == whole else f"{part} of {whole}"
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'s' * (number != 1)}"
