@@ -81,7 +81,8 @@ class Reports:
         place, shown = artefacts.path_of(failure, session), folder(failure, session)
         if artefacts.is_written(failure, session):
             # Drawing the page again would take several times as long as the rest of a short session.
-            if failure.known_from and place.joinpath(VIEW).exists():
+            # A service test needs it all the same: its report has no steps, only the history of the page.
+            if failure.known_from and failure.scenario.test is None and place.joinpath(VIEW).exists():
                 return Report(failure, _KEPT.format(shown), is_complete=True)
             if earlier and earlier.is_complete and self._has_same_page(earlier.failure, failure):
                 artefacts.rewrite_report(failure, session, earlier.history)
