@@ -10,6 +10,8 @@ from typing import Final, Literal, NamedTuple
 
 from simharness.model.call_trace import Message, Request
 from simharness.model.checks import Event
+from simharness.model.fault_names import PEER_KILL, PROCESS_EXIT
+from simharness.model.interactions import INTERACTION, interaction_of
 from simharness.model.program_events import FAULT_EFFECTS, PROCESS_KINDS, PROGRAM_STALLED, is_routine
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.safe_repr import printable
@@ -27,6 +29,7 @@ from simharness.view.run_view import (
     content_of,
     describe_event,
     ends_of,
+    fault_label,
     faults_of,
     is_command,
     seconds,
@@ -45,6 +48,7 @@ _MAX_LINE_CHARS: Final = 170
 _WORD_CHARS: Final = 16
 """About so much of a line stays empty if it ends between two words."""
 _MAX_FAULTS: Final = 8
+_KILLS: Final = (fault_label({"kind": PROCESS_EXIT}), fault_label({"kind": PEER_KILL}))
 _MAX_LOST: Final = 3
 _MAX_HALF_OPEN: Final = 4
 _MAX_OVERLAPS: Final = 3
@@ -367,12 +371,26 @@ def _fault_rows(run: RunView, failed_ns: int) -> Iterator[HistoryRow]:
     for fault in nsmallest(
         _MAX_FAULTS, _faults(run, failed_ns), key=lambda fault: _distance_ns(failed_ns, fault.start_ns, fault.end_ns)
     ):
-        text = f"{fault.label}, until {seconds(fault.end_ns)}"
+        text = f"{fault.label}{_place_among_files(run, fault)}, until {seconds(fault.end_ns)}"
         yield HistoryRow(fault.start_ns, -2, fault.peer or "network", text, "fault")
     for event in [event for event in run.trace.events if event.kind in FAULT_EFFECTS and event.at_ns <= failed_ns][
         -_MAX_FAULTS:
     ]:
         yield HistoryRow(event.at_ns, event.number, str(event.host), describe_event(event), "fault")
+
+
+def _place_among_files(run: RunView, fault: FaultSpan) -> str:
+    """Return the change of a file at which a process has died; an empty text for other faults. Its time does not show that."""
+    aimed = [entry.after.site for entry in run.trace.scenario.triggered if not entry.after.delay_ns]
+    if fault.label not in _KILLS or not any(site and site.is_file for site in aimed):
+        return ""
+    own = [
+        event for event in run.trace.of_kind(INTERACTION) if (event.host, event.at_ns) == (fault.peer, fault.start_ns)
+    ]
+    sites = [visit.site for event in own if (visit := interaction_of(event.event)) and visit.site.is_file]
+    if not sites or sites[-1] not in aimed:  # a process that dies at a change makes no further one
+        return ""
+    return f" just {'before' if sites[-1].type == 'change' else 'after'} `{sites[-1].summary}`"
 
 
 def _distance_ns(at_ns: int, start_ns: int, end_ns: int) -> int:

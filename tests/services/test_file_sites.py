@@ -15,11 +15,16 @@ from simharness.processes.patched.template_process import TemplateKey, warm_temp
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.pytest_plugin.summary import PropertySummary, covered
+from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved
+from simharness.view.failure_history import fault_lines
+from simharness.view.run_page import history_of
+from simharness.view.run_view import record_run
 from tests.processes.traced.support import what_is_missing
 from tests.services.apps import file_store
 from tests.services.test_runs import scenario_of
+from tests.services.test_search import search_of
 
 EXIT = ProcessExit(at_ns=0, peer=RECORDER)
 
@@ -135,3 +140,20 @@ def test_a_store_that_names_files_after_its_keys_has_few_sites() -> None:
     for length in range(1, 100):
         sites.before_change(FileChange("create", "k" * length, is_scheduled=True, is_temporary=False))
     assert len({visit.site for visit in sites.take_turn()}) == 65
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("runtime", ["program"], indirect=True)
+def test_a_search_finds_a_file_that_is_rewritten_in_place_and_names_the_change(runtime: str) -> None:
+    _, failure = search_of(file_store.saves_in_place)
+    view, _ = record_run(failure.scenario, KINDS, "")
+    assert "process exit just before `write state.json`" in "".join(fault_lines(history_of(view, KINDS)))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("runtime", ["program"], indirect=True)
+def test_an_atomic_rename_survives_a_death_at_each_change(runtime: str) -> None:
+    stats, failure = search_of(file_store.saves_by_rename)
+    assert failure is None
+    tried = {entry.pair.site.summary for entry in stats.sites if entry.tried_in}
+    assert tried >= {"create *", "write *", "rename state.json"}

@@ -10,6 +10,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.request import Request, urlopen
 
+from hypothesis import Phase, settings
+
 import simharness as sim
 
 STATE = Path("state.json")
@@ -83,6 +85,24 @@ def program(world):
 @sim.test(system(executable=True))
 def executable(world):
     save_once(world, os.environ["HOW"])
+
+
+def keeps_a_state(world, how):
+    with world.faults(sim.PROCESS_EXIT), suppress(OSError):
+        call("PUT", how)
+    assert call("GET").partition(",")[0] in ("old", "new")
+
+
+@settings(max_examples=10, phases=[Phase.generate])
+@sim.test(system(executable=False))
+def saves_in_place(world):
+    keeps_a_state(world, "in_place")
+
+
+@settings(max_examples=10)
+@sim.test(system(executable=False))
+def saves_by_rename(world):
+    keeps_a_state(world, "by_rename")
 
 
 if __name__ == "__main__":
