@@ -71,6 +71,8 @@ class _Known:
     most_visits: int = 0
     is_plain: bool = False
     """Whether an example has reached it before any fault."""
+    is_common: bool = False
+    """Whether the first example, which has no fault, has reached it. If a later one does not, a fault has probably hidden it."""
     after: dict[Pair, None] = field(default_factory=dict)
     """The faults that have led to it."""
 
@@ -82,6 +84,8 @@ class Planner:
         self._list = sites
         self._known: dict[Site, _Known] = {}
         self._ways: dict[Pair, dict[Way, None]] = {}
+        self._hidden = Counter[Pair]()
+        """How often another fault has struck in place of an untried pair, as when it ends the only request of a test."""
         self._round: list[Assignment] = []
 
     def next_assignment(self) -> Assignment:
@@ -141,13 +145,13 @@ class Planner:
 
     def _share(self, entry: Entry) -> int:
         """Return the share of the examples that reach the site of a pair. A recovery site comes with its fault, so all do."""
-        if entry.after is not None and not entry.is_unreached:
+        if (entry.after is not None or self._known[entry.pair.site].is_common) and not entry.is_unreached:
             return _WHOLE
         return _WHOLE * self._known[entry.pair.site].examples // self._list.examples
 
     def _cost(self, entry: Entry) -> int:
         """Return how much of an example a pair takes. One that has missed gets more room: other faults may have hidden it."""
-        return 0 if entry.is_unreached else self._share(entry) * (1 + entry.misses)
+        return 0 if entry.is_unreached else self._share(entry) * (1 + entry.misses + self._hidden[entry.pair])
 
     def _faults_before(self, entry: Entry, dealt: Counter[Pair]) -> list[Entry]:
         """Return the fault that leads to a recovery site. If several do, each has its turn."""
@@ -175,11 +179,16 @@ class Planner:
             entry.after = None if self._known[site].is_plain else next(iter(self._known[site].after), None)
             if entry.pair in findings.tried:
                 entry.tried_in.append(example)
-                entry.misses = 0
+                entry.misses = self._hidden[entry.pair] = 0
             elif site in struck_sites:
                 entry.misses = entry.misses if entry.is_unreached else 0  # the site can be reached after all
+            elif site in aimed and self._known[site].is_common and findings.has_effect and not entry.tried_in:
+                self._hidden[entry.pair] += entry.pair == aimed[site]  # it is given up only after examples of its own
             elif site in aimed and (entry.pair == aimed[site] or site not in findings.visits):
                 entry.misses += 1  # without a visit, no other outcome would have struck either
+                self._known[site].is_common &= (
+                    findings.has_effect or site in findings.visits
+                )  # else it needs certain arguments
 
     def _add_sites(self, findings: Findings) -> None:
         for (pair, way), sighting in findings.seen.items():
@@ -187,6 +196,7 @@ class Planner:
             if self._list.get(pair) is not None:
                 self._ways.setdefault(pair, {})[way] = None
                 known = self._known.setdefault(pair.site, _Known())
+                known.is_common |= self._list.examples == 1
                 known.is_plain |= not sighting.is_after_fault
                 if sighting.after in findings.tried:
                     known.after[sighting.after] = None

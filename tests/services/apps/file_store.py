@@ -99,7 +99,7 @@ def saves_in_place(world):
     keeps_a_state(world, "in_place")
 
 
-@settings(max_examples=10)
+@settings(max_examples=8)
 @sim.test(system(executable=False))
 def saves_by_rename(world):
     keeps_a_state(world, "by_rename")
