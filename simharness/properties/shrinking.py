@@ -213,7 +213,7 @@ class MachineOrigin(Origin):
                 return False
             for moved, origin in islice(self._moved(scenario, base, used), 1):
                 for candidate in origin.completed(moved, draws):
-                    return was_first or (is_simpler() and accept(candidate))
+                    return was_first or (is_simpler() and any(map(accept, _with_earlier_faults(candidate))))
             return False
 
         shrink_choices((*self.choices, *[choice for step in self.steps for choice in step.choices]), fails)
@@ -325,6 +325,17 @@ def _values(numbers: st.SearchStrategy[int]) -> list[int]:
     """Return the numbers that a strategy draws with the fewest choices, the smallest first. Ours draw round numbers so."""
     drawn = {value: len(used) for choice in range(POOL) for value, used in draw_from(numbers, (choice,))}
     return sorted([value for value in drawn if drawn[value] == min(drawn.values())], key=abs)
+
+
+def _with_earlier_faults(candidate: Candidate) -> Iterator[Candidate]:
+    """Yield a candidate with simpler values. A service test may then visit its sites less often, so also try the first visits."""
+    yield candidate
+    scenario = candidate.scenario
+    if scenario.test is not None:
+        # A stall that follows the first reply is too late for the first request.
+        has_stall = any(isinstance(entry.mutation, Stall) for entry in scenario.triggered)
+        earlier = next(passes.after_requests(scenario), scenario) if has_stall else scenario
+        yield candidate._replace(scenario=passes.at_first_visits(earlier))
 
 
 def _timing(base: Scenario) -> tuple[int, ...]:

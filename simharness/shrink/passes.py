@@ -10,7 +10,7 @@ from simharness.checks.counts import EventCount
 from simharness.checks.evaluation import StreamingEvaluator
 from simharness.model.assertions import Assertion, ReplayingAssertion
 from simharness.model.fault_ends import end_of, is_end, target_of
-from simharness.model.mutations import Mutation, ProcessSignal, Triggered, kind_of, mutation_of, resolve_targets
+from simharness.model.mutations import Mutation, ProcessSignal, Stall, Triggered, kind_of, mutation_of, resolve_targets
 from simharness.model.rng import Stream
 from simharness.model.scenario import PeerDecl, Scenario, faults_of
 from simharness.shrink.signature import counts_program_failures
@@ -186,6 +186,26 @@ def after_events(scenario: Scenario, numbers: Mapping[int, int]) -> Scenario:
         for entry in scenario.triggered
     ]
     return replace(scenario, triggered=tuple(moved))
+
+
+def at_first_visits(scenario: Scenario) -> Scenario:
+    """Move each fault to the first visit of its site, and each single stall to the first visit of its line.
+
+    A fault at the third visit needs three requests, and so would keep the arguments of a service test from shrinking.
+    """
+
+    def moved(entry: Mutation | Triggered) -> Mutation | Triggered:
+        if isinstance(entry, Stall) and entry.line is not None:  # only blocks let the test function stall
+            return replace(entry, at_ns=0, duration_ns=entry.at_ns + entry.duration_ns, nth=1)
+        if not isinstance(entry, Triggered):
+            return entry
+        after, fault = entry.after if entry.after.site is None else replace(entry.after, nth=1), entry.mutation
+        if isinstance(fault, Stall) and fault.line is not None:
+            fault = replace(fault, duration_ns=after.delay_ns + fault.duration_ns, nth=1)
+            after = replace(after, delay_ns=0)
+        return Triggered(after=after, mutation=fault)
+
+    return with_mutations(scenario, [*dict.fromkeys(map(moved, faults_of(scenario)))])
 
 
 def after_requests(scenario: Scenario) -> Iterator[Scenario]:

@@ -168,6 +168,11 @@ class Shrinker:
             self._edits(passes.without_series),
             self._edits(passes.without_faults),
             self._edits(lambda scenario: single_stalls.with_single_stalls(scenario, self.failure.stalls)),
+            self._edits(
+                lambda scenario: single_stalls.with_single_stalls_after_events(
+                    scenario, self.failure.stalls, self.failure.aimed
+                )
+            ),
             self._edits(passes.without_peers),
             self._with_fewer_peers,
         ]

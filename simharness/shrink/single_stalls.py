@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.model.mutations import Stall
+from simharness.model.mutations import Mutation, Stall, Triggered
 from simharness.model.records import EventRecord
 from simharness.model.scenario import Scenario, faults_of
 from simharness.shrink.passes import removable
@@ -18,7 +18,9 @@ _EARLY_VISITS: Final = (1, 2, 4, 8)
 
 def count_drawn(scenario: Scenario) -> int:
     """Return the number of faults that draw their stalls."""
-    return sum(isinstance(fault, Stall) and fault.line is None for fault in scenario.mutations)
+    # Outside a service test, a fault that follows an event gets a fixed time before its stalls become single ones.
+    after_events = [entry.mutation for entry in scenario.triggered] if scenario.test else []
+    return sum(isinstance(fault, Stall) and fault.line is None for fault in (*scenario.mutations, *after_events))
 
 
 def with_single_stalls(scenario: Scenario, stalled: Sequence[EventRecord]) -> Iterator[Scenario]:
@@ -45,6 +47,36 @@ def with_single_stalls(scenario: Scenario, stalled: Sequence[EventRecord]) -> It
         )
     if singles:
         yield having(*[single for single, _ in singles])
+
+
+def with_single_stalls_after_events(
+    scenario: Scenario, stalled: Sequence[EventRecord], aimed: Sequence[tuple[Triggered, Mutation]]
+) -> Iterator[Scenario]:
+    """Yield a service test with one stall in place of a fault that follows an event. It follows the same event.
+
+    The first visits of a line are tried first: fewer requests have them too, so the arguments can shrink.
+    """
+    for entry, source in aimed if scenario.test else ():
+        drawn = entry.mutation
+        if not (isinstance(drawn, Stall) and isinstance(source, Stall) and drawn.line is None):
+            continue
+        singles = [single for record in stalled for single, _ in _as_fault(record, [source])]
+        latest = [*{single.line: single for single in singles}.values()][::-1][:_MAX_LINES]
+        early = [
+            replace(entry, mutation=replace(drawn, prob_ppm=None, total_ns=None, line=single.line, nth=nth))
+            for nth in _EARLY_VISITS
+            for single in latest
+        ]
+        exact = {
+            single: Triggered(
+                after=replace(entry.after, delay_ns=entry.after.delay_ns + single.at_ns - source.at_ns),
+                mutation=replace(single, at_ns=0, peer=drawn.peer),
+            )
+            for single in singles
+        }
+        others = [other for other in scenario.triggered if other != entry]
+        for stalls in [[one] for one in (*early, *map(exact.__getitem__, latest))] + [[*exact.values()]]:
+            yield replace(scenario, triggered=(*others, *stalls))
 
 
 def _as_fault(record: EventRecord, faults: Sequence[Stall]) -> list[tuple[Stall, Stall]]:

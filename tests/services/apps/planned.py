@@ -1,0 +1,57 @@
+"""Test functions whose bugs need a fault at one site. The tests beside this folder run them."""
+
+import time
+
+from hypothesis import seed, settings
+from hypothesis import strategies as st
+
+import simharness as sim
+from tests.services.apps.seats import ask
+
+_SERVER = sim.service("python -m tests.services.apps.seats", ready=80)
+_NO_STALLS = {"faults": False}
+STORE = sim.system(store=_SERVER, test=_NO_STALLS)
+SHOP = sim.system(store=_SERVER, api=_SERVER, test=_NO_STALLS)
+
+
+@seed(0)
+@settings(max_examples=10)
+@sim.test(STORE, reads=st.integers(1, 3))
+def reads_again(world, reads):
+    with world.faults():
+        for _ in range(reads):
+            assert world.retry(ask, "store", "READ") == 0
+
+
+@seed(0)
+@settings(max_examples=8)
+@sim.test(SHOP)
+def sells_two_seats(world):
+    def buy(delay_seconds):
+        time.sleep(delay_seconds)
+        world.retry(ask, "api", "SELL")
+
+    with world.faults(sim.CONNECTION_DROP, services="store"):
+        world.concurrently(buy, [0, 0.2])
+    assert ask("store", "READ") == 2
+
+
+@seed(0)
+@settings(max_examples=20, print_blob=True)
+@sim.test(STORE)
+def recovers_only_once(world):
+    with world.faults(sim.CONNECTION_RESET):
+        try:
+            ask("store", "READ")
+        except OSError:
+            ask("store", "RESUME")
+
+
+@seed(0)
+@settings(max_examples=60)
+@sim.test(STORE, orders=st.integers(1, 6))
+def counts_in_two_threads(world, orders):
+    with world.faults(sim.STALL):
+        for _ in range(orders):
+            world.concurrently(ask, [("store", "COUNT")] * 2)
+    assert ask("store", "READ") == 2 * orders
