@@ -48,7 +48,7 @@ def test_a_failure_has_the_assert_the_arguments_the_faults_and_the_requests(tmp_
         "",
     ]
     first = done.stderr.partition("failed (before shrinking): ")[2].partition("scenario:")[0]
-    assert first.split() == report.partition("\n")[2].split()
+    assert re.sub(r"\d+ more rows", "N more rows", first).split() == report.partition("\n")[2].split()
     assert "(4 times, until" in report
     assert "test_status: starting web, test\nsimharness: test_status: web is ready\n" in done.stderr
     again = run_pytest(tmp_path, "-q").stdout
