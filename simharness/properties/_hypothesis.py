@@ -3,7 +3,6 @@
 `tests/private_names.toml` lists each private name with the reason, and `pyproject.toml` allows only tested versions.
 """
 
-import sys
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -132,7 +131,7 @@ def current_draws() -> Draws:
 def seeded_draws(seed: str | None) -> Draws:
     """Return draws that a text determines, and that are no choices of the running example. None gives the simplest values."""
     data = ConjectureData.for_choices((0,) * _BYTES) if seed is None else ConjectureData(random=Random(seed))  # noqa: S311  # seeded
-    data.max_length = sys.maxsize
+    data.max_length = 2**62  # no limit: a long run may draw many faults
     return Draws(data)
 
 
