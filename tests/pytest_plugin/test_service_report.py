@@ -13,7 +13,7 @@ from hypothesis import Phase, settings, strategies as st
 
 site = sim.system(web=sim.service("python -m http.server 8000", ready=8000))
 
-@settings(phases=[Phase.generate])
+@settings(phases=[Phase.reuse, Phase.generate])
 @sim.test(site, path=st.just("/?page=1"))
 def test_status(world, path):
     world.pause("web", seconds=2)
@@ -52,4 +52,4 @@ def test_a_failure_has_the_assert_the_arguments_the_faults_and_the_requests(tmp_
     assert "(4 times, until" in report
     assert "test_status: starting web, test\nsimharness: test_status: web is ready\n" in done.stderr
     again = run_pytest(tmp_path, "-q").stdout
-    assert ("known failure" in again, "what led to it:" in again) == (True, True)
+    assert ("found earlier" in again, "what led to it:" in again) == (True, True)
