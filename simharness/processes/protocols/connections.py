@@ -133,7 +133,9 @@ class _Connection:
             own.start = segment.sequence + 1
         if segment.flags & (FIN | RST) and self.closed is None:
             self.closed = message.sent_at_ns, f"{message.source} {_FLAGS[RST if segment.flags & RST else FIN]}"
-        if segment.flags & ACK and not segment.flags & RST:
+        if (
+            segment.flags & ACK
+        ):  # also of a reset: a process may die after it has read a request, before any other packet
             other.acknowledge(segment.acknowledgement, message.sent_at_ns)
         if segment.data:
             own.add(message, segment)

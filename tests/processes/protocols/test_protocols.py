@@ -198,7 +198,9 @@ _REPLY_ARRIVES = Segment(9, 80, 1 + len(_GET), 1 + len(_OK), ACK, 0)
         ([], "never arrives"),
         ([(0, _ARRIVES)], "no reply"),
         ([(0, _ARRIVES), (2, Segment(9, 80, 1, 1, FIN | ACK, 0))], "no reply (a closes the connection at 2.000 s)"),
-        ([(1, Segment(80, 9, 1, 1 + len(_GET), RST | ACK, 0))], "never arrives (b resets the connection at 1.000 s)"),
+        ([(1, Segment(80, 9, 1, 0, RST, 0))], "never arrives (b resets the connection at 1.000 s)"),  # a closed port
+        ([(1, Segment(80, 9, 1, 1, RST | ACK, 0))], "never arrives (b resets the connection at 1.000 s)"),
+        ([(0, Segment(80, 9, 1, 1 + len(_GET), RST | ACK, 0))], "no reply (b resets the connection at 0.000 s)"),
         ([(0, _REPLY)], "204 OK (the reply never arrives)"),
         ([(0, _REPLY), (3, _REPLY_ARRIVES)], "204 OK (reply at 3.000 s)"),
         ([(3, _REPLY), (3, _REPLY_ARRIVES)], "204 OK (arrives at 3.000 s)"),
