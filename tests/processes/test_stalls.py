@@ -48,6 +48,13 @@ def test_a_thread_stalls_after_any_call_of_c(way: str, *, is_atomic: bool) -> No
     assert not ran.failures()
 
 
+@pytest.mark.parametrize("way", ["loop", "comprehension", "view", "view in C", "in C"])
+def test_a_thread_stalls_inside_an_iteration(way: str) -> None:
+    """PG10: CPython can switch threads when a loop repeats, and in a generator of the standard library."""
+    failures = run("stalling:iterates_while_it_changes", args=[way], mutations=(OFTEN,)).failures()
+    assert any("changed size" in failure for failure in failures) == (way != "in C")
+
+
 @pytest.mark.parametrize("entry", ["lost_update", "atomic_operations", "shared_variable", "order_of_callbacks"])
 def test_stalls_do_not_break_correct_code(entry: str) -> None:
     """PG10: locks, the atomic operations of CPython, and the order of asyncio's callbacks all hold."""
@@ -118,6 +125,16 @@ def test_a_property_shrinks_a_race_to_one_stall(args: tuple[str, ...]) -> None:
     (line,) = [line for line in str(error).splitlines() if " stalls for " in line]
     assert "a: thread ThreadPoolExecutor-0_" in line
     assert "at stalling.py:18 in with_interest" in line
+
+
+@pytest.mark.slow
+def test_faults_hit_one_program_while_it_works() -> None:
+    """PG18: it works for 10 ms of 20 s, and its hang shows only after the end of the scenario."""
+    plain = {"assertions": (), "max_duration_ms": None, "quiet_ms": 0, "max_examples": 40}
+    _, error = explore(machine("hangs_after_a_pause", faults=sim.faults(sim.PEER_PAUSE), **plain))
+    assert error is not None
+    assert "TimeoutError" in str(error)
+    assert sim.simulate(error.failure.scenario).verdicts[0].outcome == "Fail"
 
 
 @pytest.mark.slow

@@ -30,6 +30,7 @@ class ProgramStalls(StallPoints):
         if self._scheduler.on_resume is None:
             self._scheduler.on_resume = self.watch_thread
             self.watch_loops()
+        self._calls.resume()
         for fault in faults:
             self._faults.add(fault, origin_ns)
 

@@ -1,16 +1,20 @@
-"""Reports each call that a program's code makes.
+"""Reports each call that a program's code makes, and each turn of its loops.
 
 A profile function sees calls of functions only. It misses those of other objects of C, such as `tuple(items)` or a `partial`.
 """
 
 import dis
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cache
 from types import CodeType, FrameType
 from typing import Any, Final, Protocol
 
 CALLS: Final = frozenset(code for name, code in dis.opmap.items() if name in {"CALL", "CALL_KW", "CALL_FUNCTION_EX"})
+_JUMPS_BACK: Final = frozenset(
+    code for name, code in dis.opmap.items() if "JUMP_BACKWARD" in name and name != "JUMP_BACKWARD_NO_INTERRUPT"
+)
+"""The instructions that repeat a loop. CPython can switch threads there, but not in the hidden loop of an `await`."""
 _MONITORING: Final[Any] = getattr(sys, "monitoring", None)
 _TOOL: Final = 4
 """An id of `sys.monitoring` that is not reserved for debuggers, coverage or profilers."""
@@ -24,6 +28,16 @@ class CallListener(Protocol):
 
     def after_call(self, frame: FrameType) -> None:
         """Note that the last call of a frame has returned. This may be repeated, or left out for a function of Python."""
+
+    def after_jump_back(self, frame: FrameType, line: int) -> None:
+        """Note that a loop of a frame begins another turn, at this line."""
+
+
+@cache
+def _loop_heads(code: CodeType) -> Mapping[int, int]:
+    """Return the line of each instruction to which a loop jumps back, by its offset."""
+    heads = [step.argval for step in dis.get_instructions(code) if step.opcode in _JUMPS_BACK]
+    return {head: line or 0 for head in heads for start, end, line in code.co_lines() if start <= head < end}
 
 
 @cache
@@ -53,14 +67,20 @@ class _Tracer:
             return self.replaced
         lines, opcodes = _lines_with_calls(frame.f_code), frame.f_code.co_code
         frame.f_trace_lines, frame.f_trace_opcodes = True, frame.f_lineno in lines
-        is_calling = False
+        is_calling, heads = False, _loop_heads(frame.f_code)
+        last_offset, last_line = frame.f_lasti, 0
 
         def on_step(frame: FrameType, event: str, value: object) -> None:
-            nonlocal is_calling
+            nonlocal is_calling, last_offset, last_line
             if is_calling:
                 is_calling = False
                 if event != "exception":
                     self._listener.after_call(frame)
+            if heads and event == "line":
+                # There is no event for a jump. But only a jump back reports an earlier instruction, or the same line again.
+                if frame.f_lasti in heads and (frame.f_lasti <= last_offset or frame.f_lineno == last_line):
+                    self._listener.after_jump_back(frame, heads[frame.f_lasti])
+                last_offset, last_line = frame.f_lasti, frame.f_lineno
             if event != "opcode":
                 if self.replaced is not None:
                     self.replaced(frame, event, value)
@@ -83,13 +103,19 @@ class CallWatch:
         """Start to watch the running thread, which has these frames."""
         if _MONITORING is None:
             _Tracer(listener, self._is_watched, stack)
+        self.resume()
+
+    def resume(self) -> None:
+        """Undo `stop` with `all_threads`, for the threads that have waited since then and so are still watched."""
+        if _MONITORING is None:
             return
         events = _MONITORING.events
         if _MONITORING.get_tool(_TOOL) is None:
             _MONITORING.use_tool_id(_TOOL, "simharness")
             _MONITORING.register_callback(_TOOL, events.CALL, self._on_call)
             _MONITORING.register_callback(_TOOL, events.C_RETURN, self._on_return)
-        _MONITORING.set_events(_TOOL, events.CALL)
+            _MONITORING.register_callback(_TOOL, events.JUMP, self._on_jump)
+        _MONITORING.set_events(_TOOL, events.CALL | events.JUMP)
 
     def stop(self, stack: list[FrameType], *, all_threads: bool) -> None:
         """Stop to watch the running thread. `all_threads` says that no other thread needs its calls either."""
@@ -106,6 +132,13 @@ class CallWatch:
             return _MONITORING.DISABLE
         if (listener := self._listener()) is not None:
             listener.before_call(sys._getframe(1))
+        return None
+
+    def _on_jump(self, code: CodeType, source: int, target: int) -> object:
+        if target > source or not self._is_watched(code.co_filename) or target not in _loop_heads(code):
+            return _MONITORING.DISABLE
+        if (listener := self._listener()) is not None:
+            listener.after_jump_back(sys._getframe(1), _loop_heads(code)[target])
         return None
 
     def _on_return(self, *_: object) -> None:

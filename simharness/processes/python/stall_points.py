@@ -2,8 +2,9 @@
 
 A program computes in almost no virtual time. Without stalls, no thread is interrupted, and a timeout rarely ends with a reply.
 
-A thread can stall where CPython hands the GIL over: at the start of a function, and after a call. The standard library and the
-stand-ins are one step each, as a system call is. An event loop can stall after each callback, so the order of callbacks stays.
+A thread can stall where CPython hands the GIL over: at the start of a function, after a call, and when a loop repeats. The
+standard library and the stand-ins are one step each, as a system call is. An event loop can stall after each callback, so the
+order of callbacks stays.
 """
 
 import asyncio
@@ -38,6 +39,10 @@ _TEST_API: Final = f"{_PACKAGE}/services/"
 """The runner of a test function, and `world`. As the standard library, they have no points, but the code that they call has."""
 _TEST_TOOLS: Final = (f"{_PACKAGE}/", "/site-packages/hypothesis/", "/site-packages/_pytest/")
 """What a test function calls to draw and to check. It is not under test, so each call is one step."""
+_REPLACES_C: Final = ("_PySimpleQueue.",)
+"""Python code of the standard library that only a simulated program runs. A real one has a class of C there."""
+_MAX_BARE_TURNS: Final = 16
+"""So many turns of loops in a row are points, until there is another point. Else a long computation would take all stalls."""
 _store_locals: Final = ctypes.pythonapi.PyFrame_LocalsToFast if sys.version_info < (3, 13) else None
 
 
@@ -87,6 +92,7 @@ class _Profiler:
         """The frame of the program that has called a function of C last, until that returns."""
         self._call: tuple[FrameType, int] | None = None
         """The frame and line of a running call that has not given a point yet."""
+        self._bare_turns = 0
 
     def before_call(self, frame: FrameType) -> None:
         if self._step is None:
@@ -96,8 +102,13 @@ class _Profiler:
         if self._call is not None and self._call[0] is frame:
             self._visit(SourceLine(frame.f_code.co_filename, self._call[1] or 0, frame.f_code.co_qualname), frame)
 
+    def after_jump_back(self, frame: FrameType, line: int) -> None:
+        if self._step is None and self._bare_turns < _MAX_BARE_TURNS:
+            self._bare_turns += 1
+            self._stalls.visit(SourceLine(frame.f_code.co_filename, line, frame.f_code.co_qualname), profiled=frame)
+
     def _visit(self, line: SourceLine, profiled: FrameType) -> None:
-        self._call = None
+        self._call, self._bare_turns = None, 0
         self._stalls.visit(line, profiled=profiled)
 
     def on_event(self, frame: FrameType, event: str, _: object) -> None:
@@ -114,10 +125,12 @@ class _Profiler:
             self._step = frame if sort != _STANDARD and _is_one_step(frame) else None
         elif event == "return" and sort != _HIDDEN:
             caller = frame.f_back
-            # If a function of C has called this one, the thread is still inside that call.
-            if caller is None or caller is self._in_c or _sort_of(caller.f_code.co_filename) != _PROGRAM:
+            if caller is None or _sort_of(caller.f_code.co_filename) != _PROGRAM:
                 return
-            if _is_calling(caller):
+            # CPython can switch threads in any Python code, also if a `for`, an operator or a function of C has called it.
+            # But a stand-in is C in a real program, so it gives a point only as a call of the program itself.
+            is_python = sort == _STANDARD and not frame.f_code.co_qualname.startswith(_REPLACES_C)
+            if is_python or (caller is not self._in_c and _is_calling(caller)):
                 self._visit(SourceLine.of(caller), frame)
 
 

@@ -74,6 +74,32 @@ def atomic_operations():
     print("done")
 
 
+def iterates_while_it_changes():
+    """Iterate over a mapping that another thread changes. Only C code does that in one step."""
+    items = dict.fromkeys(range(8))
+    view = collections.abc.ItemsView(items)
+
+    def work(number):
+        for turn in range(10):
+            if number == 0:
+                items[100 + turn] = None
+                time.sleep(0.001)
+            elif "loop" in sys.argv:
+                for _ in items:
+                    pass
+            elif "comprehension" in sys.argv:
+                _ = [key for key in items if key]
+            elif "view" in sys.argv:
+                _ = [*view]
+            elif "view in C" in sys.argv:
+                sorted(view)
+            else:
+                _ = [*items], sorted(items)
+
+    _in_threads(work)
+    print("done")
+
+
 def shared_variable():
     """Count under a lock in a variable of a frame whose locals have been read, as a debugging tool does."""
     count, lock = 0, threading.Lock()
@@ -123,6 +149,15 @@ def lease():
         with_interest(0)
         assert time.monotonic() < end, "the lease is over"
     print("done")
+
+
+async def hangs_after_a_pause():
+    """Work for 10 ms. If that takes much longer, wait for a timeout that is longer than the run."""
+    began = time.monotonic()
+    for _ in range(10):
+        await asyncio.sleep(0.001)
+    if time.monotonic() - began > 0.09:
+        await asyncio.wait_for(asyncio.Event().wait(), 60)
 
 
 def profile_function():
