@@ -27,6 +27,7 @@ from simharness.properties.faults.allowed import Faults
 from simharness.properties.faults.kinds import FAULTS, suited_to
 from simharness.properties.faults.policy import Policy
 from simharness.properties.faults.state import FaultState
+from simharness.properties.faults.while_working import is_one_program, let_program_end
 from simharness.properties.goals import CLAIM, EFFECT, Goal, GoalKind, Goals
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example, run_example
@@ -77,9 +78,9 @@ class MachineExample:
         allowed = machine.faults
         if allowed.is_default:
             allowed = suited_to(allowed, FaultState(self.base, kinds_of(self.base, setup.kinds), allowed.peers))
-        # Rounds do not ask the rules, so they would ignore the limits that a subclass puts on faults.
+        # Some plans do not ask the rules, so they would ignore the limits that a subclass puts on faults.
         is_limited = setup.has_own_may or setup.has_own_fault_rules
-        self._policy = Policy.draw(draws, allowed, self.base, may_have_rounds=not is_limited)
+        self._policy = Policy.draw(draws, allowed, self.base, may_skip_rules=not is_limited)
         self._runs_twice = draws(RUNS_TWICE)
         steps.draw_rules(draws)
         max_ms = machine.max_duration_ms
@@ -95,6 +96,13 @@ class MachineExample:
         """The observer of the run. It costs time at each message, so it is None if no fault can need it."""
         kinds = (*self._policy.kinds, *[kind for kind in self._scripted if kind in FAULTS])
         return self._effects if needs_observer(kinds) or self._machine.quiet_ms or self._steps.own_code else None
+
+    @property
+    def _runs_on(self) -> bool:
+        """Whether one program may run beyond its scenario. Only its own errors count then, so no claim depends on the duration."""
+        machine = self._machine
+        has_claims = machine.assertions or self._steps.own_code
+        return is_one_program(self.base) and machine.max_duration_ms is None and not (machine.quiet_ms or has_claims)
 
     def start(self, timeline: Timeline, draws: Draws) -> None:
         """Give a new run of `base` its fault plan."""
@@ -120,6 +128,8 @@ class MachineExample:
                 try:
                     timeline.advance(self.last_ns if self._machine.max_duration_ms is None else 0)
                     timeline.finish(self._machine.quiet_ms)
+                    if self._runs_on:
+                        let_program_end(timeline.run)
                     self._steps.take_last_steps()
                 except BaseException as last_error:
                     self._conclude(timeline, last_error, judge)
@@ -180,7 +190,7 @@ class MachineExample:
             choices=() if self._setup.has_own_may else self._base_choices,
             base=self.base,
             faults=replace(machine.faults, kinds=of_rules),
-            is_whole=machine.max_duration_ms is None,
+            is_whole=machine.max_duration_ms is None and not self._runs_on,
             quiet_from_ns=None if timeline is None else timeline.run.quiet_from_ns,
             factory=self._setup.factory,
             steps=tuple(self._steps.taken),

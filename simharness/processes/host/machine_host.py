@@ -257,6 +257,16 @@ class MachineHost(ABC):
         """Return how often the program has run and whether it has ended."""
         return canonical_json.compact({"turns": self._turns, "ended": self._ended})
 
+    @property
+    def turns(self) -> int:
+        """How often the program has run."""
+        return self._turns
+
+    @property
+    def waits_for_timer(self) -> bool:
+        """Whether the program will run again by itself."""
+        return self._wake_ns is not None and not self._ended
+
     def last_events(self, now_ns: int, *, is_killed: bool) -> Sequence[Action]:
         """Return the errors that the program still holds, its deadlock, and at the end of the run where it waits."""
         if not self._is_running or self._ended or self._is_stopped:

@@ -13,10 +13,13 @@ from simharness.properties.faults.drawn_times import DrawnTimesPlan, Pace
 from simharness.properties.faults.kinds import MACHINE_FAULTS, faults_from_start
 from simharness.properties.faults.plan import FaultPlan, ScriptedPlan
 from simharness.properties.faults.rounds import RoundsPlan, has_rounds, schedules
+from simharness.properties.faults.while_working import WhileWorkingPlan, kinds_while_working
 from simharness.properties.simulation import Simulation
 
 _SPACINGS: Final = st.sampled_from((2, 4, 8, 16, 1_000))
 """The time for faults divided by the shortest time between them. After few faults a system still works, and many overlap."""
+_WHILE_WORKING: Final = st.sampled_from((False, True, True))
+"""The other examples of a single program keep drawn times, which also have lasting faults and reach its idle phases."""
 
 
 class Policy(NamedTuple):
@@ -32,14 +35,19 @@ class Policy(NamedTuple):
     only_after_events: bool
     spacing: int
     """See `_SPACINGS`."""
+    while_working: tuple[str, ...]
+    """The kinds that follow the work of a single program, in place of all rules; () if the rules inject faults."""
 
     @classmethod
-    def draw(cls, draws: Draws, allowed: Faults, scenario: Scenario, *, may_have_rounds: bool) -> Self:
+    def draw(cls, draws: Draws, allowed: Faults, scenario: Scenario, *, may_skip_rules: bool) -> Self:
         """Draw the policy of an example on a scenario."""
-        in_rounds = has_rounds(allowed, scenario) and may_have_rounds and draws(st.booleans())
+        in_rounds = has_rounds(allowed, scenario) and may_skip_rules and draws(st.booleans())
         kinds = allowed.kinds if in_rounds else draws(allowed.subsets())
         only_after_events = not in_rounds and allowed.events is not None and draws(st.booleans())
-        return cls(allowed, kinds, in_rounds, only_after_events, draws(_SPACINGS))
+        while_working = kinds_while_working(kinds, allowed, scenario) if may_skip_rules else ()
+        if while_working and not draws(_WHILE_WORKING):
+            while_working = ()
+        return cls(allowed, kinds, in_rounds, only_after_events, draws(_SPACINGS), while_working)
 
     def start(self, draws: Draws, run: Simulation, last_ns: int) -> tuple[FaultPlan, Pace]:
         """Return the plan of a run that has just begun, and the pace of its rules. No fault begins at `last_ns` or later."""
@@ -52,6 +60,8 @@ class Policy(NamedTuple):
             plan = DrawnTimesPlan(run, after_events=plan)
         if self.in_rounds:
             plan = RoundsPlan(draws(schedules(self.allowed, last_ns)), run, last_ns, fallback=plan)
+        if self.while_working:
+            plan = WhileWorkingPlan(run, draws, self.while_working, self.allowed, last_ns)
         # A program may do all its work at time 0, before any plan or rule has a turn.
         has_program = any(peer.kind in PROCESS_KINDS for peer in run.base.peers)
         for kind in [kind for kind in MACHINE_FAULTS if has_program and kind in self.kinds]:
