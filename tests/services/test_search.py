@@ -64,6 +64,8 @@ def test_faults_stay_in_their_blocks() -> None:
         ready = [event.at_ns for event in run.trace.of_kind("ServiceReady") if event.event["service"] == "stub"]
         blocks = list(zip([event.at_ns for event in run.trace.of_kind("FaultsBegan")], ready[1:], strict=True))
         for mutation in [record.mutation for record in run.records if hasattr(record, "mutation")]:
+            if isinstance(mutation, sim.mutations.Stall) and mutation.peer == "test":
+                continue  # it lasts to the end of the run, and only blocks let the function stall
             faults += 1
             assert any(began <= mutation.at_ns <= over_ns(mutation) <= ended for began, ended in blocks)
     assert faults > 10
