@@ -13,6 +13,8 @@ ROUND: Final = 4
 _RANDOM_TURNS: Final = (1,)
 """These examples of a round also have random faults. They overlap, and have the kinds that are no outcome of a site."""
 _RANDOM_TURNS_WHEN_DONE: Final = (1, 3)
+_RACE_TURN: Final = 2
+"""This example of a round only holds requests. A race needs both of its requests to succeed, and other outcomes abort one."""
 _PAIRS: Final = 3
 """How many pairs should strike in one example. An example is too expensive for one."""
 _WHOLE: Final = 100
@@ -94,14 +96,21 @@ class Planner:
             return Assignment()
         if not self._round:
             dealt, turns = Counter[Pair](), _RANDOM_TURNS_WHEN_DONE if self._list.is_done else _RANDOM_TURNS
-            self._round = [self._deal(dealt, is_random=turn in turns) for turn in range(ROUND)]
+            self._round = [self._deal(self._entries(turn), dealt, is_random=turn in turns) for turn in range(ROUND)]
         return self._round.pop(0)
 
-    def _deal(self, dealt: Counter[Pair], *, is_random: bool) -> Assignment:
+    def _entries(self, turn: int) -> list[Entry]:
+        """Return the entries from which one example of a round takes its pairs."""
+        holds = [entry for entry in self._list if entry.pair.outcome is Outcome.HELD_BRIEFLY and entry.after is None]
+        # No hold is repeated in an example of its own while other pairs still wait for their first turn.
+        has_holds = any(entry.is_open or (entry.tried_in and self._list.is_done) for entry in holds)
+        return holds if turn == _RACE_TURN and has_holds else list(self._list)
+
+    def _deal(self, entries: list[Entry], dealt: Counter[Pair], *, is_random: bool) -> Assignment:
         """Take the pairs that were tried least, each at another site. `dealt` counts those of this round so far."""
         outcomes = list(Outcome)
         queue = sorted(
-            self._list,
+            entries,
             key=lambda entry: (
                 len(entry.tried_in) + dealt[entry.pair],
                 entry.rank,

@@ -77,6 +77,12 @@ def test_each_pair_has_its_turn_and_writes_come_first() -> None:
     assert all(entry.tried_in for entry in sites)
 
 
+def test_one_example_of_a_round_aborts_no_request() -> None:
+    _, assignments = plan(lambda _: [request(summary) for summary in ("INSERT", "UPDATE", "COMMIT", "NOTIFY")], 5)
+    assert {aim.pair.outcome for aim in assignments[3].aims} == {Outcome.HELD_BRIEFLY}
+    assert not assignments[3].has_random_faults
+
+
 def test_a_site_that_is_never_seen_again_is_given_up() -> None:
     sites, assignments = plan(lambda number: [request("COMMIT"), *[request("rare")] * (number == 1)], 12)
     assert sites.is_done
