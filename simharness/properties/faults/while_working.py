@@ -9,7 +9,7 @@ from typing import Final, Protocol, cast
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.model.fault_names import DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE, PEER_PAUSE, PEER_SLOW, RESTART
+from simharness.model.fault_names import PEER_PAUSE, PEER_SLOW, RESTART
 from simharness.model.mutations import kind_of
 from simharness.model.program_events import PROCESS_KINDS
 from simharness.model.scenario import Scenario
@@ -21,8 +21,8 @@ from simharness.properties.faults.plan import FaultPlan
 from simharness.properties.simulation import Simulation
 from simharness.properties.strategies import POOL
 
-_KINDS: Final = (PEER_PAUSE, PEER_SLOW, RESTART, DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE)
-"""The kinds that end by themselves. Stalls are not among them: they last from the start, and occur only in running code."""
+_KINDS: Final = (PEER_PAUSE, PEER_SLOW, RESTART)
+"""The kinds that end by themselves, and miss a program that is idle. Stalls and faults of the disk wait for its work."""
 _MAX_FAULTS: Final = 3
 _DOUBLINGS: Final = 14
 _HAS_FAULT: Final = st.sampled_from((False, False, True))
