@@ -43,7 +43,7 @@ _EVENT_LINE: Final = "events.ndjson:"
 _ABSENT: Final = "absent:"
 _PROGRAMS: Final = "programs"
 _INDENT: Final = " " * 13
-_REPORTED: Final = re.compile(rb'\{"kind":"(Program|%s)' % TEST_BEGAN.encode())
+_REPORTED: Final = re.compile(rb'\{"kind":"(Program|Mutation"|%s)' % TEST_BEGAN.encode())
 _IGNORED: Final = re.compile(rb'\{"kind":"(%s)"' % "|".join(IGNORED_KINDS).encode())
 _EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
 

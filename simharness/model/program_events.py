@@ -13,6 +13,7 @@ from decimal import Decimal
 from enum import StrEnum
 from typing import Any, Final, NoReturn
 
+from simharness.model.fault_names import PEER_KILL, PROCESS_EXIT
 from simharness.model.service_test import RUNNER, TEST_BEGAN, is_test_event
 
 PROGRAM_SOCKET_FAULT: Final = "ProgramSocketFault"
@@ -101,10 +102,14 @@ PROGRAM_FILES_UNSEEN: Final = "ProgramFilesUnseen"
 """The event of a program that has files in a block of faults, on a machine that cannot show their changes."""
 FAULT_EFFECTS: Final = (PROGRAM_SOCKET_FAULT, PROGRAM_STALLED, PROGRAM_DATA_LOST)
 """The events that say what a fault has hit."""
-_OWN_FRAME: Final = re.compile(r'  File "(<frozen runpy>|.*simharness/services/\w+\.py)", line .*\n(    .*\n)*')
+_OWN_FRAME: Final = re.compile(
+    r'  File "(<frozen runpy>|.*simharness/(services|processes/python|processes/patched)/\w+\.py)", line .*\n(    .*\n)*'
+)
+_CRASHES: Final = (PROCESS_EXIT, PEER_KILL)
 _MAX_LOSSES: Final = 8
 _MAX_POWER_CUTS: Final = 3
 _MAX_STALLS: Final = 8
+_MAX_CRASHES: Final = 8
 _MAX_REFUSED_WRITES: Final = 5
 _MAX_FAILURES: Final = 3
 _MAX_TRACEBACK_LINES: Final = 30
@@ -221,13 +226,16 @@ def is_from_test_function(event: Mapping[str, Any]) -> bool:
     return event["kind"] == PROGRAM_FAILED and f"{RUNNER.replace('.', '/')}.py" in str(event.get("traceback"))
 
 
-def program_report(events: Iterable[tuple[str | None, Mapping[str, Any]]], *, is_brief: bool = True) -> list[str]:
+def program_report(
+    events: Iterable[tuple[str | None, Mapping[str, Any]]], *, is_brief: bool = True, with_stalls: bool = True
+) -> list[str]:
     """Return the lines that explain a failed run of programs: failures, arguments, lost data, stalls, and where each waits.
 
     Args:
         events: The events of the run, each with its peer.
         is_brief: If a test function has failed, end after its arguments. Its report lists the faults, and the services are
             in the middle of their usual work.
+        with_stalls: List the stalls, and the crashes beside them. False for a report that has its own list of faults.
     """
     failures: dict[str, list[str]] = {}
     waiting: dict[tuple[str, ...], list[str]] = {}
@@ -255,12 +263,24 @@ def program_report(events: Iterable[tuple[str | None, Mapping[str, Any]]], *, is
     if is_brief and has_test_failed:
         return lines
     lines += _last_lines("losses of unsynced data", power_cuts, _MAX_POWER_CUTS)
-    lines += _last_lines("stalls", stalls, _MAX_STALLS)
+    lines += _stall_lines(stalls, events) if with_stalls else []
     for lines_of_peers, peers in [*waiting.items()][:_MAX_WAITING_GROUPS]:
         lines += [f"waiting in {', '.join(peers)} at the end:", *[f"  {line}" for line in lines_of_peers]]
     if len(waiting) > _MAX_WAITING_GROUPS:
         lines.append(f"and others: the events {PROGRAM_WAITING} of the run have all")
     return lines
+
+
+def _stall_lines(stalls: list[str], events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> list[str]:
+    """Return the lines about stalls, after those about crashes. Alone, the stalls would look like the only cause."""
+    crashes = []
+    for _, event in events if stalls else ():
+        match event:
+            case {"kind": "Mutation", "mutation": {"kind": kind, "peer": peer, "at_ns": int(at_ns)}} if (
+                kind in _CRASHES
+            ):
+                crashes.append(f"  {peer}: {kind} at {at_ns // 1_000_000 / 1e3:.3f} s")
+    return _last_lines("crashes", crashes, _MAX_CRASHES) + _last_lines("stalls", stalls, _MAX_STALLS)
 
 
 def _refused_writes(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> list[str]:
@@ -274,7 +294,7 @@ def _refused_writes(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> l
 
 
 def _error_lines(event: Mapping[str, Any]) -> list[str]:
-    """Return the traceback of a failure, without the frames that only start a module or a test function."""
+    """Return the traceback of a failure, without the frames that start the program or wrap the standard library."""
     lines = _OWN_FRAME.sub("", program_output(event) or "").split("\n")
     if len(lines) > _MAX_TRACEBACK_LINES:
         lines = [lines[0], "  ...", *lines[-_MAX_TRACEBACK_LINES:]]

@@ -334,7 +334,8 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
     if error is not None:  # the run goes on, and later failures of programs mostly follow from the first
         last_ns = error.virtual_time_ns + NS_PER_MS
         events = [item for item in events if item.event["kind"] != PROGRAM_FAILED or item.virtual_time_ns <= last_ns]
-    report = program_report((record.host_id, record.event) for record in events)
+    # The report of a test function has the stalls under `faults`.
+    report = program_report(((record.host_id, record.event) for record in events), with_stalls=scenario.test is None)
     notes = _interruption(records, fields["scenario"])
     if error is not None:  # the report has its traceback
         headline = f"{error.event.get('signature')}: peer {error.host_id} fails {when}"

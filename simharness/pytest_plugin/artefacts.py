@@ -17,7 +17,7 @@ from simharness.properties.session_options import PropertyStats, Session
 from simharness.pytest_plugin.site_summary import SiteSummary
 from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
-from simharness.view.failure_history import fault_lines, history_lines
+from simharness.view.failure_history import fault_lines, history_lines, repeats_faults
 from simharness.view.run_page import draw_run, history_of
 from simharness.view.run_view import record_run
 from simharness.view.search_page import draw_search
@@ -78,7 +78,8 @@ def write_failure(failure: Failure, session: Session, *, with_bundle: bool = Tru
                 rows = history_of(run_view, session.kinds)
                 # Other properties show their faults as steps.
                 faults = fault_lines(rows) or ["none"] if failure.scenario.test else []
-                for title, lines in (("faults:", faults), ("what led to it:", history_lines(rows))):
+                causes = [] if faults and repeats_faults(rows) else history_lines(rows)
+                for title, lines in (("faults:", faults), ("what led to it:", causes)):
                     history.extend([title, *(f"  {line}" for line in lines)] if lines else [])
             run_to_bundle(
                 loaded,

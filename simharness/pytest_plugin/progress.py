@@ -207,5 +207,7 @@ class TerminalObserver(Observer):
 
 def _size(scenario: Scenario) -> str:
     counts = mutation_counts(scenario)
-    commands = f", {counts['commands']} commands" if "commands" in counts else ""
-    return f"{len(scenario.peers)} peers, {counts['mutations']} faults{commands}"
+    numbers = {"peer": len(scenario.peers), "fault": counts["mutations"]}
+    if "commands" in counts:
+        numbers["command"] = counts["commands"]
+    return ", ".join(f"{number} {noun}{'' if number == 1 else 's'}" for noun, number in numbers.items())

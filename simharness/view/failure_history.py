@@ -4,7 +4,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from heapq import nsmallest
-from itertools import islice
+from itertools import islice, takewhile
 from textwrap import wrap
 from typing import Final, Literal, NamedTuple
 
@@ -92,6 +92,12 @@ def history_lines(history: History) -> list[str]:
 def fault_lines(history: History) -> list[str]:
     """Return the faults among the rows, for a terminal."""
     return _lines([row for row in history.rows if row.style == "fault"])
+
+
+def repeats_faults(history: History) -> bool:
+    """Tell whether the rows add nothing to `fault_lines`: they are of one peer, and only faults come before its failure."""
+    before = {row.style for row in takewhile(lambda row: row.style != "broken", history.rows)}
+    return before == {"fault"} and all(row.where == history.rows[0].where for row in history.rows)
 
 
 def _lines(rows: Sequence[HistoryRow]) -> list[str]:

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from simharness.model.program_events import program_report
 from tests.properties.running import project, run_pytest
 
 TEST = """
@@ -53,3 +54,43 @@ def test_a_failure_has_the_assert_the_arguments_the_faults_and_the_requests(tmp_
     assert "test_status: starting web, test\nsimharness: test_status: web is ready\n" in done.stderr
     again = run_pytest(tmp_path, "-q").stdout
     assert ("found earlier" in again, "what led to it:" in again) == (True, True)
+
+
+RACE = """
+import time
+from concurrent.futures import ThreadPoolExecutor
+import simharness as sim
+
+def work():
+    start = time.monotonic()
+    for _ in range(20):
+        assert time.monotonic() - start < 0.001
+
+@sim.test
+def test_is_prompt():
+    with ThreadPoolExecutor() as pool:
+        pool.submit(work).result()
+"""
+
+
+@pytest.mark.slow
+def test_a_plain_function_has_each_stall_once_and_no_frame_of_the_simulator(tmp_path):
+    done = run_pytest(project(tmp_path, test_race=RACE), "-q", "--hypothesis-seed=0")
+    report = done.stdout.partition("_ test_is_prompt _")[2].partition("scenario:")[0]
+    assert (report.count(" stalls for "), "in work\n" in report, "simharness/" in report) == (1, True, False), report
+    assert "shrunk to 1 peer, 1 fault\n" in done.stderr
+
+
+def test_stalls_are_listed_with_the_crashes_or_not_at_all():
+    events = [
+        (None, {"kind": "Mutation", "mutation": {"kind": "process_exit", "peer": "db", "at_ns": 500_000_000}}),
+        (None, {"kind": "Mutation", "mutation": {"kind": "peer_resurrect", "peer": "db", "at_ns": 600_000_000}}),
+        ("db", {"kind": "ProgramStalled", "thread": "thread 1", "delay_ns": 2_000_000, "code": "after read"}),
+    ]
+    assert program_report(events) == [
+        "crashes:",
+        "  db: process_exit at 0.500 s",
+        "stalls:",
+        "  db: thread 1 stalls for 2.000 ms after read",
+    ]
+    assert program_report(events, with_stalls=False) == []
