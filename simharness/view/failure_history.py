@@ -379,10 +379,9 @@ def _fault_rows(run: RunView, failed_ns: int) -> Iterator[HistoryRow]:
     ):
         text = f"{fault.label}{_place_among_files(run, fault)}, until {seconds(fault.end_ns)}"
         yield HistoryRow(fault.start_ns, -2, fault.peer or "network", text, "fault")
-    for event in [event for event in run.trace.events if event.kind in FAULT_EFFECTS and event.at_ns <= failed_ns][
-        -_MAX_FAULTS:
-    ]:
-        yield HistoryRow(event.at_ns, event.number, str(event.host), describe_event(event), "fault")
+    for kind in FAULT_EFFECTS:  # each has its own limit, so that many stalls hide no reset
+        for event in [event for event in run.trace.of_kind(kind) if event.at_ns <= failed_ns][-_MAX_FAULTS:]:
+            yield HistoryRow(event.at_ns, event.number, str(event.host), describe_event(event), "fault")
 
 
 def _place_among_files(run: RunView, fault: FaultSpan) -> str:
