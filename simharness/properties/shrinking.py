@@ -37,6 +37,7 @@ from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import Draws, draw_from, shrink_choices
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns
+from simharness.properties.distinct_failures import is_expected
 from simharness.properties.failures import Failure, of_verdicts
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.faults.kinds import FAULTS
@@ -392,6 +393,9 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
         )
         # The steps run once more, outside Hypothesis' shrinker, which drops the notes.
         small = with_steps(small, shrinker.best.origin, shrinker.best.scenario)
+        # Shrinking keeps the signature, but not the message. A marker that expects only the new one would hide this failure.
+        if is_expected(small, session) and not is_expected(failure, session):
+            small = failure
         observer.shrunk(small)
         return small
 

@@ -82,6 +82,25 @@ def test_an_expected_failure_does_not_end_the_first_search(tmp_path: Path) -> No
     assert (code, "Error: rare" in text, "Error: frequent" in text, records(tmp_path)) == (1, True, False, 2), text
 
 
+@pytest.mark.slow
+def test_a_failure_does_not_shrink_to_an_expected_one(tmp_path: Path) -> None:
+    """Both messages come from one `assert`, so they have one signature."""
+    test = """
+import pytest
+from hypothesis import strategies as st
+import simharness as sim
+
+@pytest.mark.xfail(raises=pytest.RaisesExc(AssertionError, match="Error: known"))
+@sim.test(number=st.integers(0, 1000))
+def test_small(number):
+    assert number == 0, "known" if number < 3 else "other"
+"""
+    done = run_pytest(project(tmp_path, test_small=test), "-q", "--hypothesis-seed=1", "--sim-examples=3")
+    assert (done.returncode, "Error: other" in done.stdout) == (1, True), done.stdout
+    (file,) = tmp_path.glob(".simharness/failures/*/scenario.toml")
+    assert "# reproduces: AssertionError: other" in file.read_text("utf-8")
+
+
 def test_a_failure_with_further_faults_is_a_repeat() -> None:
     base = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None)
 
