@@ -88,6 +88,8 @@ class Planner:
         self._ways: dict[Pair, dict[Way, None]] = {}
         self._hidden = Counter[Pair]()
         """How often another fault has struck in place of an untried pair, as when it ends the only request of a test."""
+        self._rejected = Counter[Pair]()
+        """How often a pair has struck in an example that `assume` has then rejected."""
         self._round: list[Assignment] = []
 
     def next_assignment(self) -> Assignment:
@@ -112,7 +114,7 @@ class Planner:
         queue = sorted(
             entries,
             key=lambda entry: (
-                len(entry.tried_in) + dealt[entry.pair],
+                len(entry.tried_in) + self._rejected[entry.pair] + dealt[entry.pair],
                 entry.rank,
                 entry.after is not None,
                 outcomes.index(entry.pair.outcome),
@@ -198,6 +200,13 @@ class Planner:
                 self._known[site].is_common &= (
                     findings.has_effect or site in findings.visits
                 )  # else it needs certain arguments
+
+    def reject(self, findings: Findings) -> None:
+        """Enter an example that `assume` has ended. Its faults may be the reason, so their pairs must not stay first for ever."""
+        for entry in self._list:
+            if entry.pair in findings.tried:
+                self._rejected[entry.pair] += 1
+                entry.misses = max(entry.misses + 1, self._rejected[entry.pair])  # `merge` may have reset the count
 
     def _add_sites(self, findings: Findings) -> None:
         for (pair, way), sighting in findings.seen.items():

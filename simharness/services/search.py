@@ -135,9 +135,12 @@ def _searchable(
         # The scenario of a run ends when its test does, and without the debugger the test may take longer.
         whole = structs.replace(example.run.scenario, duration_ns=base.duration_ns)
         example = without_debugger(example, session_options.current().kinds, whole)
-        _end_if_rejected(example.run, judge)
         if planner is not None and findings is not None:
-            planner.merge(assignment, findings, session_options.current().stats(name).examples + 1)
+            if _events_of_test(example.run, TEST_REJECTED):
+                planner.reject(findings)
+            else:
+                planner.merge(assignment, findings, session_options.current().stats(name).examples + 1)
+        _end_if_rejected(example.run, judge)
         example = example._replace(goals=(goals or {}) | _goals(example.run, is_explicit=is_explicit))
         origin = partial(
             MachineOrigin,

@@ -1,6 +1,7 @@
 """Sites, their outcomes, and the plan that tries them (rulings SV3 and SV7)."""
 
 import socket
+from collections import Counter
 from collections.abc import Callable
 
 import hypothesis
@@ -81,6 +82,21 @@ def test_one_example_of_a_round_aborts_no_request() -> None:
     _, assignments = plan(lambda _: [request(summary) for summary in ("INSERT", "UPDATE", "COMMIT", "NOTIFY")], 5)
     assert {aim.pair.outcome for aim in assignments[3].aims} == {Outcome.HELD_BRIEFLY}
     assert not assignments[3].has_random_faults
+
+
+def test_a_pair_whose_examples_are_rejected_gives_way_and_is_not_tried() -> None:
+    sites, visit = SiteList(), request("COMMIT")
+    planner = Planner(sites)
+    seen = dict.fromkeys(ways_at(visit, DEFAULT_FAULTS, ["db"]), Sighting(rank_of(visit), False, None))
+    for number in range(1, 100):
+        assignment = planner.next_assignment()
+        findings = Findings(seen, Counter([visit.site]), tried=[aim.pair for aim in assignment.aims])
+        if any(pair.outcome is Outcome.REQUEST_LOST for pair in findings.tried):
+            planner.reject(findings)
+        else:
+            planner.merge(assignment, findings, number)
+    assert [entry.pair.outcome for entry in sites if not entry.tried_in] == [Outcome.REQUEST_LOST]
+    assert sites.is_done
 
 
 def test_a_site_that_is_never_seen_again_is_given_up() -> None:
