@@ -11,7 +11,10 @@ from simharness.pytest_plugin import plugin, session_state
 session_options.register_profiles()
 _SAME_EXAMPLES = {"derandomize": True, "database": None} if os.environ.get("CI") else {}
 """A change is judged by what it changes, not by new examples."""
-settings.register_profile("sim-fast", settings.get_profile("sim-dev"), max_examples=30, **_SAME_EXAMPLES)
+# In CI, Hypothesis prints blobs by default. A test that asks for one would then not differ from its profile, and get none.
+settings.register_profile(
+    "sim-fast", settings.get_profile("sim-dev"), max_examples=30, print_blob=False, **_SAME_EXAMPLES
+)
 settings.load_profile(
     "sim-fast"
 )  # the fast lane; `--sim-profile` gives tests with `@given` their full number of examples
