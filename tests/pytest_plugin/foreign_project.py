@@ -36,8 +36,8 @@ class Lazy:
 lazy = Lazy()
 
 def test_nothing_is_loaded():
-    if package := sys.modules.get("simharness"):
-        [getattr(package, name) for name in dir(package)]  # as freezegun does with each module
+    package = sys.modules.get("simharness")  # no branch, so that coverage is the same without the plugin
+    [getattr(package, name) for name in dir(package)]  # as freezegun does with each module
     loaded = {name for name in sys.modules if name.startswith("simharness")}
     plugin = "simharness.pytest_plugin"
     assert loaded <= {"simharness", plugin, plugin + ".plugin", plugin + ".session_state"}
