@@ -136,6 +136,8 @@ def entries(draw: st.DrawFn, of: type[Any], peers: tuple[str, ...], network: dic
     for field in msgspec.structs.fields(of):
         if field.name not in values and (field.required or draw(st.booleans())) and field.name not in ("min", "max"):
             values[field.name] = draw(value_of(field, of, peers, relays, legs, times))
+    if "other" in values:
+        values["other"] = draw(st.sampled_from(peers))
     if of is ClockOffset:
         values["offset_ns"] = max(values["offset_ns"], -values["at_ns"])
     if of is Stall and "line" in values:
