@@ -114,7 +114,7 @@ def test_code_that_fails_or_exits_by_itself_still_fails(place: str, function: An
 _SERVICE_TEST = """
 import os, signal, pytest
 import simharness as sim
-from simharness.processes.patched.process_protocol import Channel
+from simharness.processes.host.process_protocol import Channel
 
 system = sim.system(api=sim.service("python api.py", ready="up", executable={executable}))
 

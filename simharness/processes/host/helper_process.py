@@ -14,7 +14,7 @@ from typing import Final
 
 from simharness.child_process import ChildProcess, socket_pair
 from simharness.model.process import signals_blocked
-from simharness.processes.patched.process_protocol import BASE_ENVIRONMENT, installation_variables
+from simharness.processes.host.process_protocol import BASE_ENVIRONMENT, installation_variables
 
 _CLEANUP_S: Final = 30
 """How long a helper may take to remove its files, after the engine has ended."""

@@ -63,10 +63,10 @@ from simharness.model.units import NS_PER_MS, PPM
 from simharness.processes.host.disk_calls import BeforeChange, FileChange, ProcessStoppedError
 from simharness.processes.host.file_sites import FileSites
 from simharness.processes.host.module_search import extend_search_path
+from simharness.processes.host.process_protocol import TurnEnd, TurnStart
 from simharness.processes.host.terminal import answer_debugger
 from simharness.processes.host.workload import Workload
 from simharness.processes.net.packets import TAG_LENGTH, Addresses, Packet, PacketCodec
-from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 
 _SIGKILL: Final = 9

@@ -5,9 +5,9 @@ from functools import partial
 
 from simharness.model.mutations import ConnectionDrop, ConnectionFault, DnsDelay, DnsFailure, kind_of
 from simharness.model.program_events import PROGRAM_SOCKET_FAULT
+from simharness.processes.host.process_protocol import TurnStart
 from simharness.processes.net.stack import Stack
 from simharness.processes.net.stream import Connection
-from simharness.processes.patched.process_protocol import TurnStart
 
 
 class SocketFaults:

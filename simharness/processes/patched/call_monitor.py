@@ -19,6 +19,7 @@ from simharness.child_process import real_seconds
 from simharness.model.disk import DiskError, PowerLostError
 from simharness.processes.host.disk_calls import ProcessStoppedError, ProgramDisk
 from simharness.processes.host.permissions import Refusal, refusal_of
+from simharness.processes.host.process_protocol import DUMP_SIGNAL, POWER_SIGNAL, STOP_SIGNAL
 from simharness.processes.host.system_calls import MAX_PATH, Caller, Effect, SystemCall, calls_by_number
 from simharness.processes.host.write_access import (
     DEVICES,
@@ -28,7 +29,6 @@ from simharness.processes.host.write_access import (
     Change,
     WriteAccess,
 )
-from simharness.processes.patched.process_protocol import DUMP_SIGNAL, POWER_SIGNAL, STOP_SIGNAL
 
 _RECEIVE: Final = 0xC0502100
 _SEND: Final = 0xC0182101

@@ -15,9 +15,9 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final
 from zlib import crc32
 
+from simharness.processes.host.process_protocol import WALL_START_NS
 from simharness.processes.host.write_access import path_of
 from simharness.processes.patched.machine import USER_ID
-from simharness.processes.patched.process_protocol import WALL_START_NS
 from simharness.processes.patched.system_files import simulated_content
 from simharness.processes.python import real
 from simharness.processes.python.type_entries import replace_in_type

@@ -23,9 +23,7 @@ from typing import Final, NoReturn
 import msgspec
 
 from simharness.processes.host import confinement
-from simharness.processes.host.system_calls import Effect
-from simharness.processes.patched import harmless_calls, sandbox
-from simharness.processes.patched.process_protocol import (
+from simharness.processes.host.process_protocol import (
     BASE_ENVIRONMENT,
     COMMAND,
     DUMP_SIGNAL,
@@ -36,6 +34,8 @@ from simharness.processes.patched.process_protocol import (
     TemplateSetup,
     TurnEnd,
 )
+from simharness.processes.host.system_calls import Effect
+from simharness.processes.patched import harmless_calls, sandbox
 from simharness.processes.patched.program import Program
 from simharness.processes.patched.refusals import GUARD
 from simharness.processes.python import line_recorder, real

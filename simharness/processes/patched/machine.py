@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from simharness.processes.patched.process_protocol import ProgramStart
+from simharness.processes.host.process_protocol import ProgramStart
 
 PROCESSORS: Final = 2
 MEMORY_BYTES: Final = 8 << 30

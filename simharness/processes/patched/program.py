@@ -21,11 +21,11 @@ import msgspec
 import simharness.processes.python.peer_pdb  # noqa: F401  # a later import would take locks, which draws the next thread
 from simharness.model.program_events import PROGRAM_WAITING, Symptom
 from simharness.processes.host.event_log import EventLog
+from simharness.processes.host.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
 from simharness.processes.patched import file_locks, file_times, machine, networking, refusals, sandbox, signals
 from simharness.processes.patched.kernel import KERNEL
-from simharness.processes.patched.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 from simharness.processes.patched.program_stalls import ProgramStalls
 from simharness.processes.patched.scheduler import ThreadScheduler
 from simharness.processes.patched.turns import Turns

@@ -18,6 +18,7 @@ from typing import Any, Final, NoReturn
 from simharness.processes.host import confinement
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.host.permissions import Need, refusal_of
+from simharness.processes.host.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 from simharness.processes.host.system_calls import WRITE_FLAGS, need_of_open
 from simharness.processes.host.write_access import (
     MACHINE_REMEDY,
@@ -29,7 +30,6 @@ from simharness.processes.host.write_access import (
     exists,
     path_of,
 )
-from simharness.processes.patched.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 from simharness.processes.python import frames, real
 
 _FILE_EVENTS: Final[dict[str, tuple[tuple[int, int | None, Change, Need], ...]]] = {

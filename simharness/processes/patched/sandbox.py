@@ -29,6 +29,7 @@ from simharness.processes.host.confinement import (
     load_argument,
     prctl,
 )
+from simharness.processes.host.process_protocol import POWER_SIGNAL, STOP_SIGNAL
 from simharness.processes.host.system_calls import (
     HIDDEN_CALLS,
     Condition,
@@ -36,7 +37,6 @@ from simharness.processes.host.system_calls import (
     SystemCall,
     calls_by_number,
 )
-from simharness.processes.patched.process_protocol import POWER_SIGNAL, STOP_SIGNAL
 
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NAME: Final = 15

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Protocol
 
-from simharness.processes.patched.process_protocol import WALL_START_NS
+from simharness.processes.host.process_protocol import WALL_START_NS
 from simharness.processes.patched.sandbox import mark_as_scheduled
 from simharness.processes.python.thread_tracing import trace_function
 

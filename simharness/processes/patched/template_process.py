@@ -19,8 +19,7 @@ from simharness.child_process import socket_pair
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.host.module_search import search_path
-from simharness.processes.patched.call_monitor import CallMonitor, EscapeError
-from simharness.processes.patched.process_protocol import (
+from simharness.processes.host.process_protocol import (
     COMMAND,
     Channel,
     DisconnectedError,
@@ -28,6 +27,7 @@ from simharness.processes.patched.process_protocol import (
     ImportResult,
     TemplateSetup,
 )
+from simharness.processes.patched.call_monitor import CallMonitor, EscapeError
 
 _BOOT: Final = """from simharness.processes.python import object_hashes; object_hashes.install()
 from simharness.processes.patched.bootstrap import main; main()"""

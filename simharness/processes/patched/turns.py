@@ -7,10 +7,7 @@ import msgspec
 
 from simharness.model.mutations import Stall
 from simharness.processes.host.event_log import EventLog
-from simharness.processes.net.stack import Stack
-from simharness.processes.patched.file_times import FILE_TIMES
-from simharness.processes.patched.kernel import KERNEL
-from simharness.processes.patched.process_protocol import (
+from simharness.processes.host.process_protocol import (
     ALONE_NS,
     MAX_TURNS_ALONE,
     WALL_START_NS,
@@ -19,6 +16,9 @@ from simharness.processes.patched.process_protocol import (
     TurnEnd,
     TurnStart,
 )
+from simharness.processes.net.stack import Stack
+from simharness.processes.patched.file_times import FILE_TIMES
+from simharness.processes.patched.kernel import KERNEL
 from simharness.processes.python import real
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.python.line_recorder import Arc

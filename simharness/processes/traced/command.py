@@ -15,7 +15,7 @@ from typing import Any, Final
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.module_search import search_path
 from simharness.processes.host.permissions import project_directories
-from simharness.processes.patched.process_protocol import BASE_ENVIRONMENT, installation_variables
+from simharness.processes.host.process_protocol import BASE_ENVIRONMENT, installation_variables
 from simharness.processes.traced import python_command
 from simharness.processes.traced.peer_disk import VOLATILE, walk
 from simharness.processes.traced.protocol import HOME, Image, PythonStart, Template

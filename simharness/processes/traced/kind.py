@@ -19,7 +19,7 @@ from simharness.processes.host.disk_calls import BeforeChange
 from simharness.processes.host.machine_config import MachineConfig
 from simharness.processes.host.machine_host import Boots, MachineHost, MachineKind, check_real_paths
 from simharness.processes.host.module_search import wrong_preload
-from simharness.processes.patched.process_protocol import DisconnectedError, TurnEnd, TurnStart
+from simharness.processes.host.process_protocol import DisconnectedError, TurnEnd, TurnStart
 from simharness.processes.traced import command, python_command, set_up, site_hook
 from simharness.processes.traced.protocol import Boot, Image, Reply, Stop, Turn
 from simharness.processes.traced.tracer_process import TracerProcess, tracer

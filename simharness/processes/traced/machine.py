@@ -14,10 +14,10 @@ import msgspec
 from simharness.model.mutations import Stall
 from simharness.model.program_events import PROGRAM_STALLED, PROGRAM_WAITING, Symptom
 from simharness.processes.host.event_log import EventLog
+from simharness.processes.host.process_protocol import WALL_START_NS, TurnEnd, TurnStart
 from simharness.processes.host.stall_faults import StallFaults
 from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
-from simharness.processes.patched.process_protocol import WALL_START_NS, TurnEnd, TurnStart
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.python.line_recorder import Arc
 from simharness.processes.traced.calls import signals

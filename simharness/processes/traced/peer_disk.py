@@ -12,7 +12,7 @@ import msgspec
 
 from simharness.processes.host.disk_calls import ProgramDisk
 from simharness.processes.host.power_loss import Loss
-from simharness.processes.patched.process_protocol import WALL_START_NS
+from simharness.processes.host.process_protocol import WALL_START_NS
 from simharness.processes.traced.protocol import HOME, Image
 
 INSTALLED_NS: Final = WALL_START_NS - 7_200 * 1_000_000_000

@@ -5,7 +5,7 @@ from typing import Final, Literal
 import msgspec
 
 from simharness.processes.host.disk_calls import FileChange
-from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
+from simharness.processes.host.process_protocol import TurnEnd, TurnStart
 from simharness.processes.python.debugger_protocol import DebuggerRequest
 from simharness.processes.python.line_recorder import Arc
 

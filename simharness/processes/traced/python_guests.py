@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from simharness.model.program_events import PROGRAM_STALLED
-from simharness.processes.patched.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
+from simharness.processes.host.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
 from simharness.processes.python.debugger_protocol import Action, DebuggerAnswer, DebuggerRequest
 from simharness.processes.python.line_recorder import Arc
 from simharness.processes.traced.abi.random import GRND_INSECURE

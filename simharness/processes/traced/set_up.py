@@ -17,7 +17,7 @@ import msgspec
 from simharness.model.errors import InputError
 from simharness.model.program_events import PROGRAM_FAILED, program_output
 from simharness.model.progress import announce
-from simharness.processes.patched.process_protocol import TurnEnd, TurnStart
+from simharness.processes.host.process_protocol import TurnEnd, TurnStart
 from simharness.processes.traced.command import digest_of_version, file_digest, image_of
 from simharness.processes.traced.peer_disk import saved_image
 from simharness.processes.traced.protocol import AskPaths, Boot, Image, Stop, Turn

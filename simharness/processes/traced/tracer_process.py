@@ -15,7 +15,7 @@ from simharness.model.errors import UnavailableError
 from simharness.processes.host.disk_calls import BeforeChange, FileChange, ProcessStoppedError
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.host.module_search import search_path
-from simharness.processes.patched.process_protocol import Channel, DisconnectedError
+from simharness.processes.host.process_protocol import Channel, DisconnectedError
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.traced.protocol import AskPaths, Boot, DiskAnswer, Reply, Stop, Turn
 
