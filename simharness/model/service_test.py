@@ -82,6 +82,8 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """`module:function`."""
     arguments: dict[str, str] = {}
     """The value of each parameter, as Python."""
+    seed: int = 0
+    """The seed of the example. It takes effect when the test function begins; until then only that of the scenario counts."""
     services: dict[str, ServiceDecl] = {}
 
     def service_by_peer(self) -> dict[str, str]:

@@ -37,7 +37,7 @@ def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl 
     }
     if len(document.problems) > before:
         return None
-    test = ServiceTestDecl(function=values["function"], arguments=values.get("arguments", {}), services=services)
+    test = ServiceTestDecl(**values | {"services": services})
     if len(peers) == len(document.entries("peers")):  # else a wrong peer is reported already
         _check_peers(document, test, peers)
     return test

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.model.errors import ArgumentError, InputError, Problem, ScenarioError, UnavailableError
+from simharness.model.links import LinkPolicy
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.model.service_test import RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
@@ -32,6 +33,30 @@ _PEER_FIELD: Final = re.compile(r"peers\[(\d+)\]\.kind_config\.(entry)?")
 _LINKS: Final = links(latency_ms=ints(1, 10), reorder_ppm=0)
 
 
+class Start(NamedTuple):
+    """What decides a run until its test function begins. Examples with one start have that part of their runs in common."""
+
+    seed: int
+    link: LinkPolicy
+
+
+def starts() -> st.SearchStrategy[Start]:
+    """Return a strategy for the start of an example."""
+    return st.builds(Start, seeds(), _LINKS)
+
+
+def example_of(scenario: Scenario, start: Start, seed: int, arguments: Mapping[str, str] | None = None) -> Scenario:
+    """Return a scenario of the same test with this start and this seed of the example.
+
+    `arguments` has the source of each value (see `argument_text`). The default is those of `scenario`.
+    """
+    assert scenario.test is not None
+    test = replace(
+        scenario.test, seed=seed, arguments=dict(scenario.test.arguments if arguments is None else arguments)
+    )
+    return replace(scenario, seed=start.seed, default_link=start.link, test=test)
+
+
 def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[Any]]) -> st.SearchStrategy[Scenario]:
     """Return the scenarios of a test, without faults.
 
@@ -46,16 +71,16 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
 
     @st.composite
     def scenarios(draw: st.DrawFn) -> Scenario:
-        seed, link = draw(seeds()), draw(_LINKS)
+        start, seed = draw(starts()), draw(seeds())
         sources = {name: argument_text(test, name, draw(strategy)) for name, strategy in arguments.items()}
         return Scenario(
             name=test.bound_name(),
-            seed=seed,
+            seed=start.seed,
             duration_ns=system.timeout_seconds * NS_PER_S,
-            default_link=link,
+            default_link=start.link,
             peers=peers,
             meshes=(MeshDecl(),),
-            test=ServiceTestDecl(function=function, arguments=sources, services=services),
+            test=ServiceTestDecl(function=function, arguments=sources, seed=seed, services=services),
         )
 
     return scenarios()
