@@ -1,0 +1,43 @@
+"""Runs system calls of the tracer's choice in a guest that is being frozen or copied."""
+
+from typing import Final
+
+from simharness.processes.net.errors import failure
+from simharness.processes.traced.abi.ptrace import PTRACE_SYSCALL
+from simharness.processes.traced.abi.x86_64 import ARGUMENTS, CALL_NUMBERS, INSTRUCTION, NUMBER, RESULT, SCRATCH_ADDRESS
+from simharness.processes.traced.ptrace import EXIT_STOP, NO_CALL
+from simharness.processes.traced.threads import Thread
+
+BUFFER: Final = SCRATCH_ADDRESS
+"""Memory of each guest for the arguments and results of such calls. A copy gets the former content back before it runs."""
+_MAX_ERRNO: Final = 4095
+
+
+class CannotCopyError(Exception):
+    """A machine has state that cannot be copied exactly. The message names it for users: "a process has an inotify watch"."""
+
+
+def call_in(thread: Thread, name: str, *arguments: int, data: bytes = b"") -> int:
+    """Run a call in a thread, from any stop, and return its result. `data` is stored at `BUFFER` first.
+
+    The call must not block, and all signals of the thread must be blocked. The thread loses its registers and its stop, so this
+    is only for an original whose state is saved, and for a copy that has not got its state yet.
+
+    Raises:
+        OSError: If the call fails.
+    """
+    if data:
+        thread.write(BUFFER, data)
+    registers, number = thread.registers, CALL_NUMBERS[name]
+    registers[INSTRUCTION], registers[RESULT], registers[NUMBER] = thread.process.call_address, number, NO_CALL
+    for index, value in zip(ARGUMENTS, arguments, strict=False):
+        registers[index] = value
+    thread.store_registers()
+    # The stops on entry and on exit look the same. The end of a call that the thread was in has another number.
+    for _ in ("entry", "exit"):
+        while thread.resume(0, PTRACE_SYSCALL) != EXIT_STOP or registers[NUMBER] != number:
+            pass
+    result: int = registers[RESULT]
+    if -_MAX_ERRNO <= result < 0:
+        raise failure(-result)
+    return result
