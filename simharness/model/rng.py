@@ -112,3 +112,7 @@ class RedrawnRoot(Root):
         self._seed = seed.to_bytes(8, "little")
         for number, stream in enumerate(self._streams):
             stream.reset(self._seed + b"redrawn\0" + number.to_bytes(8, "little"))
+
+    def mix_in(self, seed: int) -> None:
+        """Redraw, so that all later numbers depend on the seed so far and on this one."""
+        self.redraw(siphash(self._seed + seed.to_bytes(8, "little")))

@@ -37,7 +37,8 @@ def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl 
     }
     if len(document.problems) > before:
         return None
-    test = ServiceTestDecl(**values | {"services": services})
+    values["services"] = services
+    test = ServiceTestDecl(**values)
     if len(peers) == len(document.entries("peers")):  # else a wrong peer is reported already
         _check_peers(document, test, peers)
     return test

@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from difflib import get_close_matches
 from graphlib import CycleError, TopologicalSorter
-from inspect import Parameter, iscoroutinefunction, signature, unwrap
+from inspect import Parameter, isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature, unwrap
 from os import PathLike
 from types import FunctionType
 from typing import Any, Final, Literal, get_args
@@ -72,6 +72,7 @@ class ServiceSystem:
     timeout_seconds: int
     test: Service
     """The settings of the peer that runs the test function. Its command is not used."""
+    prepare: Callable[[Any], object] | None
 
     def peers(self, name: str) -> tuple[str, ...]:
         """Return the peers of a service, such as `api-1` and `api-2`. The name of a replica gives only that one.
@@ -95,11 +96,13 @@ class ServiceSystem:
 
         :meta private:
         """
-        return {
-            f"{name}.{option}": "a function" if callable(value := getattr(service, option)) else repr(value)
+        options = {
+            f"{name}.{option}": getattr(service, option)
             for name, service in self.services.items()
             for option in ("replicas", "ready", "ready_seconds", "after", "faults")
         }
+        options["prepare"] = self.prepare
+        return {option: "a function" if callable(value) else repr(value) for option, value in options.items()}
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -240,6 +243,7 @@ def system(
     *,
     env: Env | None = None,
     env_file: str | PathLike[str] | None = None,
+    prepare: Callable[[Any], object] | None = None,
     timeout_seconds: int = 180,
     test: Mapping[str, Any] | None = None,
     **services: Service,
@@ -249,7 +253,11 @@ def system(
     Args:
         env: Environment variables of all services and of the test function.
         env_file: A file with lines `NAME=value`. `env` wins over it.
-        timeout_seconds: The test fails if its function has not returned after so many virtual seconds.
+        prepare: A function for what is the same in all examples, such as forming a cluster or a first request. It gets the
+            `World` when all services are ready, and may be async. The test function finds its result in `world.prepared`.
+            It has no random faults, and an error in it fails the test. Executables are copied after it, so its time is
+            spent once for many examples.
+        timeout_seconds: The test fails if its function has not returned after so many virtual seconds, from the start on.
         test: Settings of the peer that runs the test function, with the names that `service` has for them: `env`, `env_file`,
             `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls`, `decoder`, `executable`
             and `faults`.
@@ -264,8 +272,14 @@ def system(
         ...     api=sim.service("python -m shop.api", ready=8000, after="db"),
         ...     env={"DATABASE_URL": "postgresql://db/postgres"},
         ... )
+        >>> from urllib.request import urlopen
+        >>> def load_the_application(world):
+        ...     world.retry(urlopen, "http://api:8000")
+        >>> web = sim.system(api=sim.service("python -m http.server 8000"), prepare=load_the_application)
     """
     test_peer = _test_peer(test or {})
+    is_function = callable(prepare) and not (isgeneratorfunction(prepare) or isasyncgenfunction(prepare))
+    _require(prepare is None or is_function, "prepare", "a function of the world, without `yield`", "sim.system")
     _require(
         type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "sim.system"
     )
@@ -284,7 +298,12 @@ def system(
         raise ArgumentError("sim.system(after)", f"has a cycle: {', '.join(error.args[1])}") from None
     file = None if env_file is None else str(env_file)
     return ServiceSystem(
-        services=services, env=_variables(env), env_file=file, timeout_seconds=timeout_seconds, test=test_peer
+        services=services,
+        env=_variables(env),
+        env_file=file,
+        timeout_seconds=timeout_seconds,
+        test=test_peer,
+        prepare=prepare,
     )
 
 

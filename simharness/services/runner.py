@@ -1,6 +1,7 @@
 """The program of the peer `test`: it starts the services and calls the test function.
 
-The table `[test]` of the scenario names the function and its arguments.
+The table `[test]` of the scenario names the function and its arguments. The arguments arrive only after the start, which
+is the start of the services and the function `prepare`. So that part of the run is the same for all arguments.
 """
 
 import ast
@@ -10,7 +11,10 @@ import importlib
 import importlib.abc
 import importlib.machinery
 import inspect
+import random
 import sys
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from types import CodeType
 from typing import Any
 
@@ -26,7 +30,7 @@ from simharness.model.service_test import (
     Rejection,
     ServiceTestDecl,
 )
-from simharness.model.world_requests import GetTest
+from simharness.model.world_requests import BeginExample, GetTest
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.properties._hypothesis import aimed_draws
 from simharness.services.rejections import rejection_of
@@ -58,6 +62,19 @@ def _reject(cause: Rejection, reason: str = "", **more: object) -> None:
     record(TEST_REJECTED, cause=cause.value, reason=reason, **more)
 
 
+def _result(returned: Any, loop: asyncio.Runner) -> Any:
+    return loop.run(returned) if inspect.iscoroutine(returned) else returned
+
+
+def _mismatch(function: Callable[..., Any], positional: Sequence[World], names: Mapping[str, str]) -> str:
+    """Return why a function does not take these arguments; an empty text if it does."""
+    try:
+        inspect.signature(function, follow_wrapped=False).bind(*positional, **names)
+    except TypeError as mismatch:
+        return str(mismatch)
+    return ""
+
+
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     STALL_GATE.is_open = False  # the world opens it
@@ -71,21 +88,24 @@ def main() -> None:
     if sorted(test.system.by_peer) != sorted(declared.service_by_peer()):  # the file is older than the code
         _reject(Rejection.OTHER_PEERS, ", ".join(test.system.by_peer))
         return
-    sources, world, notes = declared.arguments, World(test.system), list[str]()
+    world, notes = World(test.system), list[str]()
     positional = (world,) if test.takes_world else ()
-    try:
-        inspect.signature(test.function, follow_wrapped=False).bind(*positional, **sources)
-    except TypeError as mismatch:
-        _reject(Rejection.OTHER_PARAMETERS, str(mismatch))
-        return
-    arguments = {parameter: decode(source, vars(module)) for parameter, source in sources.items()}
     world._start_all()  # noqa: SLF001  # no API for users
-    record(TEST_BEGAN, function=name, arguments=sources)
     try:
-        with aimed_draws(notes):  # for `assume` and `note`
+        # `assume` and `note` need draws. Both functions have one event loop, because an async client is bound to its loop.
+        with aimed_draws(notes), closing(asyncio.Runner()) as loop:
+            if (prepare := test.system.prepare) is not None:
+                world.prepared = _result(prepare(world), loop)
+            sources = call(BeginExample(), dict[str, str])
+            random.seed()  # from the random bytes of the system, which now depend on the example
+            if mismatch := _mismatch(test.function, positional, sources):
+                _reject(Rejection.OTHER_PARAMETERS, mismatch)
+                return
+            arguments = {parameter: decode(source, vars(module)) for parameter, source in sources.items()}
+            prepared_by = {} if prepare is None else {"prepared_by": getattr(prepare, "__name__", "prepare")}
+            record(TEST_BEGAN, function=name, arguments=sources, **prepared_by)
             world._begin_test()  # noqa: SLF001  # as above
-            result = test.function(*positional, **arguments)
-            result = asyncio.run(result) if inspect.iscoroutine(result) else result
+            result = _result(test.function(*positional, **arguments), loop)
     except BaseException as error:
         if (rejection := rejection_of(error)) is None:
             for note in notes:

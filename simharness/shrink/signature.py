@@ -17,7 +17,7 @@ from simharness.model.kind import KindRegistry
 from simharness.model.mutations import Mutation, Triggered, as_table, kind_of
 from simharness.model.program_events import PROGRAM_FAILED, PROGRAM_STALLED
 from simharness.model.records import EventRecord, Record, SnapshotRecord
-from simharness.model.rng import Root
+from simharness.model.rng import RedrawnRoot
 from simharness.model.scenario import Scenario
 from simharness.run import engine_for
 
@@ -119,7 +119,7 @@ def first_failure(
     scenario: Scenario,
     kinds: KindRegistry,
     *,
-    root: Root | None = None,
+    root: RedrawnRoot | None = None,
     drive: Callable[[Engine], Termination] = Engine.run,
     limits: Limits = DEFAULT_LIMITS,
 ) -> Reproduction | None:

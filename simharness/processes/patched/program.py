@@ -13,6 +13,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterable
+from functools import partial
 from types import FrameType
 from typing import Any, Final, NoReturn
 
@@ -22,6 +23,7 @@ import simharness.processes.python.peer_pdb  # noqa: F401  # a later import woul
 from simharness.model.program_events import PROGRAM_WAITING, Symptom
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.host.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
+from simharness.processes.host.stall_faults import StallFaults
 from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
 from simharness.processes.patched import file_locks, file_times, machine, networking, refusals, sandbox, signals
@@ -102,14 +104,15 @@ class Program:
         file_locks.allow(start.directory)
         file_times.FILE_TIMES.start(start.directory, lambda: self._turns.wall_ns)
         self._randomness.reseed(start.seed)
+        order, stalls = _random.Random(start.seed), StallFaults(start.seed)
         if start.thread_order == "drawn":
-            order = _random.Random(start.seed)
             self._scheduler.draw = lambda count: order.getrandbits(32) % count
         self.log.directory = start.directory
         frames.set_entry(start.entry)
         sys.path[:0] = start.python_path
         self._failures.tolerate = start.tolerate
-        self._turns.add_stalls = ProgramStalls(self._scheduler, self.log, start.seed).add
+        self._turns.add_stalls = ProgramStalls(self._scheduler, self.log, stalls).add
+        self._turns.reseed = partial(self._reseed, order, stalls)
         self._turns.at_last_turn = self._inspect
         self._turns.after_running_alone = lambda: unhandled.add_unread_errors(
             self._failures, unhandled.all_futures(), is_killed=False
@@ -124,6 +127,12 @@ class Program:
             raise DisconnectedError from error
         self._scheduler.resumed()
         self._end(self._run_to_end(main))
+
+    def _reseed(self, order: _random.Random, stalls: StallFaults, seed: int) -> None:
+        """Change what a kernel would draw. The generators of the program keep their state, as those of an executable do."""
+        self._randomness.seed_bytes(seed)
+        order.seed(seed)
+        stalls.seed = seed
 
     def _install_debugger(self, start: ProgramStart) -> None:
         debugger = Debugger(self._turns.ask_engine, self._scheduler.time_stopped)

@@ -21,9 +21,9 @@ from simharness.processes.python.stall_points import StallPoints, label_of, runn
 class ProgramStalls(StallPoints):
     """The stalls of one process. Until the first fault is added, nothing is watched."""
 
-    def __init__(self, scheduler: ThreadScheduler, log: EventLog, seed: int) -> None:
+    def __init__(self, scheduler: ThreadScheduler, log: EventLog, faults: StallFaults) -> None:
         super().__init__()
-        self._scheduler, self._log, self._faults = scheduler, log, StallFaults(seed)
+        self._scheduler, self._log, self._faults = scheduler, log, faults
 
     def add(self, faults: Sequence[Stall], origin_ns: int) -> None:
         """Begin faults. `origin_ns` is the steady time at the start of the run."""

@@ -33,9 +33,13 @@ class SystemRandomness:
         fresh = random.Random(_TEMPORARY_SEED).getstate()  # noqa: S311  # not for secrets
         return any(random.Random.getstate(generator) != fresh for generator in self._waiting or ())
 
+    def seed_bytes(self, seed: int) -> None:
+        """Seed the bytes that the system gives from now on."""
+        self._source.seed(seed)
+
     def reseed(self, seed: int) -> None:
         """Seed all random numbers of this process."""
-        self._source.seed(seed)
+        self.seed_bytes(seed)
         waiting, self._waiting = self._waiting, None
         for generator in waiting or ():
             generator.seed()

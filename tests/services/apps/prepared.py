@@ -1,0 +1,83 @@
+"""Tests whose system has a function `prepare`, and a service that shows its random numbers."""
+
+import asyncio
+import os
+import random
+import socketserver
+import threading
+import time
+from http.server import BaseHTTPRequestHandler
+from urllib.request import urlopen
+
+import pytest
+from hypothesis import strategies as st
+
+import simharness as sim
+from simharness.services.world import record
+
+DICE = sim.service("python -m tests.services.apps.dice", ready=80)
+
+
+def roll():
+    """Return the random bytes of the service, and the order in which its threads have run."""
+    with urlopen("http://dice", timeout=1) as response:
+        return response.read().decode().split()
+
+
+def first_roll(world):
+    record("Prepared", rolled=roll())
+    return "a client"
+
+
+def record_draws(world, number):
+    assert world.prepared == "a client"
+    with world.faults(linger_seconds=0):
+        urandom, order = roll()
+    world.restart("dice")
+    record("Drawn", urandom=urandom, order=order, restarted=roll()[0], own=random.getrandbits(64))
+
+
+@sim.test(sim.system(dice=DICE, prepare=first_roll), number=st.just(1))
+def as_programs(world, number):
+    record_draws(world, number)
+
+
+@sim.test(sim.system(dice=DICE, prepare=first_roll, test={"executable": True}), number=st.just(1))
+def as_executables(world, number):
+    record_draws(world, number)
+
+
+async def connect(world):
+    return await asyncio.open_connection("dice", 80)
+
+
+@sim.test(sim.system(dice=DICE, prepare=connect))
+async def keeps_an_async_client(world):
+    reader, writer = world.prepared
+    writer.write(b"GET / HTTP/1.0\r\n\r\n")
+    assert b" 200 " in await reader.read()
+    writer.close()
+
+
+def doubt(world):
+    assert len(world.logs("dice")) == 7
+
+
+@sim.test(sim.system(dice=DICE, prepare=doubt))
+def fails_an_assert(world):
+    pass
+
+
+@sim.test(sim.system(dice=DICE, prepare=lambda world: world.faults()))
+def asks_for_faults(world):
+    pass
+
+
+@sim.test(sim.system(prepare=lambda world: time.sleep(6), timeout_seconds=5))
+def takes_too_long():
+    pass
+
+
+@sim.test(sim.system(prepare=lambda world: pytest.skip("not today")))
+def skips():
+    pass
