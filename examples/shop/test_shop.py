@@ -3,6 +3,16 @@ from hypothesis import strategies as st
 
 import simharness as sim
 
+
+def warm_up(world):
+    """Runs once for many examples. The first request to a replica loads code and connects to the database."""
+    client = httpx.Client(base_url="http://api:8000")
+    for replica in shop.peers("api"):
+        orders = world.retry(client.get, f"http://{replica}:8000/orders?status=new", headers={"Connection": "close"})
+        assert orders.json() == []
+    return client
+
+
 shop = sim.system(
     db=sim.postgres(setup="python -m shop.migrate"),
     redis=sim.redis("appendonly yes", "appendfsync always"),
@@ -14,13 +24,14 @@ shop = sim.system(
         "REDIS_URL": "redis://redis",
         "PAYMENTS_URL": "http://payments:9000",
     },
+    prepare=warm_up,
 )
 order = st.fixed_dictionaries({"product": st.sampled_from(["mug", "tea"]), "quantity": st.integers(1, 3)})
 
 
 @sim.test(shop, orders=st.lists(order, min_size=1, max_size=6))
 def test_orders_are_in_stock_and_charged_once(world, orders):
-    client = httpx.Client(base_url="http://api:8000")
+    client = world.prepared
 
     def buy(number, order):
         return world.retry(client.put, f"/orders/{number}", json=order).json()
