@@ -47,6 +47,17 @@ def as_executables(world, number):
     record_draws(world, number)
 
 
+LOADING = (
+    "import os, socket, time; server = socket.create_server(('', 80)); "
+    "[os.stat('.') for _ in range(20_000)]; print('loaded', flush=True); time.sleep(99)"
+)
+
+
+@sim.test(sim.system(late=sim.service(["python", "-c", LOADING], ready=80, executable=True)))
+def begins_after_the_loading(world):
+    assert world.logs("late") == ["loaded"]
+
+
 async def connect(world):
     return await asyncio.open_connection("dice", 80)
 
