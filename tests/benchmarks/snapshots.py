@@ -1,0 +1,162 @@
+"""The cost of an example of a real system. It needs PostgreSQL, Redis, etcd, and `deployments/requirements.txt`.
+
+`python -m tests.benchmarks.snapshots WHAT [SYSTEM...] [--examples N] [--old PYTHON]`, where `WHAT` is one of:
+
+- `cost`: processor seconds of an example on one core, and of the same workload without the simulator;
+- `replay`: processor seconds of pytest for a known failure after an edit, and of a real start of the services;
+- `cores`: examples a second on two cores against one, and the same ratio for a busy loop;
+- `digests`: each example also runs cold. It exits with 1 if two runs differ;
+- `growth`: processes, descriptors and memory during a long search.
+
+`--old` is the Python of an environment that has an older commit installed from its checkout. `cost` and `replay` measure it too.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from itertools import pairwise
+from pathlib import Path
+from statistics import mean, median
+from typing import Any, Final
+
+from pytest import ExitCode  # noqa: PT013
+
+from tests.benchmarks.shop import SHOP, say
+
+_HERE: Final = Path(__file__).parent
+_MUGS: Final = {"product": "mug", "quantity": 2}
+SYSTEMS: Final[dict[str, dict[str, Any]]] = {
+    "shop": {"orders": [_MUGS, {"product": "tea", "quantity": 1}, _MUGS]},
+    "procrastinate": {"locks": ["a", "b", None]},
+    "dbos": {"orders": 2},
+    "django_celery": {"count": 3},
+    "patroni": {},
+}
+"""Each with typical arguments, for the run without the simulator."""
+
+
+@contextmanager
+def copy_of(system: str, python: str = sys.executable) -> Iterator[Path]:
+    """Yield a new project with a system. The shop is that of the checkout that a Python has installed."""
+    source = _HERE / "deployments" / system
+    if system == SHOP.name:
+        package = subprocess.check_output(
+            [python, "-P", "-c", "import simharness; print(simharness.__file__)"], text=True
+        )
+        source = Path(package.strip()).parents[1] / "examples" / system
+    with tempfile.TemporaryDirectory() as directory:
+        yield shutil.copytree(source, Path(directory, system), ignore=shutil.ignore_patterns(".*", "__pycache__"))
+
+
+def search(project: Path, python: str, examples: int, *options: str, cores: int = 1) -> dict[str, Any]:
+    """Run pytest on some cores, and return what `timed_search` has measured, with the output. A failure does not end it."""
+    result, allowed = project.parent / "result.json", sorted(os.sched_getaffinity(0))[:cores]
+    project.joinpath("conftest.py").write_text(
+        "from hypothesis import Phase, settings\n"
+        "settings.register_profile('no_shrink', phases=[Phase.generate])\nsettings.load_profile('no_shrink')\n"
+    )
+    words = [str(result), "--hypothesis-seed=1", f"--sim-examples={examples}", "--sim-keep-going", *options]
+    command = ["taskset", "-c", ",".join(map(str, allowed)), python, str(_HERE / "timed_search.py"), *words]
+    output = subprocess.run(
+        command, cwd=project, check=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    )
+    return json.loads(result.read_text()) | {"output": output.stdout}
+
+
+def without_simulator(system: str) -> dict[str, float]:
+    folder = SHOP if system == SHOP.name else _HERE / "deployments" / system
+    command = [sys.executable, "-m", "tests.benchmarks.without_simulator", str(folder), json.dumps(SYSTEMS[system])]
+    return json.loads(subprocess.check_output(command, cwd=_HERE.parents[1]))
+
+
+def cost(system: str, pythons: dict[str, str], examples: int) -> None:
+    """The mean includes later starts and second runs. The first example has no fault, and includes `setup`."""
+    real_s = without_simulator(system)["workload_s"]
+    for name, python in pythons.items():
+        with copy_of(system, python) as project:
+            result = search(project, python, examples)
+        ends = [example["processor_s"] for example in result["examples"]]
+        costs = [later - earlier for earlier, later in pairwise(ends)]
+        if not costs:
+            sys.exit(result["output"])
+        say(
+            f"{system}, {name}: first example {ends[0]:.1f} s; {len(costs)} more: mean {mean(costs):.2f} s, median "
+            f"{median(costs):.2f} s; the mean is {mean(costs) / real_s:.1f} times the real workload ({real_s:.2f} s); "
+            f"pytest exits with {result['status']}"
+        )
+
+
+def replay(system: str, pythons: dict[str, str], _examples: int) -> None:
+    start_s = without_simulator(system)["start_s"]
+    for name, python in pythons.items():
+        with copy_of(system, python) as project:
+            test = next(project.glob("test_*.py"))
+            test.write_text(f"{test.read_text()}    assert not world\n")
+            search(project, python, 1)
+            for file in {test, *project.rglob("api.py")}:
+                file.write_text(f"{file.read_text()}\nEDITED = True\n")
+            result = search(project, python, 1)
+        assert result["status"] == ExitCode.TESTS_FAILED, result["output"]
+        spent_s = result["processor_s"]
+        say(f"{system}, {name}: replay {spent_s:.1f} s, {spent_s / start_s:.1f} times the real start ({start_s:.1f} s)")
+
+
+def cores(system: str, _pythons: dict[str, str], examples: int) -> None:
+    """Real time of the whole search, so the machine must be idle. `setup` has run before."""
+    with copy_of(system) as project:
+        search(project, sys.executable, 1)
+        one, two = (search(project, sys.executable, examples, cores=count)["real_s"] for count in (1, 2))
+    say(
+        f"{system}: {examples / one:.2f} examples a second on one core, {examples / two:.2f} on two: {one / two:.2f} times; "
+        f"a busy loop: {2 * _busy_seconds(1) / _busy_seconds(2):.2f} times"
+    )
+
+
+def _busy_seconds(processes: int) -> float:
+    began = time.monotonic()
+    for loop in [subprocess.Popen([sys.executable, "-c", "sum(range(10**8))"]) for _ in range(processes)]:
+        loop.wait()
+    return time.monotonic() - began
+
+
+def digests(system: str, _pythons: dict[str, str], examples: int) -> None:
+    with copy_of(system) as project:
+        result = search(project, sys.executable, examples, "--sim-check-determinism", cores=os.cpu_count() or 1)
+    say(f"{result['output']}\n{system}: {len(result['examples'])} examples, as user {os.getuid()}")
+    if len(result["examples"]) < examples:  # unlike other failures, a difference ends the search
+        sys.exit(1)
+
+
+def growth(system: str, _pythons: dict[str, str], examples: int) -> None:
+    with copy_of(system) as project:
+        result = search(project, sys.executable, examples, cores=os.cpu_count() or 1)
+    for number, example in enumerate(result["examples"], 1):
+        if "processes" in example:
+            say(
+                f"{system}, example {number}: {example['processes']} processes, {example['descriptors']} descriptors, "
+                f"{example['memory_kib'] >> 10} MiB"
+            )
+
+
+def main(arguments: Sequence[str]) -> None:
+    measurements = {function.__name__: function for function in (cost, replay, cores, digests, growth)}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("what", choices=measurements)
+    parser.add_argument("systems", nargs="*", default=SYSTEMS, metavar="SYSTEM", help=", ".join(SYSTEMS))
+    parser.add_argument("--examples", type=int, default=30)
+    parser.add_argument("--old", metavar="PYTHON")
+    options = parser.parse_args(arguments)
+    pythons = ({"old": options.old} if options.old else {}) | {"new": sys.executable}
+    for system in options.systems:
+        measurements[options.what](system, pythons, options.examples)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
