@@ -81,7 +81,7 @@ def _process_files(target: Thread, pid: int) -> dict[str, str]:
     process, ids = target.process, target.machine.processes.virtual_id
     name = os.fsdecode(process.read_file(f"task/{target.tid}/comm").rstrip())
     parent, state = ids(process.parent.pid) if process.parent else 1, "R" if target.wait is None else "S"
-    group, session, count = ids(os.getpgid(process.pid)), ids(os.getsid(process.pid)), len(process.threads)
+    group, session, count = process.group, process.session, len(process.threads)
     status = {
         "Name": name,
         "State": state,

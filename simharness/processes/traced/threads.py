@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from simharness.processes.traced.machine import Machine
 
 _Result = TypeVar("_Result")
+INIT_ID: Final = 1
+"""The parent of the first process and of orphans. It belongs to root."""
 
 
 class Woken(enum.Enum):
@@ -72,9 +74,18 @@ class SignalMasks(NamedTuple):
 class Process:
     """A process of a guest."""
 
-    def __init__(self, pid: int, parent: "Process | None") -> None:
-        self.pid, self.parent = pid, parent
-        """Its real id. An orphan has no parent."""
+    def __init__(self, pid: int, virtual_id: int, parent: "Process | None") -> None:
+        self.pid, self.id, self.parent = pid, virtual_id, parent
+        """Its real id, and the one that guests know. An orphan has no parent."""
+        self.group: int = INIT_ID if parent is None else parent.group
+        self.session: int = INIT_ID if parent is None else parent.session
+        self.exit_signal: int = signal.SIGCHLD
+        """What its parent gets when it ends."""
+        self.status: int | None = None
+        """How it has ended, as `wait4` reports that."""
+        self.declines_zombies: bool = parent is not None and parent.declines_zombies
+        """Whether its action for SIGCHLD has the flag SA_NOCLDWAIT."""
+        self.has_executed = False
         self.threads: list[Thread] = []
         self.pidfd = system_call("pidfd_open", pid)
         self.directory = os.open(f"/proc/{pid}", os.O_RDONLY | os.O_DIRECTORY)
@@ -105,7 +116,8 @@ class Process:
         os.close(self.memory)
         self.memory = self.threads[0].memory = os.open("mem", os.O_RDWR, dir_fd=self.directory)
         self.name, self.address_space, self.call_address, self.shared_maps = name, object(), 0, None
-        self.is_warm = self.stalls_itself = False
+        self.is_warm = self.stalls_itself = self.declines_zombies = False
+        self.has_executed, self.exit_signal = True, signal.SIGCHLD
         self.is_python = self.link("exe").rpartition("/")[2].startswith(("python", "pypy"))
 
     def link(self, name: str) -> str:

@@ -159,6 +159,42 @@ def ignored_children_leave_no_zombies():
 
 
 @probe
+def the_signal_for_a_child_tells_how_it_has_ended():
+    block(SIGCHLD)
+    pid = child(lambda: 7)
+    info, descriptor = signal.sigwaitinfo([SIGCHLD]), LIBC.signalfd(-1, signal_set(SIGCHLD), 0)
+    other = child(signal.raise_signal, SIGTERM)
+    code, sender, number, value = struct.unpack_from("8xiI24xii", os.read(descriptor, 128))
+    return info.si_code, info.si_pid == pid, info.si_status, code, sender == other, number, value
+
+
+@probe
+def a_flag_declines_zombies():
+    block(SIGCHLD)
+    LIBC.sigaction(SIGCHLD, struct.pack("136xi12x", 2), None)  # SA_NOCLDWAIT
+    return outcome(os.waitpid, child(time.sleep, MOMENT), 0), signal.sigpending()
+
+
+@probe
+def rules_of_groups_and_sessions():
+    reading, writing = os.pipe()
+    alone = child(lambda: (os.setsid(), os.write(writing, b"."), signal.pause()))
+    os.read(reading, 1)
+    first, second, spawned = child(signal.pause), child(signal.pause), os.posix_spawn("/bin/sleep", ["sleep", "9"], {})
+    moves = (alone, 0), (spawned, 0), (os.getppid(), 0), (first, alone), (first, second), (first, 0), (second, first)
+    results = [outcome(os.setpgid, *move) for move in moves]
+    os.killpg(first, SIGTERM), os.kill(alone, SIGKILL)
+    ends = [os.waitpid(-first, 0)[1] for _ in (first, second)]
+    return (
+        results,
+        ends,
+        outcome(os.setsid),
+        outcome(os.waitpid, -first, 0),
+        os.waitid(os.P_PGID, 0, os.WEXITED | os.WNOHANG),
+    )
+
+
+@probe
 def a_child_gets_a_signal_at_the_end_of_its_parent():
     def grandchild(writing):
         block(SIGUSR1), LIBC.prctl(1, SIGUSR1), os.close(writing)

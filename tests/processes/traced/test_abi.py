@@ -26,6 +26,8 @@ C_NAMES = {
     "LINUX_CAPABILITY_U32S_3": "_LINUX_CAPABILITY_U32S_3",
     "NEW_UTS_LEN": "__NEW_UTS_LEN",
     "WALL": "__WALL",
+    "WCLONE": "__WCLONE",
+    "WNOTHREAD": "__WNOTHREAD",
 }
 """In Python, an underscore would make these private."""
 IN_NO_HEADER = {

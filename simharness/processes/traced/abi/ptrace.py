@@ -2,7 +2,7 @@
 
 from typing import Final
 
-HEADERS: Final = ("linux/ptrace.h", "linux/wait.h")
+HEADERS: Final = ("linux/ptrace.h",)
 
 PTRACE_CONT: Final = 7
 PTRACE_SINGLESTEP: Final = 9
@@ -24,6 +24,3 @@ PTRACE_O_EXITKILL: Final = 0x10_0000
 PTRACE_EVENT_EXEC: Final = 4
 PTRACE_EVENT_SECCOMP: Final = 7
 PTRACE_EVENT_STOP: Final = 128
-
-WALL: Final = 0x4000_0000
-"""`__WALL` lets `waitpid` report threads too."""

@@ -2,14 +2,18 @@
 
 from typing import Annotated, Final
 
-from simharness.processes.traced.abi.c_types import Byte, Int, Long, Struct, UInt, c_struct
+from simharness.processes.traced.abi.c_types import Byte, Int, Long, Pointer, Struct, UInt, ULong, c_struct
 
 HEADERS: Final = ("linux/signal.h",)
 
 SI_USER: Final = 0
+SI_KERNEL: Final = 0x80
+"""No code is higher."""
 SI_QUEUE: Final = -1
 SI_TIMER: Final = -2
 SI_TKILL: Final = -6
+
+SA_NOCLDWAIT: Final = 2
 
 SIGEV_SIGNAL: Final = 0
 SIGEV_NONE: Final = 1
@@ -44,6 +48,16 @@ class TimerSigInfo(Struct):
     overrun: Int
     value: Long
     _rest: Annotated[tuple[int, ...], Byte * 96] = ()
+
+
+@c_struct("struct sigaction", "sa_")
+class SigAction(Struct):
+    """What a signal does, as the kernel takes it."""
+
+    handler: Pointer
+    flags: ULong
+    restorer: Pointer
+    mask: ULong
 
 
 @c_struct("struct sigevent", "sigev_")

@@ -16,7 +16,10 @@ class SignalfdSigInfo(Struct):
     code: Int
     pid: Int
     uid: UInt
-    _others: Annotated[tuple[int, ...], Byte * 36] = ()
+    _others: Annotated[tuple[int, ...], Byte * 20] = ()
+    status: Int
+    int: Int
+    ptr: ULong
     utime: ULong
     stime: ULong
-    _rest: Annotated[tuple[int, ...], Byte * 56] = ()
+    _rest: Annotated[tuple[Int, ...], Byte * 56] = ()

@@ -50,10 +50,9 @@ from simharness.processes.traced.abi.socket import (
     MMsgHdr,
     MsgHdr,
 )
-from simharness.processes.traced.calls import sockets
+from simharness.processes.traced.calls import signals, sockets
 from simharness.processes.traced.calls.action import DONE, RESTART, RUN, RUN_FREE, Action
 from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
-from simharness.processes.traced.calls.identity import USER_ID
 from simharness.processes.traced.threads import Blocking, Thread, Wait, Waiting, Woken
 from simharness.processes.traced.virtual_files import guest_socket, link_of
 
@@ -160,10 +159,7 @@ def _receive_real(
     if link == _SIGNALFD:
         start, _ = buffers[0]
         for address in range(start, start + result, SignalfdSigInfo.SIZE):
-            info = SignalfdSigInfo.read(thread, address)
-            info.pid, info.uid = thread.machine.processes.virtual_id(info.pid), USER_ID
-            info.utime = info.stime = 0  # real processor times differ between runs
-            info.write(thread, address)
+            signals.translate_read_info(thread, address)
     if sender is not None:
         sockets.translate_unix_name(thread, sender.name, sender.length, capacity)
     if flags & (MSG_WAITALL | MSG_PEEK | MSG_DONTWAIT) == MSG_WAITALL:

@@ -26,14 +26,14 @@ from simharness.processes.traced.abi.sched import (
     CLONE_UNTRACED,
     CLONE_VFORK,
     CLONE_VM,
+    CSIGNAL,
 )
 from simharness.processes.traced.abi.x86_64 import ARGUMENTS, CLONE_CHILD_TID, CLONE_PARENT_TID, RESULT
-from simharness.processes.traced.calls import futexes, signals
-from simharness.processes.traced.calls.action import DONE, RESTART, Action
+from simharness.processes.traced.calls import children, futexes, signals
+from simharness.processes.traced.calls.action import DONE, Action
 from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
-from simharness.processes.traced.calls.signals import INIT_ID
 from simharness.processes.traced.ptrace import EXEC_STOP, EXIT_STOP, system_call
-from simharness.processes.traced.threads import Blocking, Process, Thread, Wait, Waiting
+from simharness.processes.traced.threads import INIT_ID, Process, Thread, Wait, Waiting
 
 if TYPE_CHECKING:
     from simharness.processes.traced.machine import Machine
@@ -43,46 +43,44 @@ FIRST_ID: Final = 4_200_000
 _NAMESPACES: Final = (
     CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWUSER | CLONE_NEWPID | CLONE_NEWNET
 )
-_OWN_GROUP, _ANY_CHILD = 0, -1
-"""What `wait4` takes in place of an id. Any other negative id is that of a group."""
 
 
 class Processes:
     """The processes of one machine."""
 
     def __init__(self, machine: "Machine", first_id: int) -> None:
-        self._machine, self._last_id = machine, first_id
+        self._machine, self._first_id, self._last_id = machine, first_id, first_id
         self.alive: list[Process] = []
         self.ends = 0
         self._virtual: dict[int, int] = {}
-        self._real: dict[int, int] = {}
         self._threads: dict[int, Thread] = {}
-        self._zombies: dict[int, int] = {}
-        """A pidfd of each process that has ended, and that its parent may not have waited for."""
+        self.zombies: list[Process] = []
+        """The processes that have ended, and that their parents have not waited for."""
 
     def add(self, tid: int, creator: Thread | None = None, flags: int = 0) -> Thread:
         """Add a new thread, with the flags of the `clone` by which `creator` has made it."""
         self._machine.tracees.wait_for_new(tid)
+        self._last_id += 1
         if creator is not None and flags & CLONE_THREAD:
             process = creator.process
         else:
-            process = Process(tid, creator.process if creator else None)
+            process = Process(tid, self._last_id, creator.process if creator else None)
             process.start_ns = self._machine.scheduler.now_ns
             self.alive.append(process)
             if creator is not None and flags & CLONE_PARENT:
-                process.parent = creator.process.parent
+                process.parent, process.exit_signal = creator.process.parent, creator.process.exit_signal
+            elif creator is not None:
+                process.exit_signal = flags & CSIGNAL
             if creator is not None and flags & CLONE_VM:
                 process.address_space = creator.process.address_space
-        self._last_id += 1
-        self._real.pop(self._virtual.get(tid, 0), None)  # Linux has reused the id
-        self._virtual[tid], self._real[self._last_id] = self._last_id, tid
+        self._virtual[tid] = self._last_id
         thread = self._threads[self._last_id] = Thread(self._machine, process, tid)
         self._machine.scheduler.runnable.append(thread)
         return thread
 
     def virtual_id(self, real: int) -> int:
-        """Return the id that guests know for a real one."""
-        return self._virtual.get(real, INIT_ID) if real else 0
+        """Return the id that guests know for a real one. An id of theirs stays as it is."""
+        return self._virtual.get(real, INIT_ID) if 0 < real < FIRST_ID else real
 
     def thread(self, virtual: int) -> Thread:
         """Return the thread with this id. The id of a process is that of its main thread.
@@ -97,47 +95,19 @@ class Processes:
 
     def has_ended(self, virtual: int) -> bool:
         """Tell whether this is the id of a thread that has ended."""
-        return virtual in self._real and virtual not in self._threads
+        return self._first_id < virtual <= self._last_id and virtual not in self._threads
 
-    def child_id(self, virtual: int) -> int:
-        """Return the real id for a call that waits. It may be stale, but such a call sees only children of the caller."""
-        if virtual not in self._real:
-            raise failure(errno.ECHILD)
-        return self._real[virtual]
-
-    def process_id(self, virtual: int) -> int:
-        """Return the real id of a process, which may be a zombie.
+    def process(self, virtual: int) -> Process:
+        """Return the process with this id, which may be a zombie.
 
         Raises:
             OSError: ESRCH.
         """
-        return self._real[virtual] if virtual in self.zombies() else self.thread(virtual).process.pid
+        return next((zombie for zombie in self.zombies if zombie.id == virtual), None) or self.thread(virtual).process
 
-    def group(self, virtual: int) -> int:
-        """Return the real id of a process group that has a member.
-
-        Raises:
-            OSError: ESRCH.
-        """
-        real = self._real.get(virtual)
-        members = [*[process.pid for process in self.alive], *[self._real[zombie] for zombie in self.zombies()]]
-        if real is None or real not in map(os.getpgid, members):
-            raise failure(errno.ESRCH)
-        return real
-
-    def zombies(self) -> list[int]:
-        """Return the ids of the processes that have ended, and that their parents have not waited for."""
-        if self._zombies:
-            self._machine.tracees.reap_orphans()
-            self._forget_zombies()
-        return list(self._zombies)
-
-    def _forget_zombies(self) -> None:
-        for virtual, pidfd in list(self._zombies.items()):
-            try:
-                system_call("pidfd_send_signal", pidfd, 0)
-            except ProcessLookupError:
-                os.close(self._zombies.pop(virtual))
+    def members(self, group: int) -> list[Process]:
+        """Return the processes of a group, zombies included."""
+        return [process for process in (*self.alive, *self.zombies) if process.group == group]
 
     def take_main_id(self, thread: Thread) -> None:
         """Give the only thread of a process the id of the process, after `execve`."""
@@ -157,10 +127,6 @@ class Processes:
             system_call("pidfd_send_signal", process.pidfd, signal.SIGKILL)
         for process in dying:
             self.reap(process)
-        self._machine.tracees.reap_orphans()
-        for pidfd in self._zombies.values():
-            os.close(pidfd)
-        self._zombies.clear()
 
     def thread_ended(self, thread: Thread, status: int) -> None:
         """Remove a thread, and with the last one its process."""
@@ -181,16 +147,17 @@ class Processes:
         self._machine.scheduler.calls += 1  # its locks are free
         os.close(process.memory)
         os.close(process.directory)
-        self._forget_zombies()
-        self._zombies[self._virtual[process.pid]] = process.pidfd
+        os.close(process.pidfd)
+        process.status = status
+        self.zombies = [zombie for zombie in self.zombies if zombie.parent is not process]
         release_vfork_parent(process)
         self._machine.process_ended(process, status)
         for child in [child for child in self.alive if child.parent is process]:
             child.parent = None
             if child.parent_death_signal and child.threads:
                 signals.send(child.threads[0], child.parent_death_signal)
-        if process.parent is not None:
-            signals.notify(process.parent)
+        if children.tell_parent(process):
+            self.zombies.append(process)
 
 
 def release_vfork_parent(process: Process) -> None:
@@ -203,9 +170,16 @@ def release_vfork_parent(process: Process) -> None:
 def clone_into(thread: Thread, machine: "Machine", flags: int) -> Thread | None:
     """Run the `clone` or `fork` before which a thread has stopped, up to where the child exists. None if the call has failed."""
     parent_word, child_word = thread.registers[CLONE_PARENT_TID], thread.registers[CLONE_CHILD_TID]
-    if (thread.enter(flags) if thread.call_name == "clone" else thread.enter()) == EXIT_STOP:
+    saved: list[int] = thread.registers[:]
+    stack = thread.arguments[1] if thread.call_name == "clone" else 0
+    # The tracer becomes the real parent: see `children.py`.
+    has_failed = thread.enter(flags | CLONE_PARENT, stack, name="clone") == EXIT_STOP
+    _restore_arguments(thread, saved)
+    if has_failed:
         return None
     child = machine.processes.add(thread.event_message(), thread, flags)
+    child.load_registers()
+    _restore_arguments(child, saved)
     virtual = machine.processes.virtual_id(child.tid)
     if flags & CLONE_PARENT_SETTID:
         INT.store(thread, parent_word, virtual)
@@ -216,12 +190,20 @@ def clone_into(thread: Thread, machine: "Machine", flags: int) -> Thread | None:
     return child
 
 
+def _restore_arguments(thread: Thread, saved: list[int]) -> None:
+    """The guest relies on a call to keep these registers. `vfork` even has its return address in one."""
+    for index in ARGUMENTS:
+        thread.registers[index] = saved[index]
+    thread.store_registers()
+
+
 def fork_template(thread: Thread, machine: "Machine") -> Thread:
     """Copy a template into a machine, and leave it before the same `clone` again. So all copies have the same memory."""
     saved: list[int] = thread.registers[:]
     child = clone_into(thread, machine, saved[ARGUMENTS[0]] | CLONE_PARENT)
     if child is None:
         raise failure(-thread.registers[RESULT])
+    child.process.group = child.process.session = INIT_ID  # those of the template are ids of another machine
     thread.enter()
     thread.rewind(saved)
     return child
@@ -229,7 +211,7 @@ def fork_template(thread: Thread, machine: "Machine") -> Thread:
 
 @handles("clone", "fork", "vfork")
 def _clone(thread: Thread, flags: int) -> Waiting[int | Action]:
-    flags = {"fork": 0, "vfork": CLONE_VM | CLONE_VFORK}.get(thread.call_name, flags)
+    flags = {"fork": signal.SIGCHLD, "vfork": CLONE_VM | CLONE_VFORK | signal.SIGCHLD}.get(thread.call_name, flags)
     if flags & _NAMESPACES:
         raise failure(errno.EPERM)
     if flags & (CLONE_PIDFD | CLONE_UNTRACED):
@@ -282,33 +264,6 @@ def _exit_now(thread: Thread) -> Action:
     return DONE
 
 
-def _wait_for_child(thread: Thread, *arguments: int) -> Blocking:
-    processes = thread.machine.processes
-    ends = processes.ends
-    return thread.block((), None, *arguments, is_ready=lambda: processes.ends != ends)
-
-
-@handles("wait4")
-def _wait4(thread: Thread, pid: Int, _status: int, _options: Int, usage: int) -> Blocking:
-    processes = thread.machine.processes
-    real = pid if pid in {_OWN_GROUP, _ANY_CHILD} else processes.child_id(pid) if pid > 0 else -processes.child_id(-pid)
-    result = yield from _wait_for_child(thread, real)
-    if result is RESTART or result <= 0:
-        return result
-    Rusage().store(thread, usage)
-    return processes.virtual_id(result)
-
-
-@handles("waitid")
-def _waitid(thread: Thread, kind: Int, pid: Int, info: int, _options: Int, usage: int) -> Blocking:
-    real = thread.machine.processes.child_id(pid) if kind in {os.P_PID, os.P_PGID} and pid else pid
-    result = yield from _wait_for_child(thread, kind, real)
-    if result == 0:
-        signals.translate_stored_info(thread, info)
-        Rusage().store(thread, usage)
-    return result
-
-
 @handles("getrusage")
 def _getrusage(thread: Thread, _who: Int, usage: int) -> Outcome:
     Rusage().write(thread, usage)
@@ -317,7 +272,7 @@ def _getrusage(thread: Thread, _who: Int, usage: int) -> Outcome:
 
 @handles("getpid")
 def _getpid(thread: Thread) -> Outcome:
-    return thread.machine.processes.virtual_id(thread.process.pid)
+    return thread.process.id
 
 
 @handles("gettid")
@@ -325,34 +280,8 @@ def _gettid(thread: Thread) -> Outcome:
     return thread.machine.processes.virtual_id(thread.tid)
 
 
-@handles("getppid")
-def _getppid(thread: Thread) -> Outcome:
-    parent = thread.process.parent
-    return INIT_ID if parent is None else thread.machine.processes.virtual_id(parent.pid)
-
-
 @handles("set_tid_address")
 def _set_tid_address(thread: Thread, address: int) -> Outcome:
     thread.clear_tid_address = address
     thread.run()
     return _gettid(thread)
-
-
-@handles("setsid", "getpgrp")
-def _own_group(thread: Thread) -> Outcome:
-    result = thread.run()
-    return result if result < 0 else thread.machine.processes.virtual_id(result)
-
-
-@handles("getpgid", "getsid")
-def _group_of(thread: Thread, pid: Int) -> Outcome:
-    processes = thread.machine.processes
-    real = processes.process_id(pid) if pid else thread.process.pid
-    return processes.virtual_id(os.getsid(real) if thread.call_name == "getsid" else os.getpgid(real))
-
-
-@handles("setpgid")
-def _setpgid(thread: Thread, pid: Int, group: Int) -> Outcome:
-    processes = thread.machine.processes
-    real = processes.process_id(pid) if pid else thread.process.pid
-    return thread.run(real, real if group in {0, processes.virtual_id(real)} else processes.group(group))

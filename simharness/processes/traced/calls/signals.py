@@ -2,25 +2,25 @@
 
 import ctypes
 import errno
-import os
 import signal
 from typing import Final
 
 from simharness.processes.net.errors import failure
 from simharness.processes.traced.abi.c_types import Int
-from simharness.processes.traced.abi.siginfo import SI_QUEUE, SI_TKILL, SI_USER, SigInfo
+from simharness.processes.traced.abi.siginfo import SI_KERNEL, SI_QUEUE, SI_TKILL, SI_USER, SigInfo
+from simharness.processes.traced.abi.signalfd import SignalfdSigInfo
 from simharness.processes.traced.calls.action import RESTART, RUN
 from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.calls.identity import USER_ID
 from simharness.processes.traced.ptrace import ThreadEndedError, system_call
-from simharness.processes.traced.threads import Blocking, Process, Thread, Wait, Waiting, Woken, signal_bit
+from simharness.processes.traced.threads import INIT_ID, Blocking, Process, Thread, Wait, Waiting, Woken, signal_bit
 
-INIT_ID: Final = 1
-"""The parent of the first process and of orphans. It belongs to root."""
 _STOPS: Final = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
 _FROM_PROCESS: Final = (SI_USER, SI_QUEUE, SI_TKILL)
 """The codes of signals that name their sender."""
 _ALL_PROCESSES: Final = -1
+_DISGUISE: Final = -1_000
+"""Linux lets one process send another only negative codes. So the tracer adds this, and subtracts it before a guest looks."""
 
 
 def send(thread: Thread, number: int, info: bytes = b"", *, to_process: bool = True) -> None:
@@ -70,14 +70,31 @@ def deliver(thread: Thread, number: int) -> None:
     thread.signal = number
 
 
+def disguised(info: SigInfo) -> bytes:
+    """Return what `send` needs for a guest to receive this `siginfo_t`, whatever its code is."""
+    copy = SigInfo.unpack(bytes(info))
+    if copy.code >= 0 or copy.code == SI_TKILL:
+        copy.code += _DISGUISE
+    return bytes(copy)
+
+
 def _translated(thread: Thread, info: SigInfo) -> SigInfo:
-    """Give a `siginfo_t` the ids of the machine, and remove real processor times."""
-    if info.signo == signal.SIGCHLD:
-        info.utime = info.stime = 0
-    # `waitid` with WNOHANG leaves the signal 0 if no child has ended.
-    if info.signo == signal.SIGCHLD or (info.signo and info.code in _FROM_PROCESS):
+    """Give a `siginfo_t` its true code, and the ids of the machine."""
+    if info.code <= _DISGUISE + SI_KERNEL:
+        info.code -= _DISGUISE
+    if info.code in _FROM_PROCESS:
         info.pid, info.uid = thread.machine.processes.virtual_id(info.pid), USER_ID
     return info
+
+
+def translate_read_info(thread: Thread, address: int) -> None:
+    """Translate a signal that a guest has read from a signalfd."""
+    info = SignalfdSigInfo.read(thread, address)
+    if info.code <= _DISGUISE + SI_KERNEL:
+        # Linux has taken it for a queued signal, whose value lies where the status of a child does.
+        info.code, info.status, info.int, info.ptr = info.code - _DISGUISE, info.int, 0, 0
+    info.pid, info.uid = thread.machine.processes.virtual_id(info.pid), USER_ID
+    info.write(thread, address)
 
 
 def translate_stored_info(thread: Thread, address: int) -> None:
@@ -94,13 +111,17 @@ def _kill(thread: Thread, pid: Int, number: Int) -> Outcome:
         raise NotSimulatedCallError("a signal to all processes", errno.EPERM)
     if pid == INIT_ID:
         raise failure(errno.EPERM)
-    if pid > 0:
-        targets = [] if pid in processes.zombies() else [processes.thread(pid).process]
-        real = targets[0].pid if targets else 0
-    else:
-        real = -processes.group(-pid) if pid else -os.getpgid(thread.process.pid)
-        targets = [process for process in processes.alive if os.getpgid(process.pid) == -real]
-    return _signal(thread, targets, number, real) if targets else 0
+    if pid <= 0 and thread.call_name != "kill":
+        raise failure(errno.ESRCH)
+    members = [processes.process(pid)] if pid > 0 else processes.members(-pid or thread.process.group)
+    if not members:
+        raise failure(errno.ESRCH)
+    # The sender comes last: with a signal pending it could make no further call.
+    targets = sorted([process for process in members if process.threads], key=lambda process: process is thread.process)
+    if number != signal.SIGKILL:
+        for process in targets[:-1]:
+            thread.inject("kill", process.pid, number)
+    return _signal(thread, targets, number, targets[-1].pid) if targets else 0
 
 
 @handles("tgkill", "rt_tgsigqueueinfo")
@@ -120,7 +141,7 @@ def _tkill(thread: Thread, tid: Int, number: Int) -> Outcome:
 def _signal(thread: Thread, targets: list[Process], number: int, *ids: int) -> Waiting[int]:
     if number == signal.SIGKILL:
         # One after the other, the sender last. If the kernel killed them all, they would end in any order.
-        for process in sorted(targets, key=lambda process: process is thread.process):
+        for process in targets:
             if process.threads:
                 send(process.threads[0], number)
         if thread.has_ended:

@@ -277,7 +277,7 @@ CALLS: Final = {
     "request_key": _OLD_KERNEL,
     "rmdir": _HANDLER,
     "rseq": _OLD_KERNEL,
-    "rt_sigaction": _KERNEL,
+    "rt_sigaction": _HANDLER,
     "rt_sigpending": _KERNEL,
     "rt_sigprocmask": _KERNEL,
     "rt_sigqueueinfo": _NO_STOP,
