@@ -84,6 +84,8 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """The value of each parameter, as Python."""
     seed: int = 0
     """The seed of the example. It takes effect when the test function begins; until then only that of the scenario counts."""
+    latency_ns: int = 0
+    """The latency of all direct links from then on. With 0 they keep theirs."""
     services: dict[str, ServiceDecl] = {}
 
     def service_by_peer(self) -> dict[str, str]:

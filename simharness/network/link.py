@@ -75,6 +75,11 @@ class Link:
         # because a mutation may undo the future ones.
         self._cache_changes: list[tuple[int, int]] | None = None if from_host else [(0, _COLD)]
 
+    def set_latency(self, latency_ns: int) -> None:
+        """Change the latency of later messages."""
+        self.policy = replace(self.policy, latency_ns=latency_ns)
+        self._policy = replace(self._policy, latency_ns=latency_ns)
+
     def skip_draws(self) -> None:
         """Skip the draws of a send that is refused before it reaches this leg."""
         self._skipped += _DRAWS

@@ -295,6 +295,13 @@ class LinkNetwork:
 
     # --- routes and legs -------------------------------------------------------------------------------------------
 
+    def set_latency(self, latency_ns: int) -> None:
+        """Change the latency of all direct routes. Messages in flight keep their arrival times."""
+        for source, row in self._routes.items():
+            for target in self._routes:
+                if isinstance(route := row.get(target) or self._open(source, target), Link):
+                    route.set_latency(latency_ns)
+
     def _open(self, source: str, target: str) -> Link | Relayed | None:
         """Resolve and store the route of a host pair on first use."""
         if source == target or target not in self._inboxes:

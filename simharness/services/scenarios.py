@@ -16,7 +16,7 @@ from simharness.model.links import LinkPolicy
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.model.service_test import RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
-from simharness.model.units import NS_PER_S
+from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.processes.host import module_search
 from simharness.processes.net.names import service_of
 from simharness.processes.traced.command import find_program
@@ -30,7 +30,8 @@ _RUNNER_IMPORTS: Final = ["_pytest.assertion.rewrite", "simharness.properties._h
 _SCRIPT_IN_SHELL: Final = re.compile(r"(\bpython3? +)([\w.][\w./-]*\.py)\b")
 _PROJECT_FILES: Final = ("pyproject.toml", "pytest.ini", "setup.cfg", "tox.ini")
 _PEER_FIELD: Final = re.compile(r"peers\[(\d+)\]\.kind_config\.(entry)?")
-_LINKS: Final = links(latency_ms=ints(1, 10), reorder_ppm=0)
+_MAX_LATENCY_MS: Final = 10
+_LINKS: Final = links(latency_ms=ints(1, _MAX_LATENCY_MS), reorder_ppm=0)
 
 
 class Start(NamedTuple):
@@ -51,10 +52,14 @@ def example_of(scenario: Scenario, start: Start, seed: int, arguments: Mapping[s
     `arguments` has the source of each value (see `argument_text`). The default is those of `scenario`.
     """
     assert scenario.test is not None
-    test = replace(
-        scenario.test, seed=seed, arguments=dict(scenario.test.arguments if arguments is None else arguments)
-    )
+    sources = dict(scenario.test.arguments if arguments is None else arguments)
+    test = replace(scenario.test, seed=seed, latency_ns=_latency_ns(seed), arguments=sources)
     return replace(scenario, seed=start.seed, default_link=start.link, test=test)
+
+
+def _latency_ns(seed: int) -> int:
+    """Return the latency of an example. A search has too few starts to try each, and some bugs need a slow or a fast link."""
+    return (1 + seed % _MAX_LATENCY_MS) * NS_PER_MS
 
 
 def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[Any]]) -> st.SearchStrategy[Scenario]:
@@ -80,7 +85,9 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
             default_link=start.link,
             peers=peers,
             meshes=(MeshDecl(),),
-            test=ServiceTestDecl(function=function, arguments=sources, seed=seed, services=services),
+            test=ServiceTestDecl(
+                function=function, arguments=sources, seed=seed, latency_ns=_latency_ns(seed), services=services
+            ),
         )
 
     return scenarios()
