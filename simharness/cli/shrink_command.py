@@ -14,6 +14,7 @@ from simharness.cli.view_files import write_failure_page
 from simharness.model.errors import InputError
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario, ShrinkLimits, mutation_counts
+from simharness.model.snapshots import using_snapshots
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load
@@ -51,7 +52,9 @@ def run(args: argparse.Namespace) -> int:
             )
             interrupted = None
             try:
-                shrunk = shrinker.run()
+                with using_snapshots():
+                    shrunk = shrinker.run()
+                shrinker.confirm()
             except KeyboardInterrupt as signal:
                 shrunk, interrupted = shrinker.so_far(), signal
     except InputError as error:  # the error names the scenario, not its file

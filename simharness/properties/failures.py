@@ -55,7 +55,9 @@ _KNOWN: Final = (
 )
 SHARED_STATE: Final = "shared_state"
 """The failure kind of hosts that keep state outside their instances."""
-_NOT_IN_A_RUN: Final = ("nondeterminism", SHARED_STATE)
+SNAPSHOT_DIFFERS: Final = "snapshot_differs"
+"""The failure kind of a run that began from a snapshot and differs from the cold run."""
+_NOT_IN_A_RUN: Final = ("nondeterminism", SHARED_STATE, SNAPSHOT_DIFFERS)
 """Failure kinds that a single run of the scenario file cannot show."""
 
 
@@ -247,7 +249,7 @@ def look_lines(failure: Failure, session: Session, *, has_page: bool = True) -> 
     if failure.shown_by_file:
         place = folder(failure, session)
         return (f"{place}/{VIEW}" if has_page else shlex.join(("simharness", "view", f"{place}/scenario.toml")),)
-    if not failure.test_id or failure.kind == SHARED_STATE:
+    if not failure.test_id or failure.kind in (SHARED_STATE, SNAPSHOT_DIFFERS):
         return ()
     path = shlex.quote(f"{folder(failure, session)}/bundle")
     if failure.kind == "nondeterminism":

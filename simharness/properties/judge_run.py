@@ -16,9 +16,10 @@ from simharness.model.errors import EngineAbort
 from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS, Limits
 from simharness.model.kind import KindRegistry
 from simharness.model.scenario import Scenario, faults_of
+from simharness.model.snapshots import HOW_TO_TURN_OFF, SnapshotUse, using_snapshots
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
-from simharness.properties.failures import Failure, of_verdicts
+from simharness.properties.failures import SNAPSHOT_DIFFERS, Failure, of_verdicts
 from simharness.properties.goals import Goal, Goals
 from simharness.properties.session_options import PropertyStats
 from simharness.properties.vacuity import add_goals, goals_of_run
@@ -39,6 +40,8 @@ class Example(NamedTuple):
     """The goals of its property; see `vacuity`."""
     step_error: str = ""
     """The exception of a rule or an invariant that has ended it. Its assertion `rules_hold` must then fail."""
+    snapshots: SnapshotUse = SnapshotUse()
+    """How its run has used snapshots."""
 
 
 class ExampleResult(msgspec.Struct, frozen=True):
@@ -55,7 +58,8 @@ class ExampleResult(msgspec.Struct, frozen=True):
         """The worst that happened: `Diverged`, `Abort`, `Fail`, `Inconclusive` or `Pass`."""
         if self.failure is None:
             return worst_outcome(self.verdicts)
-        return {"nondeterminism": "Diverged", "engine_abort": "Abort"}.get(self.failure.kind, "Fail")
+        outcomes = {"nondeterminism": "Diverged", SNAPSHOT_DIFFERS: "Diverged", "engine_abort": "Abort"}
+        return outcomes.get(self.failure.kind, "Fail")
 
 
 def run_example(scenario: Scenario, kinds: KindRegistry, limits: Limits = DEFAULT_LIMITS) -> Example:
@@ -76,14 +80,14 @@ def without_debugger(example: Example, kinds: KindRegistry, scenario: Scenario) 
     setting.has_opened = False
     with debugging(None):
         again = run_example(scenario, kinds, example.limits)
-    return example._replace(run=again.run, effects=again.effects)
+    return example._replace(run=again.run, effects=again.effects, snapshots=again.snapshots)
 
 
 def judge_example(example: Example, kinds: KindRegistry, *, twice: bool, test_id: str = "") -> ExampleResult:
     """Judge one example, with its second run if it needs one. A search takes the two steps itself, and reports between them."""
     example = without_debugger(example, kinds, example.run.scenario)
     result = judge_first_run(example, kinds, test_id=test_id)
-    divergence = check_second_run(example.run, result, kinds, twice=twice, test_id=test_id)
+    divergence = check_second_run(example, result, kinds, twice=twice, test_id=test_id)
     return result if divergence is None else msgspec.structs.replace(result, failure=divergence)
 
 
@@ -109,19 +113,55 @@ def judge_first_run(example: Example, kinds: KindRegistry, *, test_id: str = "")
 
 
 @debugging(None)
+@using_snapshots(is_on=False)
 def check_second_run(
-    run: Run, result: ExampleResult, kinds: KindRegistry, *, twice: bool, test_id: str = ""
+    example: Example, result: ExampleResult, kinds: KindRegistry, *, twice: bool, test_id: str = ""
 ) -> Failure | None:
-    """Return the failure of an example whose second run differs from the first.
+    """Return the failure of an example whose second run differs from the first. The second run is cold.
 
     A failing example runs a second time, because a failure that does not repeat is lost determinism. With `twice`, any does.
     """
-    if result.outcome in ("Abort", "Diverged") or not (twice or result.failure):
+    run = example.run
+    if result.outcome == "Diverged" or not (twice or result.failure):
         return None
-    difference = rerun_and_diff(run, kinds)
+    if example.snapshots.is_branched:
+        return _check_cold(example, kinds, test_id)
+    difference = None if result.outcome == "Abort" else rerun_and_diff(run, kinds)
     if difference is None:
         return None
     return divergence_failure(run.scenario, tuple(difference.splitlines()), test_id=test_id)
+
+
+def _check_cold(example: Example, kinds: KindRegistry, test_id: str) -> Failure | None:
+    """Compare a run from a snapshot with the cold run. If they differ, another cold run shows whether the system is the cause."""
+    scenario = example.run.scenario
+    written = loads(emit(scenario), kinds, name=scenario.name)
+    cold = simulate(written, kinds, catch_abort=True, limits=example.limits)
+    if (difference := _difference(example.run, cold)) is None:
+        return None
+    again = simulate(written, kinds, catch_abort=True, limits=example.limits)
+    if (between_cold := _difference(cold, again)) is not None:
+        return divergence_failure(scenario, tuple(between_cold.splitlines()), test_id=test_id)
+    evidence = (
+        "Two cold runs agree, so this is a defect of simharness, unless your system is nondeterministic in rare runs only.",
+        f"The earlier examples prove nothing either. Please report it, and {HOW_TO_TURN_OFF}",
+        *difference.splitlines(),
+    )
+    return msgspec.structs.replace(
+        divergence_failure(scenario, evidence, test_id=test_id),
+        kind=SNAPSHOT_DIFFERS,
+        headline=f"a run from a snapshot differs from the cold run in {scenario.name}",
+    )
+
+
+def _difference(first: Run, second: Run) -> str | None:
+    """Return where two runs differ, or None. The events before an abort may depend on real time, so only its rule counts."""
+    if first.abort is None and second.abort is None:
+        is_same = first.digest == second.digest
+        return None if is_same else str(first_divergence(event_lines(first.records), event_lines(second.records)))
+    if first.abort is not None and second.abort is not None and first.abort.rule == second.abort.rule:
+        return None
+    return f"the first run was aborted: {first.abort}" if first.abort else f"the second run was aborted: {second.abort}"
 
 
 def label_of_run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> str:
@@ -144,13 +184,7 @@ def _abort_of_checkers(run: Run) -> EngineAbort | None:
 
 def rerun_and_diff(run: Run, kinds: KindRegistry) -> str | None:
     """Run the scenario file of a run and return where the events differ, None if they are the same."""
-    try:
-        second = simulate(loads(emit(run.scenario), kinds, name=run.scenario.name), kinds)
-    except EngineAbort as abort:
-        return f"the second run was aborted: {abort}"
-    if second.digest == run.digest:
-        return None
-    return str(first_divergence(event_lines(run.records), event_lines(second.records)))
+    return _difference(run, simulate(loads(emit(run.scenario), kinds, name=run.scenario.name), kinds, catch_abort=True))
 
 
 def divergence_failure(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:

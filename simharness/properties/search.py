@@ -13,6 +13,7 @@ from simharness.model.execution import Limits
 from simharness.model.interrupts import handlers_interrupting, is_interrupt
 from simharness.model.progress import at_checkpoints
 from simharness.model.scenario import Scenario
+from simharness.model.snapshots import drop_snapshots
 from simharness.properties import _hypothesis, session_options
 from simharness.properties.distinct_failures import deciding_failure, goes_on_after
 from simharness.properties.failures import Failure, PropertyFailedError, failure_error
@@ -210,6 +211,8 @@ def _run_to_end(loop: Callable[[], object]) -> None:
     except _SearchEnded as end:
         if end.error is not None:
             raise end.error from None
+    finally:
+        drop_snapshots()
 
 
 def _is_list_done(stats: PropertyStats, examples_before: int, chosen: SearchSettings) -> bool:

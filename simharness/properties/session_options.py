@@ -10,6 +10,7 @@ import msgspec
 from hypothesis import HealthCheck, Phase, settings
 
 from simharness.model.rng import siphash
+from simharness.model.snapshots import SnapshotUse
 from simharness.overrides import Overrides
 from simharness.properties.faults.site_list import SiteList
 from simharness.registry import KINDS
@@ -153,7 +154,19 @@ class PropertyStats:
         self.left_out = ""
         """Why no example was compared between processes, if that is so."""
         self.notes: list[str] = []
-        """Lines about known failures whose scenario file did not run, and about an example that was stopped."""
+        """Lines about known failures whose scenario file did not run, about an example that was stopped, and about snapshots."""
+        self.reused = 0
+        """The examples that began from the snapshot of an earlier one."""
+        self.not_copied = ""
+        """The first reason why a start had no snapshot."""
+
+    def add_snapshot_use(self, use: SnapshotUse) -> bool:
+        """Count an example. Return whether it is the first that has reused a snapshot: a cold run must confirm that one."""
+        if use.not_copied and not self.not_copied:
+            self.not_copied = use.not_copied
+            self.notes.append(f"examples are slower, because a snapshot of the start was refused: {use.not_copied}")
+        self.reused += use.is_reused
+        return use.is_reused and self.reused == 1
 
     def start_sites(self) -> SiteList:
         """Begin a new list and return it. One test may run the same search twice, and no list carries over."""

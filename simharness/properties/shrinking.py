@@ -33,7 +33,9 @@ from simharness.model.mutations import (
     mutation_of,
 )
 from simharness.model.process import ended_by_signals
+from simharness.model.program_events import EXECUTABLE_KIND
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
+from simharness.model.snapshots import using_snapshots
 from simharness.model.units import NS_PER_MS
 from simharness.properties._hypothesis import Draws, draw_from, shrink_choices
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns
@@ -52,7 +54,7 @@ from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate
 from simharness.shrink import passes
 from simharness.shrink.origin import Candidate, Choices, Origin
-from simharness.shrink.shrinker import Progress, Shrinker, Shrunk
+from simharness.shrink.shrinker import NOT_CONFIRMED, Progress, Shrinker, Shrunk
 
 _NUMBERS: Final = {
     "duration_ns": "duration_ms",
@@ -358,6 +360,7 @@ _RERUNS: Final = 4
 """How often a scenario is run twice, to see a difference that appears in some runs only."""
 
 
+@using_snapshots(is_on=False)
 def runs_differ(scenario: Scenario, kinds: KindRegistry) -> bool:
     """Tell whether two runs of a scenario differ, in any of a few attempts."""
     return any(rerun_and_diff(simulate(scenario, kinds), kinds) is not None for _ in range(_RERUNS))
@@ -382,8 +385,11 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
         observer.shrinking(best, progress.percent)
 
     def finish(shrunk: Shrunk) -> Failure:
+        cold = _failure_of(shrunk.scenario, failure, kinds, limits)
+        if cold is failure and any(peer.kind == EXECUTABLE_KIND for peer in failure.scenario.peers):
+            session.stats(failure.property_name).notes.append(NOT_CONFIRMED)
         small = structs.replace(
-            _failure_of(shrunk.scenario, failure, kinds, limits),
+            cold,
             machine=failure.machine,
             runtime=failure.runtime,
             blob=failure.blob,
@@ -400,22 +406,24 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
         return small
 
     try:
-        shrinker = Shrinker(
-            failure.scenario,
-            kinds,
-            origin=origin,
-            max_runs=MAX_RUNS,
-            max_total_dispatches=MAX_TOTAL_DISPATCHES,
-            is_time_up=observer.stopwatch(seconds) if seconds else None,
-            limits=limits,
-            differs=partial(runs_differ, kinds=kinds) if failure.kind == "nondeterminism" else None,
-            progress=update,
-        )
+        with using_snapshots():
+            shrinker = Shrinker(
+                failure.scenario,
+                kinds,
+                origin=origin,
+                max_runs=MAX_RUNS,
+                max_total_dispatches=MAX_TOTAL_DISPATCHES,
+                is_time_up=observer.stopwatch(seconds) if seconds else None,
+                limits=limits,
+                differs=partial(runs_differ, kinds=kinds) if failure.kind == "nondeterminism" else None,
+                progress=update,
+            )
     except InputError:  # one run of the file does not show the failure
         return failure
     first = shrinker.so_far().scenario
     try:
-        shrunk = shrinker.run()
+        with using_snapshots():
+            shrunk = shrinker.run()
     except InputError:  # a candidate cannot run at all
         return failure
     except KeyboardInterrupt:
@@ -434,7 +442,7 @@ def with_steps(failure: Failure, origin: Origin, scenario: Scenario) -> Failure:
 
 
 def _failure_of(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Limits) -> Failure:
-    """Return the failure of a smaller scenario, with its own time and evidence."""
+    """Return the failure of a smaller scenario, with its own time and evidence; `before` if it passes. The run is cold."""
     if before.kind == "nondeterminism":
         return structs.replace(before, scenario=scenario)
     run = simulate(scenario, kinds, limits=limits, catch_abort=True)

@@ -40,6 +40,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
         "help": f"shrink a failure for at most N seconds of real time (default: {SHRINK_SECONDS})",
     },
     "--sim-check-determinism": {"action": "store_true", "help": "run every example twice to check determinism"},
+    "--sim-no-snapshots": {"action": "store_true", "help": "start the services anew in each example"},
     "--sim-coverage": {"action": "store_true", "help": "fail if a required fault or event never occurs"},
     "--sim-no-skip": {"action": "store_true", "help": "fail, not skip, a test whose server or package is missing"},
     "--sim-artefacts": {"metavar": "DIR", "help": "directory for failures and verdicts (default: .simharness)"},

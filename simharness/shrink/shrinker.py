@@ -20,8 +20,10 @@ from simharness.model.errors import InputError, RefusedError
 from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.model.kind import KindRegistry
 from simharness.model.mutations import mutation_of
+from simharness.model.program_events import EXECUTABLE_KIND
 from simharness.model.rng import Stream
 from simharness.model.scenario import Scenario, faults_of
+from simharness.model.snapshots import HOW_TO_TURN_OFF, using_snapshots
 from simharness.model.units import NS_PER_S
 from simharness.run import kinds_of
 from simharness.scenario.emit import emit
@@ -49,6 +51,9 @@ _MAX_SIZE_CHOICES: Final = 32
 _SMALL_CHOICES: Final = range(8)
 _CHOICE_VALUES: Final = 64
 """Our strategies choose among at most this many values. A strategy replaces a choice that is too high by its simplest one."""
+NOT_CONFIRMED: Final = (
+    f"the shrunk scenario fails from a snapshot, but not in a cold run. To shrink it, {HOW_TO_TURN_OFF}"
+)
 
 _Pass = Callable[[], Iterable[Candidate]]
 
@@ -197,6 +202,19 @@ class Shrinker:
         complete = complete and self._runs_left > 0
         self._trim()
         return self.so_far()._replace(complete=complete)
+
+    @using_snapshots(is_on=False)
+    def confirm(self) -> None:
+        """Run the smallest scenario cold, if its run may have begun from a snapshot. Its file means the cold run.
+
+        Raises:
+            InputError: If that run does not have the failure.
+        """
+        scenario = self.best.scenario
+        if self._differs is None and any(peer.kind == EXECUTABLE_KIND for peer in scenario.peers):
+            cold = self._first_failure(scenario)
+            if cold is None or cold.signature != self.failure.signature:
+                raise InputError(file=scenario.name, field="(run)", rule=NOT_CONFIRMED)
 
     def so_far(self) -> Shrunk:
         """Return the smallest scenario that has been found.

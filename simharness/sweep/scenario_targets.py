@@ -17,6 +17,7 @@ from simharness.model.code_reference import load_reference
 from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS
 from simharness.model.mutations import kind_of
 from simharness.model.scenario import Scenario, mutation_counts
+from simharness.model.snapshots import using_snapshots
 from simharness.overrides import Overrides
 from simharness.properties import session_options
 from simharness.properties.failures import run_command
@@ -44,6 +45,7 @@ class ExampleTarget(SweepTarget):
     max_shrink_runs = 5_000
     max_shrink_dispatches = 1 << 62
     _last: tuple[int, Case, DrawnExample] | None = None
+    _has_reused = False
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the scenario of a run."""
@@ -63,6 +65,9 @@ class ExampleTarget(SweepTarget):
         """Return the row of a run. The second run starts from the scenario file; a failing run always has one."""
         drawn = self.example(seed, case)
         example = drawn.ran or run_example(drawn.scenario, KINDS, drawn.limits)._replace(goals=drawn.goals)
+        # A cold run confirms the first example of each process that begins from the snapshot of an earlier one.
+        twice |= example.snapshots.is_reused and not self._has_reused
+        self._has_reused |= example.snapshots.is_reused
         return {
             "seed": seed,
             "case": dict(case),
@@ -119,7 +124,9 @@ class ExampleTarget(SweepTarget):
                 progress=lambda state: progress(state.runs),
             )
             try:
-                shrunk = shrinker.run()
+                with using_snapshots():
+                    shrunk = shrinker.run()
+                shrinker.confirm()
             except KeyboardInterrupt:
                 raise ShrinkInterrupted(self._file(row, shrinker.so_far().scenario)) from None
         return self._file(row, shrunk.scenario)._replace(is_complete=shrunk.complete)
