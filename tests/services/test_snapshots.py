@@ -1,0 +1,67 @@
+"""Examples begin from a snapshot of their start, and cold runs confirm them (ruling SV13)."""
+
+import pytest
+from msgspec.structs import replace
+
+from simharness.model.errors import EngineAbort
+from simharness.model.snapshots import NO_SNAPSHOTS, SnapshotUse, drop_snapshots, using_snapshots
+from simharness.properties import judge_run
+from simharness.properties.judge_run import judge_example, run_example
+from simharness.properties.session_options import PropertyStats
+from simharness.registry import KINDS
+from simharness.run import Run, simulate
+from tests.processes.traced.support import scenario_of as executables
+from tests.processes.traced.support import shell, what_is_missing
+from tests.services.apps import prepared
+from tests.services.test_runs import scenario_of
+
+
+@pytest.fixture
+def _tracer() -> None:
+    if reason := what_is_missing((), ()):
+        pytest.skip(reason)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("_tracer")
+def test_runs_are_cold_with_the_option_and_with_real_files(tmp_path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def second_use(**config) -> SnapshotUse:
+        for _ in range(2):
+            with using_snapshots() as use:
+                simulate(executables({"a": shell(f"echo >> {tmp_path}/log" if config else "true", **config)}))
+        drop_snapshots()
+        return use
+
+    assert second_use().is_branched
+    assert "`writable`" in second_use(writable=[str(tmp_path)]).not_copied
+    assert (tmp_path / "log").read_text() == "\n\n"
+    monkeypatch.setenv(NO_SNAPSHOTS, "1")
+    assert second_use() == SnapshotUse()
+
+
+@pytest.mark.slow
+def test_a_second_cold_run_tells_a_wrong_copy_from_a_nondeterministic_system(monkeypatch: pytest.MonkeyPatch) -> None:
+    scenario = scenario_of(prepared.as_programs)
+    right = run_example(scenario, KINDS)._replace(snapshots=SnapshotUse(is_branched=True))
+    cold, other = right.run, simulate(replace(scenario, seed=1))
+    wrong = Run(scenario, other.records, other.termination)
+    aborted = Run(scenario, [], cold.termination, EngineAbort(rule="snapshot-differs", detail=""))
+
+    def failure_of(run: Run, *cold_runs: Run, twice: bool = True):
+        left = list(cold_runs)
+        monkeypatch.setattr(judge_run, "simulate", lambda *_, **__: left.pop(0))
+        failure = judge_example(right._replace(run=run), KINDS, twice=twice).failure
+        assert not left
+        return failure
+
+    assert failure_of(cold, cold) is None
+    assert "--sim-no-snapshots" in " ".join(failure_of(wrong, cold, cold).evidence)
+    assert failure_of(wrong, cold, other).kind == "nondeterminism"
+    assert failure_of(aborted, cold, cold, twice=False).kind == "snapshot_differs"
+    assert failure_of(aborted, aborted, twice=False).kind == "engine_abort"
+
+
+def test_the_first_reuse_runs_twice_and_a_refusal_is_named_once() -> None:
+    stats, refused, reused = PropertyStats(), SnapshotUse(not_copied="inotify"), SnapshotUse(is_reused=True)
+    assert [stats.add_snapshot_use(use) for use in (refused, reused, refused, reused)] == [False, True, False, False]
+    assert ["inotify" in note for note in stats.notes] == [True]
