@@ -197,9 +197,17 @@ class UndoLog:
         """Open files without a name. One that was opened with `O_TMPFILE` can get a name."""
         self._names_nameless = False
 
+    def renumber(self, numbers: dict[int, int]) -> None:
+        """Learn the new inode number of each file, after the files were replaced by copies. `note_result` must come before that."""
+        for inodes in (self._inodes, self._nameless):
+            kept = {numbers[number]: inode for number, inode in inodes.items() if number in numbers}
+            inodes.clear()
+            for number, inode in kept.items():
+                inodes[number], inode.number = inode, number
+
     def inode(self, status: os.stat_result) -> Inode:
         """Return the file with this status."""
-        self._note_result()
+        self.note_result()
         if status.st_nlink:
             return self._inode(status)
         if status.st_ino not in self._nameless or not status.st_size:  # an empty one may have a reused number
@@ -208,7 +216,7 @@ class UndoLog:
 
     def before_naming(self, *paths: Path, is_nameless: bool = False) -> None:
         """Announce a call that may add, remove or replace these names. With `is_nameless`, it gives an open file its first name."""
-        self._note_result()
+        self.note_result()
         self._announced = [(path, self._inode_at(path.parent), self._inode_at(path)) for path in paths]
         self._names_nameless = is_nameless
         if (status := _status(paths[-1])) is not None and (status.st_nlink == 1 or stat.S_ISDIR(status.st_mode)):
@@ -220,7 +228,7 @@ class UndoLog:
 
         POSIX does not promise that a sync of a new file also saves its name. But ext4, XFS and Btrfs do, and programs rely on it.
         """
-        self._note_result()
+        self.note_result()
         files, directories, names = {synced}, {synced}, set[tuple[Inode, str]]()
         left = []
         for call in reversed(self._unsynced):
@@ -238,7 +246,7 @@ class UndoLog:
 
     def sync_all(self) -> None:
         """Make all changes durable."""
-        self._note_result()
+        self.note_result()
         self._unsynced = []
         has_map = any(inode.is_mapped for inode in self._inodes.values())
         statuses = [(path, _status(path)) for path in _walk(self._directory)] if has_map else []
@@ -253,7 +261,7 @@ class UndoLog:
             kept_ppm: The share of the unsynced bytes of each file that is kept. With 0, no unsynced name is kept either.
             below: Draws a number below its argument. So many of the unsynced calls that changed names survive, the oldest first.
         """
-        self._note_result()
+        self.note_result()
         root, entries = self._inode(self._directory.stat()), defaultdict[Inode, dict[str, Inode]](dict)
         root.save_status(self._directory.stat())
         self._read_entries(str(self._directory), root, entries)
@@ -289,7 +297,7 @@ class UndoLog:
         status = _status(path)
         return None if status is None else self._inode(status)
 
-    def _note_result(self) -> None:
+    def note_result(self) -> None:
         """Log what the announced call has done. It may have failed."""
         announced, self._announced = self._announced, []
         removed, self._last_names = self._last_names, []

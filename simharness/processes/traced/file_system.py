@@ -85,6 +85,8 @@ class FileSystem:
         """What `system_files` has last written, by real path."""
         self.opening_fifos: dict[Thread, tuple[int, int]] = {}
         """The threads that wait for the other end of a named pipe, each with its inode and its access mode."""
+        self.peer_ids: dict[str, int] = {}
+        """The process id for SO_PEERCRED, by the link of a socket that the tracer has connected for a copy of the machine."""
         self.has_shared_map = False
         """Whether a guest has mapped a file of the disk with `MAP_SHARED`."""
         self._new_socket = ""
@@ -246,6 +248,9 @@ class FileSystem:
         if not self.is_private(link):
             return RUN_FREE if thread.call_name == "mmap" else RUN
         self.note_changed(link)
+        if thread.call_name == "mmap":  # on tmpfs a store leaves the real time, which would mark the file as unchanged
+            with suppress(OSError):
+                os.utime(link)
         return RUN
 
     def note_changed(self, real: str) -> None:

@@ -5,6 +5,7 @@ import random
 import shutil
 import stat
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -20,6 +21,8 @@ INSTALLED_NS: Final = WALL_START_NS - 7_200 * 1_000_000_000
 VOLATILE: Final = ("/tmp", "/var/tmp", "/run", "/dev/shm")  # noqa: S108  # paths of the guest
 """Private directories that are empty at each start of a peer."""
 _CHUNK_BYTES: Final = 1 << 16
+FileKey = tuple[int, int]
+"""A real device and inode number."""
 
 
 class FileRecord:
@@ -58,7 +61,7 @@ class PeerDisk:
             directory.mkdir()
         self.calls = ProgramDisk(self.files, self._scratch, HOME)
         self.has_fifos = self.has_links = False
-        self._records: dict[tuple[int, int], FileRecord] = {}
+        self._records: dict[FileKey, FileRecord] = {}
         self._numbers = 1
         self._sources: dict[str, str] = {}
         """The source of each path of the image, parents first. It is empty for a directory without one."""
@@ -148,16 +151,32 @@ class PeerDisk:
     def lose_power(self, kept_ppm: int, seed: int) -> list[Loss]:
         """Undo unsynced changes, and return what was lost."""
         # The real inode numbers change, and Linux reuses them in no fixed order.
-        by_path = {path: self._records.get(_key(status)) for path, status in walk(str(self.files))}
+        by_path = {path: self._records.get(key_of(status)) for path, status in walk(str(self.files))}
         losses = self.calls.log.lose_power(kept_ppm, random.Random(seed).randrange)  # noqa: S311  # it is seeded
         self._records = {
-            _key(status): record for path, status in walk(str(self.files)) if (record := by_path.get(path))
+            key_of(status): record for path, status in walk(str(self.files)) if (record := by_path.get(path))
         }
+        for loss in losses:  # the log has kept their real times, which would mark them as unchanged
+            with suppress(OSError):
+                os.utime(self.files / loss.path, follow_symlinks=False)
         return losses
+
+    def renumber(self, moved: dict[FileKey, FileKey]) -> None:
+        """Let other real files stand for the present ones. `moved` has the new key of each file that still exists."""
+        old, taken = self._records, {*moved, *moved.values()}
+        self._records = {key: record for key, record in old.items() if key not in taken}
+        self._records |= {new: old[key] for key, new in moved.items() if key in old}
+        device = self.root.stat().st_dev
+        self.calls.log.renumber({key[1]: new[1] for key, new in moved.items() if key[0] == device})
+
+    def modified_ns(self, path: str) -> int:
+        """Return the time of a file. Unlike `record`, this gives it no number."""
+        record = self._records.get(key_of(os.lstat(path)))
+        return INSTALLED_NS if record is None else record.modified_ns
 
     def record(self, status: os.stat_result) -> FileRecord:
         """Return the record of a file. One that no guest has created is as old as the image."""
-        return self._records.get(_key(status)) or self._new_record(status, INSTALLED_NS)
+        return self._records.get(key_of(status)) or self._new_record(status, INSTALLED_NS)
 
     def note_created(self, path: str, now_ns: int) -> None:
         """Give a new file its record. It may have the real inode number of a deleted one."""
@@ -165,11 +184,12 @@ class PeerDisk:
 
     def _new_record(self, status: os.stat_result, now_ns: int) -> FileRecord:
         self._numbers += 1
-        record = self._records[_key(status)] = FileRecord(self._numbers, now_ns)
+        record = self._records[key_of(status)] = FileRecord(self._numbers, now_ns)
         return record
 
 
-def _key(status: os.stat_result) -> tuple[int, int]:
+def key_of(status: os.stat_result) -> FileKey:
+    """Return what identifies a real file."""
     return status.st_dev, status.st_ino
 
 

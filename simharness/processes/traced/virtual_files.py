@@ -110,6 +110,21 @@ class VirtualFile:
                 self._is_shut = True
                 end.shutdown(socket.SHUT_WR)
 
+    def renew(self, marks: int, *, has_error: bool) -> int:
+        """Return a new end for the guest, in a copy of the machine. The old one had so many unread bytes, and perhaps an error."""
+        theirs, end = _socket.socketpair()
+        theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER)
+        if self.end is not None or has_error:
+            for data in (_MARK,) if self._is_writable else (_MARK, _FILLER, _MARK):
+                theirs.send(data)
+        for _ in range(marks):  # one by one, because each takes room in the buffer
+            end.send(_MARK)
+        if self._is_shut:
+            end.shutdown(socket.SHUT_WR)
+        self._files.move(self, end, os.readlink(f"/proc/self/fd/{theirs.fileno()}"))  # noqa: PTH115  # it is no path
+        end.close()
+        return theirs.detach()
+
 
 class VirtualFiles:
     """The virtual files of one machine.
@@ -184,6 +199,26 @@ class VirtualFiles:
             for virtual in list(self._by_end.values()):
                 virtual.update()
             self._has_changed = False
+
+    def renew_ends(self) -> None:
+        """Leave the sockets of the original machine. Until `VirtualFile.renew`, each file is one that the guests have closed."""
+        self._hangups.close()
+        self._hangups = select.epoll()
+        for descriptor in self._by_end:
+            theirs, end = _socket.socketpair()
+            os.dup2(end.fileno(), descriptor, inheritable=False)
+            self._hangups.register(descriptor, 0)
+            theirs.close()
+            end.close()
+
+    def move(self, virtual: VirtualFile, end: _socket.socket, link: str) -> None:
+        """Give a file another socket. The tracer's end keeps its number."""
+        self.by_link[link], virtual.link = self.by_link.pop(virtual.link), link
+        if virtual.end is not None:
+            self._hangups.unregister(virtual.end)
+            end.setblocking(False)  # noqa: FBT003  # it has no keyword
+            os.dup2(end.fileno(), virtual.end.fileno(), inheritable=False)
+            self._hangups.register(virtual.end, 0)
 
     def close(self) -> None:
         """Release the tracer's descriptors."""

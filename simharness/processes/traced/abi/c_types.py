@@ -148,6 +148,10 @@ class Struct(_Structure):
             raise failure(errno.EFAULT)
         return [cls.from_buffer_copy(data, start) for start in range(0, len(data), cls.SIZE)]
 
+    def own_address(self) -> int:
+        """Return where it is in the tracer, for a call of the tracer itself."""
+        return ctypes.addressof(self)  # type: ignore[arg-type]  # see `_Structure`
+
     def write(self, memory: Memory, address: int) -> None:
         """Write it to an address. A null pointer raises EFAULT."""
         memory.write(address, bytes(self))

@@ -2,14 +2,18 @@
 
 from typing import Final
 
-HEADERS: Final = ("linux/mman.h",)
+HEADERS: Final = ("linux/mman.h", "linux/memfd.h")
 
 PROT_READ: Final = 1
 PROT_WRITE: Final = 2
+PROT_EXEC: Final = 4
 
 MAP_SHARED: Final = 1
 MAP_PRIVATE: Final = 2
+MAP_FIXED: Final = 0x10
 MAP_ANONYMOUS: Final = 0x20
 MAP_FIXED_NOREPLACE: Final = 0x10_0000
 
 MS_SYNC: Final = 4
+
+MFD_ALLOW_SEALING: Final = 2

@@ -9,6 +9,7 @@ HEADERS: Final = ("linux/netlink.h",)
 NLMSG_ERROR: Final = 2
 NLMSG_DONE: Final = 3
 
+NLM_F_REQUEST: Final = 0x1
 NLM_F_MULTI: Final = 0x2
 NLM_F_DUMP: Final = 0x300
 

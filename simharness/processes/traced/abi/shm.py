@@ -8,6 +8,8 @@ from simharness.processes.traced.abi.ipc import IpcPerm
 HEADERS: Final = ("linux/shm.h",)
 
 SHM_HUGETLB: Final = 0o4000
+SHM_RDONLY: Final = 0o10000
+SHM_EXEC: Final = 0o100000
 
 
 @c_struct("struct shmid64_ds", "shm_")

@@ -61,7 +61,8 @@ _COMPARISONS: Final = {
 }
 
 
-def _key(process: Process, address: int, operation: int) -> Key:
+def futex_key(process: Process, address: int, operation: int) -> Key:
+    """Return the futex that an address names."""
     if not operation & FUTEX_PRIVATE_FLAG:
         is_cached = process.shared_maps is not None
         if process.shared_maps is None:
@@ -75,7 +76,7 @@ def _key(process: Process, address: int, operation: int) -> Key:
             if start <= address < end:
                 if is_cached and not _is_mapped(process, start, end):  # `munmap` has no stop
                     process.shared_maps = None
-                    return _key(process, address, operation)
+                    return futex_key(process, address, operation)
                 return file_id, file_offset + address - start
     return process.address_space, address
 
@@ -97,12 +98,15 @@ def _wake(thread: Thread, key: Key, count: int, bits: int = FUTEX_BITSET_MATCH_A
 
 def wake_joiner(thread: Thread) -> None:
     """Wake a thread that waits for the end of this one."""
-    _wake(thread, _key(thread.process, thread.clear_tid_address, 0), 1)
+    _wake(thread, futex_key(thread.process, thread.clear_tid_address, 0), 1)
 
 
 @handles("futex")
 def _futex(thread: Thread, address: int, operation: Int, value: Int, timeout: int, other: int, extra: Int) -> Outcome:
-    command, key = operation & ~(FUTEX_PRIVATE_FLAG | FUTEX_CLOCK_REALTIME), _key(thread.process, address, operation)
+    command, key = (
+        operation & ~(FUTEX_PRIVATE_FLAG | FUTEX_CLOCK_REALTIME),
+        futex_key(thread.process, address, operation),
+    )
     if command in {FUTEX_WAKE, FUTEX_WAKE_BITSET}:
         return _wake(thread, key, value, extra if command == FUTEX_WAKE_BITSET else FUTEX_BITSET_MATCH_ANY)
     if command in {FUTEX_WAIT, FUTEX_WAIT_BITSET}:
@@ -128,7 +132,7 @@ def _futex(thread: Thread, address: int, operation: Int, value: Int, timeout: in
         woken = _wake(thread, key, value)
         if _change_and_compare(thread, other, extra):
             # In this operation, the argument for the timeout holds the second count.
-            woken += _wake(thread, _key(thread.process, other, operation), timeout & INT_MAX)
+            woken += _wake(thread, futex_key(thread.process, other, operation), timeout & INT_MAX)
         return woken
     raise NotSimulatedCallError("futex with priority inheritance")
 
@@ -147,7 +151,7 @@ def _change_and_compare(thread: Thread, address: int, code: int) -> bool:
 def _wait_for_owner(thread: Thread, address: int, value: int, bits: int, deadline_ns: int | None) -> Waiting[int]:
     """Wait for what may be a robust mutex. Linux would release it at the end of its owner, but does not know that id."""
     has_ended = partial(thread.machine.processes.has_ended, as_uint(value) & ~FUTEX_WAITERS)
-    result = yield from _wait(thread, _key(thread.process, address, 0), bits, deadline_ns, has_ended)
+    result = yield from _wait(thread, futex_key(thread.process, address, 0), bits, deadline_ns, has_ended)
     if has_ended() and INT.read(thread, address) == value:
         UINT.store(thread, address, FUTEX_WAITERS | FUTEX_OWNER_DIED)
     return result
@@ -163,6 +167,6 @@ def _wait(
         is_woken = yield from thread.suspend(deadline_ns, is_ready)
     finally:
         del queue[thread]
-        if not queue:
+        if not queue and queues.get(key) is queue:  # in a copy of the machine, shared memory has other keys
             del queues[key]
     return 0 if is_woken else -errno.ETIMEDOUT

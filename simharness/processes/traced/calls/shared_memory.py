@@ -21,6 +21,16 @@ def owned_by_user(key: int, mode: int) -> IpcPerm:
     return IpcPerm(key=key, uid=USER_ID, gid=USER_ID, cuid=USER_ID, cgid=USER_ID, mode=mode)
 
 
+def new_segment(size: int) -> tuple[int, int]:
+    """Return the real id of a new segment, and the address at which the tracer has attached it."""
+    real_id = system_call("shmget", IPC_PRIVATE, size, IPC_CREAT | _MODE)
+    try:
+        return real_id, system_call("shmat", real_id)
+    finally:
+        # Linux lets guests attach a removed segment, and frees it with its last user, even after a crash.
+        system_call("shmctl", real_id, IPC_RMID)
+
+
 class Segment(NamedTuple):
     """A segment, and the address at which the tracer has attached it."""
 
@@ -39,12 +49,7 @@ class SharedMemory:
 
     def create(self, key: int, size: int) -> int:
         """Return the id of a new segment."""
-        real_id = system_call("shmget", IPC_PRIVATE, size, IPC_CREAT | _MODE)
-        try:
-            address = system_call("shmat", real_id)
-        finally:
-            # Linux lets guests attach a removed segment, and frees it with its last user, even after a crash.
-            system_call("shmctl", real_id, IPC_RMID)
+        real_id, address = new_segment(size)
         self._last_id += 1
         self.segments[self._last_id] = Segment(key, size, real_id, address)
         return self._last_id

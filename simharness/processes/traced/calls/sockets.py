@@ -68,7 +68,7 @@ from simharness.processes.traced.calls.handler import NotSimulatedCallError, Out
 from simharness.processes.traced.calls.identity import USER_ID
 from simharness.processes.traced.interfaces import NetlinkSocket
 from simharness.processes.traced.threads import Blocking, Thread, Wait, Waiting, Woken
-from simharness.processes.traced.virtual_files import VirtualFile, guest_socket
+from simharness.processes.traced.virtual_files import VirtualFile, guest_socket, link_of
 
 _UNIX: Final = USHORT.pack(socket.AF_UNIX)
 _PATH_AT: Final = SockAddrUn.offset("path")
@@ -485,6 +485,7 @@ def _getsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, addres
             raise failure(errno.ENOPROTOOPT)
         if not thread.run() and (level, option) == (socket.SOL_SOCKET, socket.SO_PEERCRED):
             pid = thread.machine.processes.virtual_id(Ucred.read(thread, address).pid)
+            pid = thread.machine.files.peer_ids.get(link_of(thread, descriptor), pid)
             Ucred(pid=pid, uid=USER_ID, gid=USER_ID).write(thread, address)
         return DONE
     value = virtual.file.option(_option_name(thread, level, option))
