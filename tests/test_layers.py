@@ -104,6 +104,13 @@ def test_the_code_that_watches_python_knows_no_runtime() -> None:
     assert [edge for edge in shared if edge.target.startswith((TRACER, "simharness.processes.patched."))] == []
 
 
+def test_the_tracer_needs_nothing_of_the_other_runtime() -> None:
+    """What both runtimes share is in `processes/host`."""
+    traced = [edge for edge in edges(package_files()) if edge.file.startswith("simharness/processes/traced/")]
+    assert traced
+    assert [edge for edge in traced if edge.target.startswith("simharness.processes.patched.")] == []
+
+
 def test_the_table_has_no_cycle_and_closes_over_what_it_names() -> None:
     """The parts of the harness have an order, and both halves of the table name the same parts."""
     order = list(TopologicalSorter(HARNESS).static_order())

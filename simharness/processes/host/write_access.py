@@ -31,6 +31,14 @@ _OWN_PROCESS: Final = ("/proc/self", "/proc/thread-self")
 _PEER_DIRECTORY: Final = re.compile(r"/[^ '\"]*/simharness-\w+/peer-\w+(/files)?")
 
 
+class EscapeError(Exception):
+    """A process has made a call that would leave the simulation. `describe_escape` words the report."""
+
+    def __init__(self, call: str, objection: str) -> None:
+        super().__init__(call, objection)
+        self.call, self.objection = call, objection
+
+
 class Change(enum.Enum):
     """The effect of a call on a path."""
 

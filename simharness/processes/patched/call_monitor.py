@@ -27,6 +27,7 @@ from simharness.processes.host.write_access import (
     NETWORK_REMEDY,
     PROCESS_REMEDY,
     Change,
+    EscapeError,
     WriteAccess,
 )
 
@@ -42,14 +43,6 @@ _AF_NETLINK: Final = 16
 _USER_DATABASES: Final = ("/var/run/nscd/", "/run/nscd/", "/run/systemd/userdb/", "/var/lib/sss/", "/run/nslcd/")
 """The C library asks these servers about users and groups. If they are missing, it reads `/etc/passwd`."""
 _MAX_SETTLE_SECONDS: Final = 0.2
-
-
-class EscapeError(Exception):
-    """A process made a forbidden call. It has been told to write the stack traces of its threads to its channel."""
-
-    def __init__(self, call: str, objection: str) -> None:
-        super().__init__(call, objection)
-        self.call, self.objection = call, objection
 
 
 class CallMonitor:

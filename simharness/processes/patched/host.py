@@ -23,8 +23,7 @@ from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
 from simharness.processes.host.permissions import project_directories
 from simharness.processes.host.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
 from simharness.processes.host.stack_dump import location_in
-from simharness.processes.host.write_access import describe_escape
-from simharness.processes.patched.call_monitor import EscapeError
+from simharness.processes.host.write_access import EscapeError, describe_escape
 from simharness.processes.patched.template_process import ProgramProcess, TemplateProcess
 
 _decode = msgspec.msgpack.Decoder(TurnEnd).decode

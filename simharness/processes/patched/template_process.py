@@ -27,7 +27,8 @@ from simharness.processes.host.process_protocol import (
     ImportResult,
     TemplateSetup,
 )
-from simharness.processes.patched.call_monitor import CallMonitor, EscapeError
+from simharness.processes.host.write_access import EscapeError
+from simharness.processes.patched.call_monitor import CallMonitor
 
 _BOOT: Final = """from simharness.processes.python import object_hashes; object_hashes.install()
 from simharness.processes.patched.bootstrap import main; main()"""

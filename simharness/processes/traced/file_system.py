@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from simharness.processes.host.permissions import Need, Refusal, refusal_of
 from simharness.processes.host.system_calls import Caller, calls_by_number
-from simharness.processes.host.write_access import DEVICES, Change, WriteAccess
+from simharness.processes.host.write_access import DEVICES, Change, EscapeError, WriteAccess
 from simharness.processes.net.errors import failure
-from simharness.processes.patched.call_monitor import EscapeError
 from simharness.processes.traced import site_hook, system_files
 from simharness.processes.traced.abi.fcntl import AT_FDCWD
 from simharness.processes.traced.abi.x86_64 import ARCHITECTURE, NUMBER
