@@ -85,7 +85,8 @@ def _clock_getres(thread: Thread, _clock: Int, address: int) -> Outcome:
 @handles("gettimeofday")
 def _gettimeofday(thread: Thread, address: int, zone: int) -> Outcome:
     thread.write_time(address, thread.machine.wall_ns(), _MICROSECOND)
-    Timezone().store(thread, zone)
+    if zone:
+        Timezone().write(thread, zone)
     return 0
 
 

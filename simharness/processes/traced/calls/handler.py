@@ -4,8 +4,9 @@ import errno
 import inspect
 import struct
 from collections.abc import Callable
+from dataclasses import dataclass
 from operator import itemgetter
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from simharness.processes.traced.abi.c_types import Int
 from simharness.processes.traced.abi.x86_64 import ARGUMENTS, CALL_NUMBERS
@@ -29,21 +30,20 @@ class NotSimulatedCallError(OSError):
         self.what = what
 
 
-class Handler(NamedTuple):
+@dataclass(frozen=True, slots=True)  # each stop reads its fields, and slots are faster than those of a named tuple
+class Handler:
     """The function for one call."""
 
     name: str
     function: Callable[..., Outcome]
     unpack: Callable[[Any], tuple[int, ...]]
     pick: Callable[[tuple[int, ...]], tuple[int, ...]]
-    arity: int
-    """`pick(unpack(registers))[:arity]` are its arguments."""
+    """`pick(unpack(registers))` are its arguments."""
 
 
 HANDLERS: Final[dict[int, Handler]] = {}
 """By the number of the call."""
 _NUMBERS: Final = {**CALL_NUMBERS, "request": REQUEST_CALL}
-_IN_MEMORY: Final = sorted(ARGUMENTS)
 
 
 def handles(*names: str) -> Callable[[_Function], _Function]:
@@ -54,15 +54,17 @@ def handles(*names: str) -> Callable[[_Function], _Function]:
 
     def register(function: _Function) -> _Function:
         _, *parameters = inspect.signature(function).parameters.values()
-        short = [index for index, parameter in zip(ARGUMENTS, parameters, strict=False) if parameter.annotation == Int]
+        codes = {
+            index: "i4x" if parameter.annotation == Int else "q"
+            for index, parameter in zip(ARGUMENTS, parameters, strict=False)
+        }
         # One `unpack` reads all arguments from the registers: half of one, all of one, or none of it. A loop would be slower.
-        layout = "".join(
-            "i4x" if index in short else "q" if index in ARGUMENTS else "8x" for index in range(_IN_MEMORY[-1] + 1)
-        )
-        unpack, pick = struct.Struct(layout).unpack_from, itemgetter(*map(_IN_MEMORY.index, ARGUMENTS))
+        unpack = struct.Struct("".join(codes.get(index, "8x") for index in range(max(ARGUMENTS) + 1))).unpack_from
+        # The registers lie in another order than the arguments. `itemgetter` returns a tuple only for several items.
+        pick: Any = itemgetter(*map(sorted(codes).index, codes)) if len(codes) > 1 else tuple
         for name in names:
             assert _NUMBERS[name] not in HANDLERS, name
-            HANDLERS[_NUMBERS[name]] = Handler(name, function, unpack, pick, len(parameters))
+            HANDLERS[_NUMBERS[name]] = Handler(name, function, unpack, pick)
         return function
 
     return register
