@@ -62,7 +62,9 @@ class ProgramDisk:
         """Call `before_change`. The path may be the link to an open file in `/proc`."""
         if self.before_change is None:
             return
-        real = "" if path is None else str(path if str(path).startswith(self._prefix) else path.readlink())
+        real = "" if path is None else str(path)
+        if real and not real.startswith(self._prefix):
+            real = os.readlink(real)  # noqa: PTH115  # faster
         # No later process finds a file without a name, so a kill between its changes shows nothing.
         real = "" if real.endswith(" (deleted)") else real
         own = real[len(self._prefix) - 1 :]

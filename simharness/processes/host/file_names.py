@@ -1,6 +1,7 @@
 """Removes the values from the names of files, so that a service has few sites however many files it writes (ruling SV3)."""
 
 import re
+from functools import lru_cache
 from typing import Final
 
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
@@ -15,6 +16,7 @@ _VALUES: Final = re.compile(r"\*([-_.: ]*\*)+")
 _MIN_STEM: Final = 3
 
 
+@lru_cache(maxsize=4096)  # each example changes the same files again
 def without_values(path: str, *, is_temporary: bool = False) -> str:
     """Return a path with `*` for its numbers, ids and random parts, such as `pg_wal/*` or `segment*.log`."""
     directory, slash, name = path.rpartition("/")

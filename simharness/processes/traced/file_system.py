@@ -204,6 +204,10 @@ class FileSystem:
             OSError: If Linux would refuse the change.
             EscapeError: If the change would reach the real machine.
         """
+        # Without links on the disk, a path there needs no system call to resolve it. A database opens many such files.
+        is_plain = real.startswith(self._files) and not self._disk.has_links and ".." not in real
+        if is_plain and (target := posixpath.normpath(real)).startswith(f"{self._files}/"):
+            return target
         # The C library names another thread by writing to its `comm`.
         names = [f"/proc/{other.tid}/comm" for other in thread.process.threads] if real.endswith("/comm") else []
         access = WriteAccess(thread.tid, (*self._writable, *names))

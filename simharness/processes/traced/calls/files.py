@@ -89,9 +89,7 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome
     last = _last(flags & os.O_NOFOLLOW or flags & _EXCLUSIVE == _EXCLUSIVE)
     location = files.locate(thread, path, directory, last)
     if path.endswith(bytecode.SUFFIX) and not location.is_private and not flags & WRITE_FLAGS:
-        real = bytecode.replacement_for(location.real, files.bytecode) or location.real
-        thread.run(*_arguments_of_open(thread, Location(real, is_rewritten=True, is_private=False)))
-        return DONE_FREE
+        return _open_bytecode(thread, location)
     if not location.is_rewritten and not flags & WRITE_FLAGS and not files.has_fifos:
         return RUN if location.is_private else RUN_FREE
     is_new = False
@@ -115,6 +113,16 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome
     elif result >= 0 and flags & os.O_TRUNC:
         files.note_changed(target)
     return DONE
+
+
+def _open_bytecode(thread: Thread, location: Location) -> Outcome:
+    """Open the bytecode of an installed module. If its cache is up to date, the call needs no second stop."""
+    if real := bytecode.replacement_for(location.real, thread.machine.files.bytecode):
+        location = Location(real, is_rewritten=True, is_private=False)
+    if not location.is_rewritten:
+        return RUN_FREE
+    thread.run(*_arguments_of_open(thread, location))
+    return DONE_FREE
 
 
 def _open_fifo(thread: Thread, location: Location, mode: int) -> Waiting[int]:
@@ -340,8 +348,8 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
             machine.files.real_paths[f"{link}/"] = None
         hook = "" if is_private else machine.files.site_hook_in(link)
         added = [site_hook.NAME] if hook else []
-        data = b""
-        for name in [name for name in sorted([".", "..", *added, *sorted(os.listdir(path))]) if name > last]:  # noqa: PTH208  # names
+        data = bytearray()
+        for name in sorted([name for name in (".", "..", *added, *os.listdir(path)) if name > last]):  # noqa: PTH208  # names
             if name == bytecode.CACHE_DIRECTORY and not is_private:  # it may appear between two runs
                 continue
             encoded = os.fsencode(name)
@@ -357,7 +365,7 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
         os.lseek(copy, offset, os.SEEK_SET)
     finally:
         os.close(copy)
-    thread.write(address, data)
+    thread.write(address, bytes(data))
     thread.finish(len(data))
     return DONE if is_private else DONE_FREE
 
