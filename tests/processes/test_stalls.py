@@ -9,6 +9,8 @@ import simharness as sim
 from simharness.model.mutations import Restart, Stall
 from simharness.processes.python.frames import SourceLine
 from simharness.processes.python.stall_points import label_of
+from simharness.properties.faults.policy import Policy
+from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
@@ -135,6 +137,18 @@ def test_faults_hit_one_program_while_it_works() -> None:
     assert error is not None
     assert "TimeoutError" in str(error)
     assert sim.simulate(error.failure.scenario).verdicts[0].outcome == "Fail"
+
+
+@pytest.mark.slow
+def test_an_example_without_rules_keeps_its_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """PG18: no rule can add a stall later, so it must come from the start."""
+    kinds = (sim.STALL, sim.PEER_PAUSE)
+    monkeypatch.setattr(
+        Policy, "draw", lambda _, allowed, *__, **___: Policy(allowed, kinds, False, False, 2, kinds[1:])
+    )
+    examples = SeededExamples("test", machine("lost_update", "locked", faults=sim.faults(*kinds)))
+    for seed in range(10):
+        assert any(isinstance(fault, Stall) for fault in examples.example(seed).scenario.mutations)
 
 
 @pytest.mark.slow

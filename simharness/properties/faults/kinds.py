@@ -509,15 +509,16 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
 
 @composite
 def faults_from_start(
-    draw: st.DrawFn, kind: str, allowed: Faults, start: FaultState, last_ns: int
+    draw: st.DrawFn, kind: str, allowed: Faults, start: FaultState, last_ns: int, *, is_certain: bool
 ) -> tuple[Mutation, ...]:
     """No fault, or faults of one of `MACHINE_FAULTS` that cover the start of programs. A program may do all its work at time 0.
 
     Stalls hit each program until after `last_ns`. Another kind hits one program, and less often: it may stop it for long.
+    With `is_certain`, the faults come whenever they are possible.
     """
     peers = [peer.id for peer in start.scenario.peers if peer.kind in PROCESS_KINDS and start.takes(kind, peer.id)]
     chances = (False, True, True) if kind == STALL else (False, True)
-    if not (peers and FAULTS[kind].possible(start) and draw(st.sampled_from(chances))):
+    if not (peers and FAULTS[kind].possible(start) and (is_certain or draw(st.sampled_from(chances)))):
         return ()
     if kind != STALL:
         return (msgspec.structs.replace(draw(FAULTS[kind].draws(allowed, start, 0)), peer=draw(pick(peers))),)

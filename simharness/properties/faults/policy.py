@@ -64,7 +64,9 @@ class Policy(NamedTuple):
             plan = WhileWorkingPlan(run, draws, self.while_working, self.allowed, last_ns)
         # A program may do all its work at time 0, before any plan or rule has a turn.
         has_program = any(peer.kind in PROCESS_KINDS for peer in run.base.peers)
+        # `WhileWorkingPlan` replaces the rules and has none of these kinds. So an example gets them now or never.
+        is_certain = bool(self.while_working)
         for kind in [kind for kind in MACHINE_FAULTS if has_program and kind in self.kinds]:
-            for fault in draws(faults_from_start(kind, self.allowed, run.fault_state, last_ns)):
+            for fault in draws(faults_from_start(kind, self.allowed, run.fault_state, last_ns, is_certain=is_certain)):
                 run.inject(fault)
         return plan, pace
