@@ -9,7 +9,7 @@ from urllib.error import HTTPError
 
 import pytest
 
-from simharness.model.mutations import ClockOffset, DiskFull, PeerPause
+from simharness.model.mutations import ClockOffset, DiskFull, GiveCommand, PeerPause
 from simharness.model.program_events import Symptom
 from simharness.processes.host.outages import Outages
 from simharness.processes.python.outage_errors import is_disk_error, is_outage_error
@@ -158,6 +158,7 @@ def test_the_errors_of_a_disk_are_told_from_other_outages() -> None:
         (ClockOffset(at_ns=0, peer="api", offset_ns=1), [Symptom.OUTAGE_ERROR]),
         (PeerPause(at_ns=0, peer="api", duration_ns=1), [Symptom.OUTAGE_ERROR, Symptom.EXIT_STATUS]),
         (DiskFull(at_ns=0, peer="api", duration_ns=1), list(Symptom)),
+        (GiveCommand(at_ns=0, peer="api", call="put"), []),
     ],
 )
 def test_a_fault_excuses_only_what_it_can_cause(fault, excused: list[Symptom]) -> None:

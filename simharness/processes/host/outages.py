@@ -9,20 +9,45 @@ Services answer 500 or crash while their database is down. Such a failure is exc
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, assert_never
 
 from simharness.model.fault_ends import LASTING, ends, is_end, over_ns
 from simharness.model.fault_targets import peers_hit
 from simharness.model.mutations import (
+    BandwidthDrop,
     ClockDrift,
     ClockOffset,
+    ConnectionDrop,
+    ConnectionReset,
     DiskCrash,
     DiskFull,
     DiskSyncFailure,
+    DnsDelay,
+    DnsFailure,
+    DuplicateBurst,
+    GiveCommand,
+    Heal,
+    LatencySpike,
+    LossBurst,
+    MessageDelay,
+    MessageLoss,
     Mutation,
+    OneWayCut,
+    Partition,
     PeerKill,
+    PeerPause,
+    PeerResurrect,
+    PeerSlow,
     ProcessExit,
+    ProcessSignal,
+    RelayBoot,
+    RelayBuffer,
+    RelayCapacityChange,
+    RelayKill,
+    RelayPeerConnDown,
     Restart,
+    Stall,
+    WorkerExit,
     kind_of,
 )
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, Excuse, Symptom
@@ -98,11 +123,24 @@ class Outages:
 
 
 def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
-    """Return the failures that a fault can cause in a correct service."""
+    """Return the failures that a fault can cause in a correct service.
+
+    Each kind is listed by itself. So the type checker asks about a new kind, which must not excuse errors by default.
+    """
     match fault:
         case DiskFull() | DiskSyncFailure():  # the service may also crash, and then its clients lose their connections
             return tuple(Symptom)
         case ClockOffset() | ClockDrift():  # deadlines and sessions may expire early, but all services stay reachable
             return (Symptom.OUTAGE_ERROR,)
-        case _:
+        case (
+            PeerKill() | ProcessExit() | ProcessSignal() | WorkerExit() | Restart() | DiskCrash()
+            | PeerPause() | PeerSlow() | Stall()
+            | Partition() | OneWayCut() | LossBurst() | LatencySpike() | BandwidthDrop() | DuplicateBurst()
+            | MessageLoss() | MessageDelay() | ConnectionReset() | ConnectionDrop() | DnsFailure() | DnsDelay()
+            | RelayKill() | RelayBuffer() | RelayCapacityChange() | RelayPeerConnDown()
+        ):  # fmt: skip
             return (Symptom.OUTAGE_ERROR, Symptom.EXIT_STATUS)
+        case Heal() | PeerResurrect() | RelayBoot() | GiveCommand():  # these are no faults
+            return ()
+        case _:
+            assert_never(fault)
