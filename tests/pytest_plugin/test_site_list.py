@@ -15,6 +15,7 @@ from simharness.properties.failures import Failure
 from simharness.properties.faults.site_list import MAX_MISSES, Outcome, Pair, Rank, SiteList
 from simharness.properties.session_options import PropertyStats
 from simharness.pytest_plugin.site_summary import summarize_sites
+from simharness.pytest_plugin.summary import PropertySummary, tried
 from simharness.view.search_page import cell_of
 from tests.properties.running import explore, project, run_pytest
 from tests.properties.toy import StreamKind
@@ -62,6 +63,8 @@ def test_pairs_that_were_not_reached_are_not_tried() -> None:
         "11 examples, 9 with a fault. Tried 4 of 8 single faults at 2 sites, and all 4 at writes.",
         "All of them need about 10 more examples (--sim-all-faults).",
     ]
+    (text,) = tried([PropertySummary(name="x", lists=(summarize_sites("x", sites),))])
+    assert "Not tried: a crash between writes to a memory map" in text
     for entry in entries[4:]:
         entry.misses = MAX_MISSES
     first, second = summarize_sites("x", sites).lines()
