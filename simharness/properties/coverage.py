@@ -1,7 +1,8 @@
 """Coverage counters: how many faults of each kind had a visible effect in a run, and how often each event occurred (ruling K8).
 
 A fault that was injected without effect does not count. Effects are refused sends, cancelled deliveries, delays, and host calls
-that came late, early or not at all. A kill or a restart always counts. The names of the counters are:
+that came late, early or not at all. A kill or a restart always counts, unless its block of a service test
+has no work. The names of the counters are:
 
 - a fault kind, such as `partition`;
 - `drop:<reason>`;
@@ -14,14 +15,17 @@ that came late, early or not at all. A kill or a restart always counts. The name
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from simharness.model.assertions import Verdict
 from simharness.model.errors import InputError
+from simharness.model.interactions import interaction_of
 from simharness.model.mutations import Restart, kind_of
 from simharness.model.program_events import IGNORED_KINDS, ignored_errors
 from simharness.model.records import EventRecord, MutationRecord, Record
 from simharness.model.scenario import Scenario
+from simharness.model.service_test import FAULTS_BEGAN, TEST_PEER
 from simharness.properties.effects import Effects
 from simharness.properties.faults.kinds import FAULTS
 from simharness.registry import assertion_table
@@ -61,6 +65,41 @@ def needs_observer(kinds: Iterable[str]) -> bool:
     return any(FAULTS[kind].in_delays for kind in kinds if kind in FAULTS)
 
 
+@dataclass
+class Block:
+    """One block of `world.faults` in a run, until the next one begins."""
+
+    peers: Sequence[str]
+    """The services that its faults may hit."""
+    has_work: bool
+    """Whether one of them has visited a site. A test function that is all there is to hit needs none."""
+    mutations: list[MutationRecord]
+
+
+def blocks_of(records: Iterable[Record]) -> list[Block]:
+    """Return the blocks of a service test."""
+    blocks: list[Block] = []
+    for record in records:
+        if isinstance(record, EventRecord):
+            if record.host_id == TEST_PEER and record.event["kind"] == FAULTS_BEGAN:
+                blocks.append(Block(record.event["peers"], record.event["is_alone"], []))
+            elif blocks and not blocks[-1].has_work and (visit := interaction_of(record.event)) is not None:
+                blocks[-1].has_work = visit.peer in blocks[-1].peers or visit.other_peer in blocks[-1].peers
+        elif blocks and isinstance(record, MutationRecord):
+            blocks[-1].mutations.append(record)
+    return blocks
+
+
+def noticeable_mutations(records: Sequence[Record], scenario: Scenario) -> list[MutationRecord]:
+    """Return the applied mutations, without those of blocks that have no work.
+
+    A reset of an idle connection leaves a record, and so does a restart of an idle service. But they have tested nothing.
+    """
+    blocks = [] if scenario.test is None else blocks_of(records)
+    unnoticed = [record for block in blocks if not block.has_work for record in block.mutations]
+    return [record for record in records if isinstance(record, MutationRecord) and record not in unnoticed]
+
+
 def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verdict], effects: Effects) -> Counter[str]:
     """Return the counters of one run, including those of `effects`. `records` are in the order of emission.
 
@@ -85,10 +124,11 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
     for verdict in verdicts:
         prefix = INCONCLUSIVE if verdict.outcome == "Inconclusive" else DECIDED
         counts[f"{prefix}{verdict.kind}"] += 1
-    later = [record.mutation for record in records if isinstance(record, MutationRecord) and record.index < 0]
+    noticeable = noticeable_mutations(records, scenario)
+    later = [record.mutation for record in noticeable if record.index < 0]
     steps = [step for fault in (*scenario.mutations, *later) if isinstance(fault, Restart) for step in fault.steps()]
     waited = {kind_of(triggered.mutation) for triggered in scenario.triggered}
-    applied = [record.mutation for record in records if isinstance(record, MutationRecord) and record.index >= 0]
+    applied = [record.mutation for record in noticeable if record.index >= 0]
     timed = [mutation for mutation in applied if kind_of(mutation) in FAULTS]  # a command is not a fault
     mutations = (*timed, *(triggered for triggered in later if kind_of(triggered) in waited and triggered not in steps))
     effects.complete(events, mutations)

@@ -39,6 +39,8 @@ class GoalKind(StrEnum):
     """Some fault has an effect."""
     INJECTED = auto()
     """The plan of a service test injects a fault. One that the test injects by hand has an effect, but is no search."""
+    WORK = auto()
+    """A block of a service test has work that a fault could disturb."""
 
 
 class Goal(NamedTuple):
@@ -65,3 +67,4 @@ KEY_PATTERN: Final = f"^({'|'.join(GoalKind)}):"
 CLAIM: Final = Goal(GoalKind.CLAIM)
 EFFECT: Final = Goal(GoalKind.EFFECT)
 INJECTED: Final = Goal(GoalKind.INJECTED)
+WORK: Final = Goal(GoalKind.WORK)

@@ -22,15 +22,16 @@ from simharness.model.assertions import Assertion
 from simharness.model.code_reference import reference_of
 from simharness.model.kind import KindRegistry
 from simharness.model.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of, mutation_of
-from simharness.model.records import ENGINE_EVENTS, OPERATION, EventRecord, MutationRecord
+from simharness.model.records import ENGINE_EVENTS, OPERATION, EventRecord
 from simharness.model.scenario import Scenario
 from simharness.model.service_test import EVENTS_READ
 from simharness.properties.consistency import linearizable, sequentially_consistent
+from simharness.properties.coverage import blocks_of, noticeable_mutations
 from simharness.properties.declared_assertions import Declared
 from simharness.properties.faults.allowed import ENDS, Faults
 from simharness.properties.faults.kinds import FAULTS, suited_to
 from simharness.properties.faults.state import FaultState
-from simharness.properties.goals import CLAIM, EFFECT, INJECTED, Goal, GoalKind, Goals
+from simharness.properties.goals import CLAIM, EFFECT, INJECTED, WORK, Goal, GoalKind, Goals
 from simharness.run import Run
 
 _INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
@@ -66,6 +67,10 @@ _MESSAGES: Final = {
     ),
     GoalKind.EFFECT: "no fault had an effect in any example. Choose faults that hit what the hosts do, or run more examples",
     GoalKind.INJECTED: "no fault was injected in any example. Put more of the work inside `world.faults`, or run more examples",
+    GoalKind.WORK: (
+        "no block of `world.faults` had work in any example: the services that it may hit had no request, "
+        "and changed no file. So no fault tested anything. Move the work into the block"
+    ),
 }
 _FEW_EXAMPLES: Final = 10
 """Many examples have no fault, or one that hits nothing. So fewer examples than these say nothing about a test's faults."""
@@ -83,6 +88,8 @@ def add_goals(total: Goals, goals: Mapping[Goal, bool]) -> None:
 
 def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> list[str]:
     """Return a sentence with a remedy for each goal that no example has reached. Few `examples` explain missing faults."""
+    if not total.get(WORK, True):  # that is the cause, and more faults would not help
+        total = {**total, EFFECT: True, INJECTED: True}
     if examples < _FEW_EXAMPLES and not (total.get(EFFECT, True) and total.get(INJECTED, True)):
         count = "1 example" if examples == 1 else f"{examples} examples"
         return [_TOO_SHORT.format(count), *missed_goals({**total, EFFECT: True, INJECTED: True})]
@@ -169,6 +176,8 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
     goals = {**declared, CLAIM: bool(run.verdicts) or declared.get(CLAIM, False)}
     if EFFECT in goals:
         goals[EFFECT] = _has_effect(run, counters)
+    if INJECTED in goals:
+        goals[WORK] = any(block.has_work for block in blocks_of(run.records))
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         add_goals(goals, {_decided(assertion, run.scenario): verdict.outcome != "Inconclusive"})
         if isinstance(assertion, EventCount | EventRate):
@@ -181,7 +190,7 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
 def _has_effect(run: Run, counters: Mapping[str, int]) -> bool:
     """Tell whether a fault of the scenario had an effect. One that a service test injects by hand says nothing about those."""
     planned = {type(mutation_of(fault)) for fault in run.scenario.mutations + run.scenario.triggered}
-    applied = {type(record.mutation) for record in run.records if isinstance(record, MutationRecord)}
+    applied = {type(record.mutation) for record in noticeable_mutations(run.records, run.scenario)}
     is_counted = any(counters.get(kind) for kind in FAULTS if kind not in ENDS)
     return is_counted or any(kind in planned and kind in applied for kind in _INSIDE_A_PROCESS)
 

@@ -98,13 +98,14 @@ def with_fault(test, kind) -> sim.Scenario:
 
 
 @pytest.mark.parametrize(
-    ("test", "kind"), [(cases.outlasts_a_shutdown, ProcessSignal), (cases.catches_an_error_of_a_block, ProcessExit)]
+    ("test", "kind", "has_work"),
+    [(cases.outlasts_a_shutdown, ProcessSignal, False), (cases.catches_an_error_of_a_block, ProcessExit, True)],
 )
-def test_no_fault_outlasts_its_block(test, kind) -> None:
-    """SV3."""
+def test_no_fault_outlasts_its_block(test, kind, has_work) -> None:
+    """SV3. V21: it has an effect only if the block has work."""
     run = sim.simulate(with_fault(test, kind))
     assert [event.event["error"] for event in run.trace.of_kind("ProgramFailed")] == []
-    assert goals_of_run(run, {}, {EFFECT: False}, KINDS)[EFFECT]
+    assert goals_of_run(run, {}, {EFFECT: False}, KINDS)[EFFECT] is has_work
 
 
 def test_a_restart_by_hand_is_no_effect_of_a_block() -> None:
