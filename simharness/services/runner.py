@@ -13,6 +13,7 @@ import importlib.machinery
 import inspect
 import random
 import sys
+import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from types import CodeType
@@ -75,6 +76,27 @@ def _mismatch(function: Callable[..., Any], positional: Sequence[World], names: 
     return ""
 
 
+def _reject_for(rejection: tuple[Rejection, BaseException], world: World) -> None:
+    world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not discard a claim that is already broken
+    cause, raised = rejection
+    more = {"returncode": getattr(raised, "returncode", None)} if cause is Rejection.EXIT else {}
+    _reject(cause, "" if cause is Rejection.ASSUME else str(raised), **more)
+
+
+def _watch_threads(world: World) -> None:
+    """Let a skip or a failed `assume` that ends a thread stop the test, as it does in the function itself."""
+    report_error = threading.excepthook
+
+    def on_error(failure: threading.ExceptHookArgs) -> None:
+        if failure.exc_value is not None and (rejection := rejection_of(failure.exc_value)) is not None:
+            # Python passes an error of this hook to `sys.excepthook`, so a broken claim still fails the run.
+            _reject_for(rejection, world)
+        else:
+            report_error(failure)
+
+    threading.excepthook = on_error
+
+
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     STALL_GATE.is_open = False  # the world opens it
@@ -91,6 +113,7 @@ def main() -> None:
     world, notes = World(test.system), list[str]()
     positional = (world,) if test.takes_world else ()
     world._start_all()  # noqa: SLF001  # no API for users
+    _watch_threads(world)
     try:
         # `assume` and `note` need draws. Both functions have one event loop, because an async client is bound to its loop.
         with aimed_draws(notes), closing(asyncio.Runner()) as loop:
@@ -111,10 +134,7 @@ def main() -> None:
             for note in notes:
                 error.add_note(note)
             raise
-        world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not discard a claim that is already broken
-        cause, raised = rejection
-        more = {"returncode": getattr(raised, "returncode", None)} if cause is Rejection.EXIT else {}
-        _reject(cause, "" if cause is Rejection.ASSUME else str(raised), **more)
+        _reject_for(rejection, world)
         return
     world._check_forbidden_kinds()  # noqa: SLF001  # as above
     if result is not None:

@@ -15,8 +15,9 @@ from simharness.model.execution import Limits
 from simharness.model.fault_ends import over_ns
 from simharness.properties import session_options
 from simharness.properties.failures import PropertyFailedError
-from simharness.properties.goals import Goal, GoalKind
+from simharness.properties.goals import EFFECT, Goal, GoalKind
 from simharness.properties.seeded_examples import SeededExamples
+from simharness.properties.vacuity import missed_goals
 from tests.documents import ROOT, block, play
 from tests.services.apps import cases
 
@@ -124,15 +125,33 @@ def test_a_system_that_differs_in_the_peer_is_refused(options, message: str, mon
         cases.reads_the_shell()
 
 
-def test_the_function_may_skip() -> None:
+@pytest.mark.parametrize("test", [cases.skips, cases.skips_in_a_thread])
+def test_the_function_may_skip(test) -> None:
     with pytest.raises(pytest.skip.Exception, match="not today"):
-        cases.skips()
+        test()
 
 
 @pytest.mark.slow
-def test_a_skip_does_not_hide_the_error_of_another_call() -> None:
-    with pytest.raises((PropertyFailedError, pytest.skip.Exception), match="ZeroDivisionError"):
-        cases.skips_beside_an_error()
+def test_faults_have_no_effect_in_blocks_without_work() -> None:
+    """V21: one block is empty, and the work of the other does not touch the service that it hits."""
+    stats, failure = search_of(cases.works_beside_its_blocks)
+    assert (failure, stats.sites.examples_with_effect, stats.goals[EFFECT]) == (None, 0, False)
+    (line,) = missed_goals(stats.goals, stats.examples)
+    assert line.startswith("no block of `world.faults` had work")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("test", "error"),
+    [
+        (cases.skips_beside_an_error, "ZeroDivisionError"),
+        (cases.skips_after_an_error_of_a_thread, "ZeroDivisionError"),
+        (cases.skips_in_a_thread_after_a_broken_claim, "must never occur"),
+    ],
+)
+def test_a_skip_does_not_hide_the_error_of_another_call(test, error: str) -> None:
+    with pytest.raises((PropertyFailedError, pytest.skip.Exception), match=error):
+        test()
 
 
 @pytest.mark.slow

@@ -234,6 +234,39 @@ def skips(world):
     pytest.skip("not today")
 
 
+def in_a_thread(function):
+    thread = threading.Thread(target=function)
+    thread.start()
+    thread.join()
+
+
+@sim.test()
+def skips_in_a_thread():
+    in_a_thread(lambda: pytest.skip("not today"))
+
+
+@sim.test()
+def skips_after_an_error_of_a_thread():
+    in_a_thread(lambda: 1 / 0)
+    in_a_thread(pytest.skip)
+
+
+@sim.test(ONE)
+def skips_in_a_thread_after_a_broken_claim(world):
+    world.never("ServiceReady")
+    in_a_thread(pytest.skip)
+
+
+@settings(max_examples=6)
+@sim.test(sim.system(api=counter(), other=counter()))
+def works_beside_its_blocks(world):
+    get()
+    with world.faults():
+        pass
+    with world.faults(services="other"):
+        get()
+
+
 @sim.test(ONE)
 def skips_beside_an_error(world):
     world.concurrently(lambda number: 1 / 0 if number else pytest.skip(), range(2))
