@@ -37,6 +37,20 @@ def at_checkpoints(function: Callable[[str], None] | None) -> Iterator[None]:
         _CHECKPOINT.reset(token)
 
 
+@contextmanager
+def also_at_checkpoints(function: Callable[[str], None]) -> Iterator[None]:
+    """Like `at_checkpoints`, but the function of an outer block is still called."""
+    outer = _CHECKPOINT.get()
+
+    def both(peer: str) -> None:
+        if outer is not None:
+            outer(peer)
+        function(peer)
+
+    with at_checkpoints(both):
+        yield
+
+
 def checkpoint(peer: str) -> None:
     """Say that a peer has run."""
     if (function := _CHECKPOINT.get()) is not None:

@@ -75,6 +75,13 @@ class IndependentExamples(HypothesisProvider):
 AVAILABLE_PROVIDERS[BACKEND] = f"{__name__}.{IndependentExamples.__name__}"
 
 
+class _WithoutConstants(HypothesisProvider):
+    """Draws the same values in each process. Hypothesis would also draw the constants of the modules that are imported."""
+
+    def _maybe_draw_constant(self, *_: object, **__: object) -> None:
+        return None
+
+
 def _no_test() -> None:
     """Stand for the test function, which a `BuildContext` requires, outside a search."""
 
@@ -108,6 +115,11 @@ class Draws:
             self._data.prefix = (*self.choices, *choices, *_PADDING)
             self._data.max_choices = len(self._data.prefix)
 
+    def follow(self, choices: Choices) -> None:
+        """Begin the example with these choices, unless Hypothesis has its own: the simplest ones, or those that it repeats."""
+        if not self._data.prefix:
+            self._data.prefix = choices
+
     def recorded(self) -> bytes | None:
         """Return what `record` has stored at this place, if Hypothesis repeats an example; else None."""
         given_next = (self._data.prefix or ())[len(self.choices) :][:1]
@@ -130,9 +142,23 @@ def current_draws() -> Draws:
 
 def seeded_draws(seed: str | None) -> Draws:
     """Return draws that a text determines, and that are no choices of the running example. None gives the simplest values."""
-    data = ConjectureData.for_choices((0,) * _BYTES) if seed is None else ConjectureData(random=Random(seed))  # noqa: S311  # seeded
+    if seed is None:
+        data = ConjectureData.for_choices((0,) * _BYTES)
+    else:
+        data = ConjectureData(random=Random(seed), provider=_WithoutConstants)  # noqa: S311  # seeded
     data.max_length = 2**62  # no limit: a long run may draw many faults
     return Draws(data)
+
+
+def draw_ahead(draw: Callable[[Draws], _T], seed: str) -> tuple[_T | None, Choices]:
+    """Draw an example before Hypothesis asks for it. Return it, and the choices for `Draws.follow`.
+
+    It is None if a strategy rejects it or raises an error. The same happens again in the example that follows its choices.
+    """
+    data, value = ConjectureData(random=Random(seed)), None  # noqa: S311  # seeded
+    with suppress(StopTest, Exception), with_reporter(lambda _: None), BuildContext(data, wrapped_test=_no_test):
+        value = draw(Draws(data))
+    return value, tuple(data.choices)
 
 
 @contextmanager

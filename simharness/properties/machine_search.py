@@ -12,7 +12,7 @@ from simharness.model.execution import Limits
 from simharness.properties import _hypothesis
 from simharness.properties.judge import Judge
 from simharness.properties.search import ExampleRunner, Keep, Searchable, search
-from simharness.properties.settings import OwnSettings, SettingError, changed_settings, sizes_of
+from simharness.properties.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
 from simharness.properties.steps.rules_hold import reference_to
 
 MIN_STEPS: Final = 8
@@ -58,12 +58,13 @@ def searchable_machine(
     unused, rebuild = [] if machine is cls else [machine], _rebuilder(cls, new_machine)
     reference_to(rebuild)  # the file of a known failure may name it, although no import can find it
 
-    def runner(judge: Judge | Keep, chosen: settings) -> ExampleRunner:
+    def runner(judge: Judge | Keep, search_settings: SearchSettings) -> ExampleRunner:
         def build() -> Any:
             state = unused.pop() if unused else new_machine()
             state._judge, state._factory = judge, rebuild  # noqa: SLF001  # kept for this module
             return state
 
+        chosen = search_settings.hypothesis
         if machine._is_scripted:  # noqa: SLF001  # kept for this module
             chosen = settings(chosen, stateful_step_count=1 + MIN_STEPS)
         return _hypothesis.example_runner(build, chosen, **options)

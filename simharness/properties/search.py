@@ -46,7 +46,7 @@ class Searchable:
     name: str
     settings: OwnSettings
     limits: Limits
-    runner: Callable[[Judge | Keep, hypothesis.settings], ExampleRunner]
+    runner: Callable[[Judge | Keep, SearchSettings], ExampleRunner]
     """Returns the function that runs its examples under some settings, and hands each one over."""
     faults: Faults = Faults()  # noqa: RUF009  # it is frozen
     """The faults that it declares. A service test declares none: it names them while it runs."""
@@ -68,7 +68,8 @@ def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin
     """
     __tracebackhide__ = True
     if isinstance(judge, Judge):
-        with at_checkpoints(None):  # the example has ended, and may have failed. So it is not abandoned any more
+        # The example has ended, and may have failed, so it is not abandoned any more. Workers go on during its second run.
+        with at_checkpoints(judge.session.workers.serve):
             judge.judge(example, origin, twice=twice)
     else:
         judge(example, origin)
@@ -170,7 +171,7 @@ def run_examples(test: Searchable) -> None:
         runtime=test.runtime,
     )
     stats = session.stats(test.name)
-    run_example, has_failed = test.runner(judge, chosen.hypothesis), False
+    run_example, has_failed = test.runner(judge, chosen), False
     is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
     is_overrun = session.observer.stopwatch(seconds + GRACE_SECONDS) if seconds else lambda: False
 
@@ -200,7 +201,10 @@ def run_examples(test: Searchable) -> None:
         ):
             raise _SearchEnded
 
-    _run_to_end(_as_hypothesis_test(example, test, chosen))
+    try:
+        _run_to_end(_as_hypothesis_test(example, test, chosen))
+    finally:
+        session.workers.forget()
 
 
 def _run_to_end(loop: Callable[[], object]) -> None:
@@ -216,8 +220,13 @@ def _run_to_end(loop: Callable[[], object]) -> None:
 
 
 def _is_list_done(stats: PropertyStats, examples_before: int, chosen: SearchSettings) -> bool:
-    # An empty list is done at once. The search must not be shorter for that than without `--sim-all-faults`.
-    return stats.sites.is_done if stats.sites else stats.examples - examples_before >= chosen.examples_without_list
+    # A short list is done at once. The search must not be shorter for that than without `--sim-all-faults`.
+    examples = stats.examples - examples_before
+    return (
+        stats.sites.is_done and examples >= chosen.usual_examples
+        if stats.sites
+        else examples >= chosen.examples_without_list
+    )
 
 
 def _as_hypothesis_test(example: Callable[[st.DataObject], None], test: Searchable, chosen: SearchSettings) -> Any:

@@ -89,7 +89,7 @@ def _examples(test: Searchable) -> st.SearchStrategy[DrawnExample]:
     def keep(example: Example, origin: Callable[[], Origin]) -> None:
         kept.append(DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin))
 
-    run_example = test.runner(keep, choose_settings(test.settings, session_options.current().options).hypothesis)
+    run_example = test.runner(keep, choose_settings(test.settings, session_options.current().options))
 
     @st.composite
     def examples(draw: st.DrawFn) -> DrawnExample:

@@ -14,6 +14,7 @@ from simharness.model.snapshots import SnapshotUse
 from simharness.overrides import Overrides
 from simharness.properties.faults.site_list import SiteList
 from simharness.registry import KINDS
+from simharness.workers import Workers
 
 if TYPE_CHECKING:
     from simharness.properties.goals import Goals
@@ -82,7 +83,9 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     examples: int | None = None
     """`--sim-examples`: the number of examples of each property, in place of its own."""
     shrink_seconds: int | None = None
-    """`--sim-shrink-seconds`: the real time after which shrinking stops. Only pytest has a clock, so only it sets one."""
+    """`--sim-shrink-seconds`: the real time after which shrinking stops; 0 for none at all. Only pytest has a clock."""
+    jobs: int = 1
+    """`--sim-jobs`: how many processes may run the examples of a service test. No result depends on it."""
     twice: bool = False
     """Run every example twice and compare the digests."""
     all_faults: bool = False
@@ -211,6 +214,7 @@ class Session:
         self.options = options
         self.kinds = KINDS
         self.observer = Observer()
+        self.workers = Workers(options.jobs)
         self.around_search: Callable[[Any], AbstractContextManager[object]] = nullcontext
         """Encloses each search. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
         self.test_id = ""
@@ -265,10 +269,11 @@ def start(session: Session) -> None:
 @contextmanager
 def using(options: Options) -> Iterator[Session]:
     """Run a block in a separate session, so that its results do not reach the outer session."""
-    token = _CURRENT.set(Session(options))
+    token = _CURRENT.set(session := Session(options))
     try:
-        yield _CURRENT.get()
+        yield session
     finally:
+        session.workers.close()
         _CURRENT.reset(token)
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from inspect import signature
+from random import Random
 from typing import Any, Final
 
 from hypothesis import Phase, Verbosity, settings
@@ -52,10 +53,16 @@ class SearchSettings:
     """None lets Hypothesis choose."""
     examples_without_list: int
     """Where `--sim-all-faults` ends a search that has no list of single faults, such as that of a property."""
+    usual_examples: int
+    """The number of examples without `--sim-examples`. A list that is done ends no search before it."""
     shrinks: bool
     remembers: bool
     """Whether failures run first in later sessions."""
     prints_blob: bool
+
+    def seed_number(self) -> int:
+        """Return a number for `seed`, which may be any value. Without a seed it is a random one."""
+        return Random(self.seed).getrandbits(64)  # noqa: S311  # no secret
 
 
 def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
@@ -73,7 +80,8 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
     # As in Hypothesis, nothing is remembered with a decorator that fixes the examples, or without a database.
     is_fixed = own.seed is not None or own.reproduce_failure is not None
     remembers = not is_fixed and Phase.reuse in phases and values.get("database", True) is not None
-    examples = options.examples or profile.examples(values["max_examples"])
+    usual = profile.examples(values["max_examples"])
+    examples = options.examples or usual
     is_open_ended = options.seconds or (options.all_faults and not options.examples)
     for_loop: dict[str, Any] = {
         "max_examples": _UNLIMITED if is_open_ended else examples,
@@ -94,7 +102,8 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
         hypothesis=settings(**values | for_loop),
         seed=seed,
         examples_without_list=_UNLIMITED if options.seconds else examples,
-        shrinks=profile.shrinks and Phase.shrink in phases,
+        usual_examples=usual,
+        shrinks=profile.shrinks and Phase.shrink in phases and options.shrink_seconds != 0,
         remembers=remembers,
         prints_blob=bool(values.get("print_blob")),
     )

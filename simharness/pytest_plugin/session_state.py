@@ -3,6 +3,7 @@
 import secrets
 from argparse import ArgumentTypeError
 from collections.abc import Sequence
+from functools import partial
 from types import FunctionType
 from typing import Any, Final
 
@@ -20,24 +21,29 @@ SHRINK_SECONDS: Final = 60
 _MAX_DIGITS: Final = 12
 
 
-def _positive(text: str) -> int:
+def _count(text: str, minimum: int = 1) -> int:
     if text.isdecimal() and len(text) > _MAX_DIGITS:
         raise ArgumentTypeError(f"has more than {_MAX_DIGITS} digits; give a smaller number")
-    if not (text.isdecimal() and int(text)):
-        raise ArgumentTypeError(f"{text!r} is not an integer of at least 1")
+    if not (text.isdecimal() and int(text) >= minimum):
+        raise ArgumentTypeError(f"{text!r} is not an integer of at least {minimum}")
     return int(text)
 
 
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--sim-profile": {"metavar": "NAME", "help": "size of the search: fix, dev, ci or nightly (default: dev)"},
-    "--sim-seconds": {"metavar": "N", "type": _positive, "help": "search each property for N seconds of real time"},
-    "--sim-examples": {"metavar": "N", "type": _positive, "help": "run N examples of each property"},
+    "--sim-seconds": {"metavar": "N", "type": _count, "help": "search each property for N seconds of real time"},
+    "--sim-examples": {"metavar": "N", "type": _count, "help": "run N examples of each property"},
     "--sim-all-faults": {"action": "store_true", "help": "run a service test until each single fault was tried"},
     "--sim-keep-going": {"action": "store_true", "help": "go on after a failure, and report each distinct one"},
     "--sim-shrink-seconds": {
         "metavar": "N",
-        "type": _positive,
-        "help": f"shrink a failure for at most N seconds of real time (default: {SHRINK_SECONDS})",
+        "type": partial(_count, minimum=0),
+        "help": f"shrink a failure for at most N seconds of real time; 0: not at all (default: {SHRINK_SECONDS})",
+    },
+    "--sim-jobs": {
+        "metavar": "N",
+        "type": _count,
+        "help": "run a service test in up to N processes (default: one per core)",
     },
     "--sim-check-determinism": {"action": "store_true", "help": "run every example twice to check determinism"},
     "--sim-no-snapshots": {"action": "store_true", "help": "start the services anew in each example"},

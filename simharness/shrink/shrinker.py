@@ -6,7 +6,7 @@ has the same signature (ruling K10). The order of all steps is fixed, so the sam
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import chain, islice, tee
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import asdict, replace
@@ -37,9 +37,12 @@ from simharness.shrink.signature import (
     identity_of,
     signature_of,
 )
+from simharness.workers import Workers
 
 _FEW_FAULTS: Final = 2
 """With more faults, random parts of them are tried with other choices."""
+_USUAL_RUNS: Final = 30
+"""About so many runs shrink the failure of a service test. Workers start if these take long."""
 _SMALL_RESULT: Final = 3
 """From so few faults, resampling rarely removes another."""
 _RUNS_TO_TRIM: Final = 3
@@ -60,6 +63,25 @@ _Pass = Callable[[], Iterable[Candidate]]
 
 class _NoRunsLeftError(Exception):
     """Ends a search that this module does not drive."""
+
+
+class _CandidateJob(NamedTuple):
+    """The run of a candidate. It is plain data, so any process can run it."""
+
+    scenario: Scenario
+    limits: Limits
+
+    def __call__(self, kinds: KindRegistry) -> tuple[Reproduction | None, int]:
+        """Return its first failure, and its number of dispatches."""
+        engines: list[Engine] = []
+
+        def drive(engine: Engine) -> Termination:
+            engines.append(engine)
+            return engine.run()
+
+        early = replace(self.scenario, early_terminate_on_all_assertions_resolved=True)
+        failure = first_failure(early, kinds, drive=drive, limits=self.limits)
+        return failure, sum(engine.dispatches for engine in engines)
 
 
 def measure(candidate: Candidate) -> tuple[Any, ...]:
@@ -126,6 +148,7 @@ class Shrinker:
         limits: The limits after which a candidate run is aborted.
         differs: Tells whether two runs of a scenario differ. If given, this is the failure, and not an assertion.
         progress: Called after every candidate run.
+        workers: They run the next candidates ahead. The result is the same without them.
 
     Raises:
         InputError: If no assertion of the scenario fails and the run is not aborted, or if a second run does not fail.
@@ -143,7 +166,9 @@ class Shrinker:
         limits: Limits = DEFAULT_LIMITS,
         differs: Callable[[Scenario], bool] | None = None,
         progress: Callable[[Progress], None] | None = None,
+        workers: Workers | None = None,
     ) -> None:
+        self._workers = workers if differs is None else None
         self._kinds, self._limits, self._differs, self._progress = kinds, limits, differs, progress
         self._max_runs, self._max_total_dispatches, self._is_time_up = max_runs, max_total_dispatches, is_time_up
         self._runs = self._dispatches = 0
@@ -339,13 +364,38 @@ class Shrinker:
         improved = True
         while improved and self._runs_left:
             improved = False
-            for attempt in attempts:
-                while self._runs_left and self._accept_first(attempt()):
+            for index, attempt in enumerate(attempts):
+                while self._runs_left and self._accept_first(attempt(), attempts[index + 1 :]):
                     improved = True
         return not improved and self._runs_left > 0
 
-    def _accept_first(self, candidates: Iterable[Candidate]) -> bool:
-        """Accept the first candidate that is smaller and still fails; tell whether there was one."""
+    def _accept_first(self, candidates: Iterable[Candidate], later: Sequence[_Pass] = ()) -> bool:
+        """Accept the first candidate that is smaller and still fails; tell whether there was one.
+
+        Most candidates are not accepted. So workers run the next ones meanwhile, and then those of the `later` passes.
+        """
+        if self._workers is None:
+            return self._try_in_order(candidates)
+        candidates, ahead = tee(candidates)
+        coming = chain(ahead, chain.from_iterable(attempt() for attempt in later))
+        self._workers.expect(self._jobs_of(coming), min(self._runs_left, _USUAL_RUNS))
+        try:
+            return self._try_in_order(candidates)
+        finally:
+            self._workers.expect((), 0)
+
+    def _jobs_of(self, candidates: Iterable[Candidate]) -> Iterator[_CandidateJob]:
+        """Yield the runs that `_try_in_order` needs if it accepts none. A wrong guess costs only time."""
+        size = measure(self.best)
+        for candidate in candidates:
+            for scenario, origin in candidate.origin.completed(candidate.scenario) if measure(candidate) < size else ():
+                assertions = origin.assertions(scenario)
+                text = emit(passes.with_assertions(scenario, self._claims(assertions, scenario), assertions))
+                if text not in self._known:
+                    with suppress(RefusedError):
+                        yield _CandidateJob(loads(text, self._kinds), self._limits)
+
+    def _try_in_order(self, candidates: Iterable[Candidate]) -> bool:
         size = measure(self.best)
         for candidate in candidates:
             if not self._runs_left:
@@ -412,14 +462,10 @@ class Shrinker:
         if self._differs is not None:
             signature, end_ns = FailureSignature("nondeterminism", None), scenario.duration_ns
             return Reproduction(signature, end_ns // 8, decided_ns=end_ns // 2) if self._differs(scenario) else None
-        early = replace(scenario, early_terminate_on_all_assertions_resolved=True)
-        return first_failure(early, self._kinds, drive=self._drive, limits=self._limits)
-
-    def _drive(self, engine: Engine) -> Termination:
-        try:
-            return engine.run()
-        finally:
-            self._dispatches += engine.dispatches * self._cost
+        job = _CandidateJob(scenario, self._limits)
+        failure, dispatches = job(self._kinds) if self._workers is None else self._workers.result(job)
+        self._dispatches += dispatches * self._cost
+        return failure
 
     @property
     def _removable(self) -> int:

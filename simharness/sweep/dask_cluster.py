@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from simharness.model.errors import OperationalError, UsageError
 from simharness.model.process import signals_blocked
 from simharness.model.safe_repr import text_of
-from simharness.sweep.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, lost_worker_error, result_of
+from simharness.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, lost_worker_error, result_of
 
 if TYPE_CHECKING:
     from distributed import Client

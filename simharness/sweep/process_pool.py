@@ -6,7 +6,7 @@ from multiprocessing.connection import Connection, wait
 from typing import Final, TypeVar, cast
 
 from simharness.model.process import signals_blocked
-from simharness.sweep.worker_process import (
+from simharness.worker_process import (
     ENDS_A_WORKER,
     WorkerEndedError,
     WorkerProcess,

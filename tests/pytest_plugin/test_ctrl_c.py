@@ -33,7 +33,7 @@ from pathlib import Path
 from simharness.properties import judge_run
 from simharness.pytest_plugin import artefacts
 from simharness.pytest_plugin.progress import TerminalObserver as Observer
-from simharness.sweep.worker_process import WorkerProcess
+from simharness.worker_process import WorkerProcess
 
 calls = []
 

@@ -52,19 +52,23 @@ def request(summary: str, writes: Writes = "yes", **fields) -> Interaction:
     return Interaction(site=site, peer="api", other_peer="db", writes=writes, **{"tcp_port": 1, **fields})
 
 
+def findings_of(assignment: Assignment, visits: list[Interaction]) -> Findings:
+    findings = Findings()
+    for visit in visits:
+        findings.visits[visit.site] += 1
+        for pair_and_way in ways_at(visit, DEFAULT_FAULTS, ["api", "db"]):
+            findings.seen[pair_and_way] = Sighting(rank_of(visit), is_after_fault=False, after=None)
+    findings.tried = [aim.pair for aim in assignment.aims if aim.pair.site in findings.visits]
+    return findings
+
+
 def plan(visits_of: Callable[[int], list[Interaction]], examples: int) -> tuple[SiteList, list[Assignment]]:
     """Plan a search in which each example makes the visits for its number, and each pair at one of them strikes."""
     sites, assignments = SiteList(), []
     planner = Planner(sites)
     for number in range(1, examples + 1):
-        assignments.append(assignment := planner.next_assignment())
-        findings = Findings()
-        for visit in visits_of(number):
-            findings.visits[visit.site] += 1
-            for pair_and_way in ways_at(visit, DEFAULT_FAULTS, ["api", "db"]):
-                findings.seen[pair_and_way] = Sighting(rank_of(visit), is_after_fault=False, after=None)
-        findings.tried = [aim.pair for aim in assignment.aims if aim.pair.site in findings.visits]
-        planner.merge(assignment, findings, number)
+        assignments.append(assignment := planner.take().assignment)
+        planner.merge(assignment, findings_of(assignment, visits_of(number)), number)
     return sites, assignments
 
 
@@ -89,7 +93,7 @@ def test_a_pair_whose_examples_are_rejected_gives_way_and_is_not_tried() -> None
     planner = Planner(sites)
     seen = dict.fromkeys(ways_at(visit, DEFAULT_FAULTS, ["db"]), Sighting(rank_of(visit), False, None))
     for number in range(1, 100):
-        assignment = planner.next_assignment()
+        assignment = planner.take().assignment
         findings = Findings(seen, Counter([visit.site]), tried=[aim.pair for aim in assignment.aims])
         if any(pair.outcome is Outcome.REQUEST_LOST for pair in findings.tried):
             planner.reject(findings)

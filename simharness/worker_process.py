@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from multiprocessing.connection import Connection
@@ -21,6 +21,8 @@ ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
 """The signals that end a worker. Ctrl-C does not: only the parent handles it."""
 HASH_SEED: Final = "PYTHONHASHSEED"
 
+_CLEANUP_S: Final = 5
+"""How long a worker may take to end its processes and remove its files. After that they do so by themselves."""
 _MAIN: Final = f"import sys; sys.path[:0] = sys.argv[1:]; from {__name__} import serve; serve()"
 _FIRST_PATH: Final = tuple(sys.path)
 
@@ -53,14 +55,14 @@ class WorkerEndedError(Exception):
 class WorkerProcess:
     """The parent's side of a worker. Start it while signals are blocked. Dropping this object ends the process too."""
 
-    def __init__(self, setup: WorkerSetup) -> None:
+    def __init__(self, setup: WorkerSetup, environment: Mapping[str, str] | None = None) -> None:
         output = subprocess.DEVNULL if sys.__stderr__ is None else 2  # standard output is the command's (ruling C9)
         self.pipe, theirs = (Connection(end.detach()) for end in socket_pair())
         with theirs:
             self._process = ChildProcess(
                 [sys.executable, *setup.arguments],
                 cwd=setup.folder,
-                env={**os.environ, HASH_SEED: setup.hash_seed},
+                env={**(environment or os.environ), HASH_SEED: setup.hash_seed},
                 stdin=theirs.fileno(),
                 stdout=output,
                 stderr=output,
@@ -73,6 +75,17 @@ class WorkerProcess:
     def is_alive(self) -> bool:
         """Whether the process runs."""
         return self._process.poll() is None
+
+    def ask_to_end(self) -> None:
+        """Send SIGTERM and close the input. `await_end` must follow."""
+        self._process.terminate()
+        self.pipe.close()
+
+    def await_end(self) -> None:
+        """Give the process some seconds to clean up, then kill it."""
+        with suppress(subprocess.TimeoutExpired):
+            self._process.wait(_CLEANUP_S)
+        self.end()
 
     def send(self, pickled: bytes) -> None:
         """Send the next item. If the process has ended, `answer` says so."""
@@ -123,7 +136,7 @@ def serve() -> None:
         start()
         return function
 
-    with suppress(EOFError, ConnectionError):
+    with suppress(EOFError, ConnectionError, KeyboardInterrupt):
         functions = pipe.recv_bytes()
         while item := pipe.recv_bytes():
             try:
