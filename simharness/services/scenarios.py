@@ -27,7 +27,8 @@ from simharness.services.runtime import Runtime, as_program, choose_runtime
 
 _RUNNER_IMPORTS: Final = ["_pytest.assertion.rewrite", "simharness.properties._hypothesis", "simharness.services.world"]
 """A template does not look into the imports of an installed program."""
-_SCRIPT_IN_SHELL: Final = re.compile(r"(\bpython3? +)([\w.][\w./-]*\.py)\b")
+_SCRIPT_IN_SHELL: Final = re.compile(r"\A#.*|(\bpython3? +)([\w.][\w./-]*\.py)\b")
+"""A comment in the first line is the title of the command, and stays as it is."""
 _PROJECT_FILES: Final = ("pyproject.toml", "pytest.ini", "setup.cfg", "tox.ini")
 _PEER_FIELD: Final = re.compile(r"peers\[(\d+)\]\.kind_config\.(entry)?")
 _MAX_LATENCY_MS: Final = 10
@@ -209,7 +210,7 @@ def _with_script_path(words: Sequence[str], folder: Path, root: Path) -> list[st
     """Return a command that finds the Python scripts beside the test module, although it starts in another directory."""
 
     def in_shell(match: re.Match[str]) -> str:
-        script = folder.joinpath(match[2])
+        script = folder.joinpath(match[2] or "")
         # `PYTHONPATH` begins with `root`. So the scenario has no path of this machine.
         return f'{match[1]}"${{PYTHONPATH%%:*}}/{os.path.relpath(script, root)}"' if script.is_file() else match[0]
 
