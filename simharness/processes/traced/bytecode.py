@@ -7,6 +7,7 @@ import hashlib
 import importlib.util
 import os
 import py_compile
+import re
 import struct
 import sys
 import warnings
@@ -16,6 +17,7 @@ from typing import Final
 
 CACHE_DIRECTORY: Final = "__pycache__"
 SUFFIX: Final = f".{sys.implementation.cache_tag}.pyc"
+_PACKAGES: Final = re.compile(r"/(site|dist)-packages/")
 _WORD: Final = 0xFFFF_FFFF
 
 
@@ -29,11 +31,20 @@ def replacement_for(cache: str, directory: str) -> str | None:
         )
         if _starts_with(cache, header):
             return None
+        if _PACKAGES.search(source) and not (sys.dont_write_bytecode or os.path.lexists(cache)):
+            # Some installers compile nothing. Write the cache as a real start would, or each new process compiles it all again.
+            with suppress(OSError):
+                _compile(source, cache)
+                return None
         own = directory + hashlib.sha256(os.fsencode(f"{source} {status.st_ctime_ns}")).hexdigest()
         if not _starts_with(own, header):
-            py_compile.compile(source, own, doraise=True, invalidation_mode=py_compile.PycInvalidationMode.TIMESTAMP)
+            _compile(source, own)
         return own
     return None  # the guest reports what is wrong with the source
+
+
+def _compile(source: str, target: str) -> None:
+    py_compile.compile(source, target, doraise=True, invalidation_mode=py_compile.PycInvalidationMode.TIMESTAMP)
 
 
 def _starts_with(path: str, header: bytes) -> bool:
