@@ -6,6 +6,7 @@ import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder
+from itertools import takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -15,7 +16,14 @@ _OWN_PACKAGE: Final = f"{Path(__file__).parents[2]}{os.sep}"
 _MODULE_ARGUMENT: Final = re.compile(r"(?:--?[\w-]+=)?([A-Za-z_]\w*(?:\.\w+)*)(?::.*)?")
 _ENVIRONMENT_CHANGED: Final = "(the environment is changed)"
 _ENVIRONMENT_CHANGE: Final = re.compile(
-    r"\b(environ(\[.*\] \|?= |\.(setdefault|update|pop)\()|(putenv|load_dotenv|read_env)\()"
+    r"\b(environ(\[.*\] \|?= |\.(setdefault|update|pop)\()|(putenv|load_dotenv|read_env)\("
+    r"|(patch_all|monkey_patch|monkey\.patch_\w+)\()"
+)
+"""A change that later imports must see: of the variables, or of the standard library by monkey-patching."""
+_DOTTED_NAME: Final = re.compile(r"[A-Za-z_]\w*(\.\w+)+")
+_SETTINGS_VARIABLE: Final = re.compile(
+    rb"""(?:os\.)?environ(?:\.setdefault\(\s*|\[)["'](\w+)["'](?:,\s*|\] = )["']([\w.]+)["'](?:,?\s*\)|$)""",
+    re.MULTILINE,
 )
 
 
@@ -45,6 +53,14 @@ def wrong_preload(names: Sequence[str]) -> Iterator[tuple[str, str]]:
             yield f"preload[{index}]", f"there is no module {missing!r} {SEARCHED}"
 
 
+Settings = dict[str, str]
+"""The variables that name a module of the project, such as `DJANGO_SETTINGS_MODULE`, each with that module.
+
+A search that gets this table adds those that the program sets, and goes on after them. Its caller must not share an import that
+reads one.
+"""
+
+
 class ProgramImports(NamedTuple):
     """What a template can import for a program."""
 
@@ -59,7 +75,7 @@ class ProgramImports(NamedTuple):
         return not (self.changes_environment or self.is_installed)
 
 
-def imports_of(module: str) -> ProgramImports:
+def imports_of(module: str, settings: Settings | None = None) -> ProgramImports:
     """Return the imports of a program.
 
     A module belongs to the program if it is outside the Python installation. `packages` also has the attributes of installed
@@ -67,7 +83,7 @@ def imports_of(module: str) -> ProgramImports:
 
     `packages` ends where the program changes its environment, because the modules after that point must see the change.
     """
-    packages, changes_environment, _ = _follow([module], b"", search_path())
+    packages, changes_environment, _ = _follow([module], b"", search_path(), settings)
     others = tuple([name for name in packages if name != module])
     return ProgramImports(others, changes_environment, is_installed=module in packages)
 
@@ -90,14 +106,48 @@ def imports_of_main(module: str) -> ProgramImports:
     return _follow([*_parents(name), *_imports(source, name.rpartition(".")[0])], source, search_path())
 
 
-def with_arguments(imports: ProgramImports, arguments: Iterable[str]) -> ProgramImports:
+def with_arguments(
+    imports: ProgramImports, arguments: Iterable[str], settings: Settings | None = None
+) -> ProgramImports:
     """Add the imports of the project's modules that the arguments of a launcher name, as in `uvicorn app:app`."""
     for module in filter(None, map(module_in_argument, arguments)):
         if not imports.changes_environment and _is_of_project(module):  # later imports must see such a change
-            named = imports_of(module)
-            packages = tuple(dict.fromkeys((*imports.packages, *named.packages)))
-            imports = imports._replace(packages=packages, changes_environment=named.changes_environment)
+            imports = _joined(imports, imports_of(module, settings))
     return imports
+
+
+def settings_in(variables: Iterable[tuple[str, str]]) -> Settings:
+    """Return the variables that name a module of the project. A name without a dot may well be that of a role or a database."""
+    return {name: value for name, value in variables if _DOTTED_NAME.fullmatch(value) and _is_of_project(value)}
+
+
+def with_settings(imports: ProgramImports, settings: Settings) -> ProgramImports:
+    """Add the imports of the modules of settings, and of the modules that their texts name, as `"site.urls"` does."""
+    if imports.changes_environment:
+        return imports
+    return _joined(imports, _follow(list(settings.values()), b"", search_path(), settings, follows_texts=True))
+
+
+def _joined(first: ProgramImports, second: ProgramImports) -> ProgramImports:
+    packages = tuple(dict.fromkeys((*first.packages, *second.packages)))
+    return first._replace(packages=packages, changes_environment=second.changes_environment)
+
+
+def imports_of_function(name: str) -> list[str]:
+    """Return what a function imports under no condition, until it changes the environment. `name` begins with its module."""
+    module, _, function = name.rpartition(".")
+    file = file_of(module, search_path()) or ""
+    definitions = _parse(_source_of(Path(file))).body if file.endswith(".py") else []
+    body = next((node.body for node in definitions if isinstance(node, ast.FunctionDef) and node.name == function), [])
+    names = _imported_by(body, module if file.endswith("__init__.py") else module.rpartition(".")[0])
+    return list(takewhile(_ENVIRONMENT_CHANGED.__ne__, names))
+
+
+def is_launcher(module: str) -> bool:
+    """Tell whether a module is of an installed package that may load code of the project, as `gunicorn` does."""
+    spec = _find(module.partition(".")[0], search_path())
+    is_ours = spec is not None and str(spec.origin).startswith(_OWN_PACKAGE)
+    return spec is not None and spec.name not in sys.stdlib_module_names and _is_installed(spec) and not is_ours
 
 
 def module_in_argument(argument: str) -> str | None:
@@ -142,7 +192,9 @@ def _is_installed(spec: ModuleSpec) -> bool:
     return bool(roots) and has_distributions(Path(max(roots, key=len)))
 
 
-def _follow(names: list[str], main: bytes, path: list[str]) -> ProgramImports:
+def _follow(
+    names: list[str], main: bytes, path: list[str], settings: Settings | None = None, *, follows_texts: bool = False
+) -> ProgramImports:
     """Return the installed modules to which these imports lead. `main` is the code that has them."""
     packages: dict[str, None] = {}
     visited: dict[str, None] = {}
@@ -161,9 +213,33 @@ def _follow(names: list[str], main: bytes, path: list[str]) -> ProgramImports:
         else:
             package = name if spec.submodule_search_locations else name.rpartition(".")[0]
             source = _source_of(Path(str(spec.origin)))
+            if settings is not None:
+                source = _without_settings(source, settings)
             changes_environment |= bool(_ENVIRONMENT_CHANGE.search(source.decode("latin-1")))  # also in a function
-            pending += reversed([*_parents(name), *_imports(source, package)])
+            named = _modules_in_texts(source, path) if follows_texts else ()
+            pending += reversed([*_parents(name), *_imports(source, package), *named])
     return ProgramImports(tuple(packages), changes_environment)
+
+
+def _without_settings(source: bytes, settings: Settings) -> bytes:
+    """Move the statements that set a variable of `Settings` from the source to the table."""
+
+    def take(match: re.Match[bytes]) -> bytes:
+        found = settings_in([(match[1].decode(), match[2].decode())])
+        settings.update(found | settings)  # the environment wins, as with `setdefault`
+        return b"None" if found else match[0]
+
+    return _SETTINGS_VARIABLE.sub(take, source)
+
+
+def _modules_in_texts(source: bytes, path: list[str]) -> Iterator[str]:
+    """Yield the modules that the assignments of a file name, alone or with an attribute."""
+    assignments = [node for node in _parse(source).body if isinstance(node, ast.Assign | ast.AnnAssign | ast.AugAssign)]
+    for node in [node for assignment in assignments for node in ast.walk(assignment)]:
+        if isinstance(node, ast.Constant) and isinstance(node.value, str) and _DOTTED_NAME.fullmatch(node.value):
+            # A package alone is not enough: "redis.internal" is a host.
+            names = [name for name in (node.value, node.value.rpartition(".")[0]) if "." in name and _find(name, path)]
+            yield from names[:1]
 
 
 def _source_of(path: Path) -> bytes:
@@ -183,14 +259,26 @@ def _imports(source: bytes, package: str) -> Iterator[str]:
 
     Yield nothing if the file is not valid Python.
     """
+    tree = _parse(source)
+    statements = list(_statements(tree.body))
+    yield from _imported_by(statements, package)
+    aliases = [alias for node in statements if isinstance(node, ast.Import) for alias in node.names]
+    modules = {alias.asname or alias.name: alias.name for alias in aliases}
+    for used in ast.walk(tree):
+        if isinstance(used, ast.Attribute) and isinstance(used.value, ast.Name) and used.value.id in modules:
+            yield f"{modules[used.value.id]}.{used.attr}"
+
+
+def _parse(source: bytes) -> ast.Module:
     try:
-        tree = ast.parse(source)
+        return ast.parse(source)
     except (SyntaxError, ValueError):
-        return
-    modules: dict[str, str] = {}
-    for node in _statements(tree.body):
+        return ast.Module([], [])
+
+
+def _imported_by(statements: Iterable[ast.stmt], package: str) -> Iterator[str]:
+    for node in statements:
         if isinstance(node, ast.Import):
-            modules |= {alias.asname or alias.name: alias.name for alias in node.names}
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
             parts = package.split(".")
@@ -200,9 +288,6 @@ def _imports(source: bytes, package: str) -> Iterator[str]:
             yield from (f"{stem}.{alias.name}" for alias in node.names)
         elif isinstance(node, ast.Expr | ast.Assign) and _ENVIRONMENT_CHANGE.search(ast.unparse(node)):
             yield _ENVIRONMENT_CHANGED
-    for used in ast.walk(tree):
-        if isinstance(used, ast.Attribute) and isinstance(used.value, ast.Name) and used.value.id in modules:
-            yield f"{modules[used.value.id]}.{used.attr}"
 
 
 def _statements(body: list[ast.stmt]) -> Iterator[ast.stmt]:

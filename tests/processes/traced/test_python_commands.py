@@ -11,6 +11,7 @@ import pytest
 from simharness.model.mutations import PeerKill, Stall
 from simharness.processes.traced import python_command
 from simharness.processes.traced.protocol import PythonStart
+from simharness.processes.traced.python_command import SharedImports
 from tests.processes.running import MS, S
 from tests.processes.traced.support import needs, python, run, shell
 
@@ -60,8 +61,66 @@ def test_a_launcher_needs_the_packages_of_its_arguments(project: Path) -> None:
     write(project / "site_app.py", "import colorsys\n")
     start = python_command.parse([str(project / "serve"), "--app=site_app:app", "json"])
     assert start == PythonStart("script", str(project / "serve"), ("--app=site_app:app", "json"))
-    assert python_command.imports_for(start, ()) == ("wave", "colorsys")
+    assert python_command.imports_for(start, (), ()).names == ("wave", "colorsys")
     assert python_command.parse([sys.executable, "-O", "-m", "site_app"]) is None
+
+
+@pytest.fixture
+def framework(project: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a directory of installed packages, with a launcher that loads a project as Django does."""
+    packages = project / "site-packages"
+    sources = {
+        "frame-1.dist-info/METADATA": "Name: frame\nRequires-Dist: gevent; extra == 'green'\n",
+        "frame/__init__.py": "",
+        "frame/cli.py": """
+            def main():
+                import frame.server, sys
+                if not sys.argv:
+                    import frame.unused
+                __import__(sys.argv[1])
+        """,
+        "frame/conf.py": "import os\nNAME = os.environ.get('FRAME_SETTINGS')",
+        "frame/models.py": "import builtins, frame\nframe.runs = getattr(frame, 'runs', 0) + 1\nbuiltins.IS_SET_UP",
+        **{f"frame/{name}.py": "" for name in ("server", "unused", "middleware", "http")},
+    }
+    for name, text in sources.items():
+        write(packages / name, text)
+    write(project / "serve", f"#!{sys.executable}\nfrom frame.cli import main\nmain()\n")
+    (project / "serve").chmod(0o755)
+    write(project / "web/__init__.py", "")
+    write(project / "web/settings.py", "URLS, MORE = 'web.urls', ['frame.middleware.Check', 'frame.internal']")
+    write(project / "web/urls.py", "import frame.conf, frame.models, frame.http")
+    write(
+        project / "web/wsgi.py",
+        """
+        import builtins, os, sys
+        print(*sorted(name for name in sys.modules if name.startswith(("frame.", "web.settings"))))
+        os.environ.setdefault("FRAME_SETTINGS", "web.settings")
+        builtins.IS_SET_UP = True
+        __import__("web.urls")
+        print(sys.modules["frame.conf"].NAME, sys.modules["frame"].runs)
+        """,
+    )
+    monkeypatch.syspath_prepend(packages)
+    return packages
+
+
+def test_a_launcher_shares_what_its_settings_name(project: Path, framework: Path) -> None:
+    """Ruling EX9: but no module that reads the variable of the settings, or whose import fails before the program has run."""
+    ran = run({"a": {"command": [str(project / "serve"), "web.wsgi"]}})
+    assert ran.printed() == ["frame.cli frame.http frame.middleware frame.server", "web.settings 1"]
+    assert (
+        framework / "frame" / "__pycache__"
+    ).exists() != sys.dont_write_bytecode  # the next process compiles nothing
+
+
+def test_nothing_is_imported_ahead_of_monkey_patching(project: Path, framework: Path) -> None:
+    """Ruling EX9: a module would keep the sockets and locks that the program, or its launcher, replaces."""
+    write(framework / "gevent/__init__.py", "")
+    launcher = PythonStart("script", str(project / "serve"), ("web.wsgi",))
+    assert python_command.imports_for(launcher, (), ()).names == ("frame.cli", "frame.cli.main")
+    program = PythonStart("code", "from gevent import monkey\nmonkey.patch_all()\nimport frame", ())
+    assert python_command.imports_for(program, (), ()).names == ("gevent", "gevent.monkey")
 
 
 @needs(packages=("fastapi", "sqlalchemy", "psycopg"))
@@ -87,6 +146,7 @@ USES = {
     "nothing": "VALUE = None",
     "generator": "import random; GENERATOR = random.Random(); VALUE = None",
     "hash_seed": "import os; VALUE = os.getrandom(16, 4)",  # as Rust does, with GRND_INSECURE
+    "home": "import os; VALUE = os.environ['HOME']",
     "variable": "import os; VALUE = os.environ.get('PEER')",
     "host": "import socket; VALUE = socket.gethostname()",
     "node": "import platform; VALUE = platform.node()",
@@ -106,7 +166,9 @@ def test_an_import_that_uses_the_peer_is_not_shared(project: Path, monkeypatch: 
     for name, code in USES.items():
         write(project / f"uses_{name}.py", code)
     names = tuple(f"uses_{name}" for name in USES)
-    monkeypatch.setattr(python_command, "imports_for", lambda *_: names[::-1])  # as if they were installed
+    monkeypatch.setattr(
+        python_command, "imports_for", lambda *_: SharedImports(names[::-1])
+    )  # as if they were installed
     code = f"""
         import random, sys, uuid
         print(*[name for name in {names} if name in sys.modules])
@@ -117,7 +179,7 @@ def test_an_import_that_uses_the_peer_is_not_shared(project: Path, monkeypatch: 
     ran = run(dict.fromkeys("ab", python("-c", dedent(code))))
     for peer in "ab":
         assert ran.printed(peer)[:3] == [
-            "uses_nothing uses_generator uses_hash_seed",
+            "uses_nothing uses_generator uses_hash_seed uses_home",
             "imported",
             f"{peer} {peer} {peer}",
         ]
