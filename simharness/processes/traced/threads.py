@@ -86,10 +86,10 @@ class Process:
         self.declines_zombies: bool = parent is not None and parent.declines_zombies
         """Whether its action for SIGCHLD has the flag SA_NOCLDWAIT."""
         self.has_executed = False
+        self.has_unusual_sharing = False
+        """Whether it shares memory, descriptors or a directory with another process for good, or its threads do not."""
         self.threads: list[Thread] = []
-        self.pidfd = system_call("pidfd_open", pid)
-        self.directory = os.open(f"/proc/{pid}", os.O_RDONLY | os.O_DIRECTORY)
-        self.memory = os.open("mem", os.O_RDWR, dir_fd=self.directory)
+        self._open()
         self.name: str = "" if parent is None else parent.name
         self.address_space = object()
         self.call_address: int = 0 if parent is None else parent.call_address
@@ -110,6 +110,24 @@ class Process:
         self.timers: dict[object, Any] = {}
         self.start_ns = self.busy_ns = 0
         """When it has started, and how much virtual time its finished slices have taken."""
+
+    def _open(self) -> None:
+        self.pidfd = system_call("pidfd_open", self.pid)
+        self.directory = os.open(f"/proc/{self.pid}", os.O_RDONLY | os.O_DIRECTORY)
+        self.memory = os.open("mem", os.O_RDWR, dir_fd=self.directory)
+
+    def close(self) -> None:
+        """Close the tracer's descriptors for it."""
+        for descriptor in (self.pidfd, self.directory, self.memory):
+            os.close(descriptor)
+
+    def replace_by_copy(self, pid: int) -> None:
+        """Stand for another real process from now on."""
+        self.close()
+        self.pid, self.shared_maps = pid, None
+        self._open()
+        for thread in self.threads:
+            thread.memory = self.memory
 
     def replace_program(self, name: str) -> None:
         """Forget what `execve` has replaced."""

@@ -60,6 +60,15 @@ class SigAction(Struct):
     mask: ULong
 
 
+@c_struct("stack_t", "ss_")
+class SignalStack(Struct):
+    """The stack on which a thread runs its handlers of signals. Its size is 0 if there is none."""
+
+    sp: Pointer
+    flags: Int
+    size: ULong
+
+
 @c_struct("struct sigevent", "sigev_")
 class SigEvent(Struct):
     """How a POSIX timer tells that it has expired."""

@@ -10,7 +10,7 @@ from simharness.processes.host.call_numbers import numbers_on
 from simharness.processes.traced.abi.c_types import Byte, Long, Struct, UInt, ULong, c_struct
 from simharness.processes.traced.abi.ipc import IpcPerm
 
-HEADERS: Final = ("sys/reg.h", "asm/ptrace-abi.h", "asm/prctl.h", "asm/stat.h", "linux/sem.h")
+HEADERS: Final = ("sys/reg.h", "asm/ptrace-abi.h", "asm/prctl.h", "asm/stat.h", "linux/sem.h", "linux/elf.h")
 
 ARCHITECTURE: Final = "x86_64"
 CALL_NUMBERS: Final = numbers_on(ARCHITECTURE)
@@ -41,6 +41,12 @@ THREAD_POINTER: Final = FS_BASE
 CLONE_PARENT_TID, CLONE_CHILD_TID = RDX, R10
 """The arguments of `clone` that point to the id of the new thread. Their order differs between processors."""
 
+NT_X86_XSTATE: Final = 0x202
+EXTENDED_STATE: Final = NT_X86_XSTATE
+"""The register set with all that `Registers` lacks, such as the vector registers."""
+_FEATURES_IN_USE_AT, _TILE_DATA = 512, 1 << 18
+"""Where that set says which of its parts are in use, and the bit for the matrix registers of AMX."""
+
 SYSCALL, CPUID, RDTSC, RDTSCP = b"\x0f\x05", b"\x0f\xa2", b"\x0f\x31", b"\x0f\x01\xf9"
 """The machine code of these instructions."""
 ARCH_SET_CPUID: Final = 0x1012
@@ -57,6 +63,11 @@ HIDDEN_FEATURES: Final = {
 
 SCRATCH_ADDRESS: Final = 0x6FFF_0000_0000
 """Where the tracer maps memory for the arguments that it rewrites. It is far from programs, heaps and libraries."""
+
+
+def can_set_extended_state(state: bytes) -> bool:
+    """Tell whether a new thread accepts this state. Linux makes room for the matrix registers only when a thread uses them."""
+    return not ctypes.c_ulong.from_buffer_copy(state, _FEATURES_IN_USE_AT).value & _TILE_DATA
 
 
 @c_struct("struct stat", "st_")

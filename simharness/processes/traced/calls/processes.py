@@ -1,7 +1,6 @@
 """The life of processes and threads, and their ids."""
 
 import errno
-import os
 import signal
 from typing import TYPE_CHECKING, Final
 
@@ -12,6 +11,8 @@ from simharness.processes.traced.abi.resource import Rusage
 from simharness.processes.traced.abi.sched import (
     CLONE_CHILD_CLEARTID,
     CLONE_CHILD_SETTID,
+    CLONE_FILES,
+    CLONE_FS,
     CLONE_NEWCGROUP,
     CLONE_NEWIPC,
     CLONE_NEWNET,
@@ -73,10 +74,18 @@ class Processes:
                 process.exit_signal = flags & CSIGNAL
             if creator is not None and flags & CLONE_VM:
                 process.address_space = creator.process.address_space
+        if creator is not None and _is_unusual(flags):
+            process.has_unusual_sharing = creator.process.has_unusual_sharing = True
         self._virtual[tid] = self._last_id
         thread = self._threads[self._last_id] = Thread(self._machine, process, tid)
         self._machine.scheduler.runnable.append(thread)
         return thread
+
+    def replace_thread(self, thread: Thread, tid: int) -> None:
+        """Let a thread stand for a new real one, its copy."""
+        self._machine.tracees.wait_for_new(tid)
+        self._virtual[tid], thread.tid = self._virtual[thread.tid], tid
+        self._machine.tracees.by_tid[tid] = thread
 
     def virtual_id(self, real: int) -> int:
         """Return the id that guests know for a real one. An id of theirs stays as it is."""
@@ -128,6 +137,16 @@ class Processes:
         for process in dying:
             self.reap(process)
 
+    def forget_all(self) -> None:
+        """Drop all processes, and leave the real ones as they are. They are parked, and belong to another tracer."""
+        for process in self.alive:
+            for thread in process.threads:
+                self._machine.scheduler.end_wait(thread)
+                if thread.call is not None:
+                    thread.call.close()
+            process.close()
+        self.alive.clear()
+
     def thread_ended(self, thread: Thread, status: int) -> None:
         """Remove a thread, and with the last one its process."""
         process, scheduler = thread.process, self._machine.scheduler
@@ -145,9 +164,7 @@ class Processes:
         self.alive.remove(process)
         self.ends += 1
         self._machine.scheduler.calls += 1  # its locks are free
-        os.close(process.memory)
-        os.close(process.directory)
-        os.close(process.pidfd)
+        process.close()
         process.status = status
         self.zombies = [zombie for zombie in self.zombies if zombie.parent is not process]
         release_vfork_parent(process)
@@ -158,6 +175,12 @@ class Processes:
                 signals.send(child.threads[0], child.parent_death_signal)
         if children.tell_parent(process):
             self.zombies.append(process)
+
+
+def _is_unusual(flags: int) -> bool:
+    """Tell whether `clone` makes neither a plain thread nor a plain process. `vfork` shares memory only for a moment."""
+    shared = flags & (CLONE_FILES | CLONE_FS | (0 if flags & CLONE_VFORK else CLONE_VM))
+    return shared != (CLONE_FILES | CLONE_FS | CLONE_VM if flags & CLONE_THREAD else 0)
 
 
 def release_vfork_parent(process: Process) -> None:
@@ -198,14 +221,12 @@ def _restore_arguments(thread: Thread, saved: list[int]) -> None:
 
 
 def fork_template(thread: Thread, machine: "Machine") -> Thread:
-    """Copy a template into a machine, and leave it before the same `clone` again. So all copies have the same memory."""
-    saved: list[int] = thread.registers[:]
-    child = clone_into(thread, machine, saved[ARGUMENTS[0]] | CLONE_PARENT)
+    """Run the `clone` before which a template has stopped, and return the child, which belongs to this machine."""
+    child = clone_into(thread, machine, thread.arguments[0] | CLONE_PARENT)
     if child is None:
         raise failure(-thread.registers[RESULT])
     child.process.group = child.process.session = INIT_ID  # those of the template are ids of another machine
     thread.enter()
-    thread.rewind(saved)
     return child
 
 

@@ -25,13 +25,18 @@ _DISGUISE: Final = -1_000
 
 def send(thread: Thread, number: int, info: bytes = b"", *, to_process: bool = True) -> None:
     """Send a signal from the machine's kernel to the process of a thread, or to that thread. `info` is a `siginfo_t`."""
+    queue(thread, number, info, to_process=to_process)
+    notify(thread.process, number)
+
+
+def queue(thread: Thread, number: int, info: bytes, *, to_process: bool) -> None:
+    """Make a signal pending as `send` does, but wake no thread."""
     buffer = ctypes.create_string_buffer(info)
     pid = thread.process.pid  # the id stays its own until the tracer reaps it
     if to_process:
         system_call("rt_sigqueueinfo" if info else "kill", pid, number, ctypes.addressof(buffer))
     else:
         system_call("rt_tgsigqueueinfo" if info else "tgkill", pid, thread.tid, number, ctypes.addressof(buffer))
-    notify(thread.process, number)
 
 
 def notify(process: Process, number: int = 0) -> None:
@@ -66,7 +71,7 @@ def deliver(thread: Thread, number: int) -> None:
         elif number in _STOPS and not masks.ignored & bit:
             thread.machine.report_not_simulated(thread, f"signal {signal.Signals(number).name}")
             return
-    thread.set_signal_info(_translated(thread, thread.signal_info()))
+    thread.set_signal_info(translated(thread, thread.signal_info()))
     thread.signal = number
 
 
@@ -78,7 +83,7 @@ def disguised(info: SigInfo) -> bytes:
     return bytes(copy)
 
 
-def _translated(thread: Thread, info: SigInfo) -> SigInfo:
+def translated(thread: Thread, info: SigInfo) -> SigInfo:
     """Give a `siginfo_t` its true code, and the ids of the machine."""
     if info.code <= _DISGUISE + SI_KERNEL:
         info.code -= _DISGUISE
@@ -100,7 +105,7 @@ def translate_read_info(thread: Thread, address: int) -> None:
 def translate_stored_info(thread: Thread, address: int) -> None:
     """Translate a `siginfo_t` that the kernel has stored in the guest, unless the pointer is null."""
     if address:
-        _translated(thread, SigInfo.read(thread, address)).write(thread, address)
+        translated(thread, SigInfo.read(thread, address)).write(thread, address)
 
 
 @handles("kill", "rt_sigqueueinfo")

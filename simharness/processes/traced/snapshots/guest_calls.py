@@ -3,6 +3,7 @@
 from typing import Final
 
 from simharness.processes.net.errors import failure
+from simharness.processes.traced.abi.errno import ERESTARTNOINTR
 from simharness.processes.traced.abi.ptrace import PTRACE_SYSCALL
 from simharness.processes.traced.abi.x86_64 import ARGUMENTS, CALL_NUMBERS, INSTRUCTION, NUMBER, RESULT, SCRATCH_ADDRESS
 from simharness.processes.traced.ptrace import EXIT_STOP, NO_CALL
@@ -17,6 +18,21 @@ class CannotCopyError(Exception):
     """A machine has state that cannot be copied exactly. The message names it for users: "a process has an inotify watch"."""
 
 
+def point_at_call(thread: Thread, name: str, *arguments: int, data: bytes = b"") -> None:
+    """Make a call the next thing that a thread does, in place of the call that it is in. `data` is stored at `BUFFER`."""
+    if data:
+        thread.write(BUFFER, data)
+    registers = thread.registers
+    registers[INSTRUCTION], registers[RESULT], registers[NUMBER] = (
+        thread.process.call_address,
+        CALL_NUMBERS[name],
+        NO_CALL,
+    )
+    for index, value in zip(ARGUMENTS, arguments, strict=False):
+        registers[index] = value
+    thread.store_registers()
+
+
 def call_in(thread: Thread, name: str, *arguments: int, data: bytes = b"") -> int:
     """Run a call in a thread, from any stop, and return its result. `data` is stored at `BUFFER` first.
 
@@ -26,18 +42,15 @@ def call_in(thread: Thread, name: str, *arguments: int, data: bytes = b"") -> in
     Raises:
         OSError: If the call fails.
     """
-    if data:
-        thread.write(BUFFER, data)
+    point_at_call(thread, name, *arguments, data=data)
     registers, number = thread.registers, CALL_NUMBERS[name]
-    registers[INSTRUCTION], registers[RESULT], registers[NUMBER] = thread.process.call_address, number, NO_CALL
-    for index, value in zip(ARGUMENTS, arguments, strict=False):
-        registers[index] = value
-    thread.store_registers()
     # The stops on entry and on exit look the same. The end of a call that the thread was in has another number.
     for _ in ("entry", "exit"):
         while thread.resume(0, PTRACE_SYSCALL) != EXIT_STOP or registers[NUMBER] != number:
             pass
     result: int = registers[RESULT]
+    if result == -ERESTARTNOINTR:  # `clone` gives way to a parked thread that stops only now
+        return call_in(thread, name, *arguments)
     if -_MAX_ERRNO <= result < 0:
         raise failure(-result)
     return result

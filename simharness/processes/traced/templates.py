@@ -1,0 +1,42 @@
+"""The templates of a tracer, from which the first process of each machine is forked."""
+
+import os
+
+from simharness.processes.traced.calls.processes import fork_template
+from simharness.processes.traced.machine import Machine
+from simharness.processes.traced.ptrace import ThreadEndedError
+from simharness.processes.traced.snapshots.parking import park, prepare_to_park, unpark
+from simharness.processes.traced.threads import Process, Thread
+
+
+class ReadyTemplate:
+    """A template that has reached its `fork`. It is parked between uses, so that a tracer and its branches can share it."""
+
+    def __init__(self, thread: Thread) -> None:
+        self._thread, self.machine = thread, thread.machine
+        self._registers: list[int] = thread.registers[:]
+        self._owner = os.getpid()
+        prepare_to_park(thread)
+        park(thread)
+
+    def wake(self) -> bool:
+        """Prepare for `copy_into`. Return False if the template has ended, as when its tracer has made room for another."""
+        try:
+            unpark(self._thread)
+        except (OSError, ThreadEndedError):
+            return False
+        return True
+
+    def copy_into(self, machine: Machine) -> Process:
+        """Return the first process of a machine. Each copy is made by the same call, so all have the same memory."""
+        self._thread.rewind(self._registers)
+        os.sched_setaffinity(self._thread.tid, os.sched_getaffinity(0))
+        child = fork_template(self._thread, machine)
+        park(self._thread)
+        return child.process
+
+    def close(self) -> None:
+        """Stop using the template. It is killed if this tracer has started it."""
+        if self._owner != os.getpid() or not self.wake():
+            self.machine.processes.forget_all()
+        self.machine.close()
