@@ -3,6 +3,7 @@
 import argparse
 import shlex
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +21,7 @@ from simharness.scenario.emit import emit
 from simharness.scenario.loader import load
 from simharness.shrink.shrinker import Progress, Shrinker, Shrunk
 from simharness.view.run_view import record_run
+from simharness.workers import Workers, available_cores
 
 _SHRUNK: Final = Path(".simharness", "shrunk")
 _MARK: Final = "# Shrunk from "
@@ -45,14 +47,20 @@ def run(args: argparse.Namespace) -> int:
     scenario = load(args.file, kinds, seed=args.seed).scenario
     path = Path(args.out) if args.out is not None else _SHRUNK.joinpath(f"{default_name(args.file)}.toml")
     check_output_file(path, lambda data: data.startswith(_MARK.encode()), by="shrink")
+    workers = Workers(available_cores())
+    workers.begin(kinds, [peer.kind for peer in scenario.peers])
     try:
         with progress.bar("shrinking", hidden=args.json) as show:
             shrinker = Shrinker(
-                scenario, kinds, max_runs=args.max_runs, progress=lambda state: show(state.runs, _describe(state))
+                scenario,
+                kinds,
+                max_runs=args.max_runs,
+                progress=lambda state: show(state.runs, _describe(state)),
+                workers=workers,
             )
             interrupted = None
             try:
-                with using_snapshots():
+                with using_snapshots(), closing(workers):
                     shrunk = shrinker.run()
                 shrinker.confirm()
             except KeyboardInterrupt as signal:

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import hypothesis
 from hypothesis import strategies as st
@@ -39,6 +39,26 @@ Keep = Callable[[Example, Callable[[], Origin]], object]
 """Takes an example and its origin in place of a `Judge`. A sweep gives the verdict itself."""
 
 
+class Rounds(Protocol):
+    """Plans the examples of a sweep from the results of earlier ones. Plans and findings are texts, so that rows can hold them."""
+
+    def next_plan(self) -> str | None:
+        """Return the plan of one more example; None if that needs an earlier result first."""
+
+    def enter(self, findings: str) -> None:
+        """Enter what the oldest running example has found."""
+
+
+class Planning(Protocol):
+    """How a sweep runs a test whose examples depend on earlier ones."""
+
+    def rounds(self, first_seed: int) -> Rounds:
+        """Begin to plan a sweep."""
+
+    def runner(self, plan: str, keep: Callable[[str], Keep]) -> ExampleRunner:
+        """Return the function that runs an example under a plan. `keep` gets its findings, and returns what takes the example."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Searchable:
     """A property or a service test. This is all that searches, sweeps and the pytest plugin know of it."""
@@ -48,6 +68,7 @@ class Searchable:
     limits: Limits
     runner: Callable[[Judge | Keep, SearchSettings], ExampleRunner]
     """Returns the function that runs its examples under some settings, and hands each one over."""
+    planning: Planning | None = None
     faults: Faults = Faults()  # noqa: RUF009  # it is frozen
     """The faults that it declares. A service test declares none: it names them while it runs."""
     required_counters: tuple[str, ...] = ()

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from types import FunctionType, MappingProxyType
 from typing import Any, Final, NamedTuple
 
@@ -20,7 +21,7 @@ from simharness.properties.goals import Goal
 from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.machine_search import searchable_machine
-from simharness.properties.search import Searchable
+from simharness.properties.search import Keep, Searchable
 from simharness.properties.settings import choose_settings
 from simharness.shrink.origin import Origin
 
@@ -30,6 +31,8 @@ SEPARATOR: Final = "::"
 
 _ATTEMPTS: Final = 100
 """So many examples of a seed may be abandoned, because a strategy rejects a draw."""
+_PLANNED_ATTEMPTS: Final = 10
+"""The later ones have no plan. Its faults may be the reason why `assume` rejects an example."""
 
 
 class DrawnExample(NamedTuple):
@@ -43,6 +46,8 @@ class DrawnExample(NamedTuple):
     """Its run, if it had to run to be drawn."""
     origin: Callable[[], Origin] = Origin
     """Returns what could have been drawn instead. Only a failing example needs it."""
+    findings: str = ""
+    """For the `Rounds` of its sweep, if it has followed a plan."""
 
 
 @contextmanager
@@ -67,29 +72,37 @@ class SeededExamples:
         self.test: Searchable = searchable_machine(test) if isinstance(test, type) else test.searchable()
         self._sample = sampler(_examples(self.test))
 
-    def example(self, seed: int) -> DrawnExample:
-        """Run an example and return it, with the faults that the rules of the property have injected.
+    def example(self, seed: int, plan: str = "") -> DrawnExample:
+        """Run an example and return it, with the faults that the rules of the property have injected, or those of a plan.
 
         Raises:
             InputError: If the strategies of the property reject everything, or one of them raises an error.
         """
+        planned = sampler(_examples(self.test, plan)) if plan else self._sample
         for attempt in range(_ATTEMPTS):
+            sample = planned if attempt < _PLANNED_ATTEMPTS else self._sample
             with _code_of_user(self.name, seed):
-                for example in self._sample(f"{seed} {attempt}"):
+                for example in sample(f"{seed} {attempt}"):
                     return example
         raise ArgumentError(
             f"{self.name}.scenarios", f"gave no example in {_ATTEMPTS} attempts; a filter or `assume` rejects all"
         )
 
 
-def _examples(test: Searchable) -> st.SearchStrategy[DrawnExample]:
+def _examples(test: Searchable, plan: str = "") -> st.SearchStrategy[DrawnExample]:
     """Return the examples of a test, without a verdict. Each one runs while it is drawn."""
     kept: list[DrawnExample] = []
 
-    def keep(example: Example, origin: Callable[[], Origin]) -> None:
-        kept.append(DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin))
+    def keep(findings: str, example: Example, origin: Callable[[], Origin]) -> None:
+        kept.append(DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin, findings=findings))
 
-    run_example = test.runner(keep, choose_settings(test.settings, session_options.current().options))
+    def keep_with(findings: str) -> Keep:
+        return partial(keep, findings)
+
+    if plan and test.planning is not None:
+        run_example = test.planning.runner(plan, keep_with)
+    else:
+        run_example = test.runner(keep_with(""), choose_settings(test.settings, session_options.current().options))
 
     @st.composite
     def examples(draw: st.DrawFn) -> DrawnExample:

@@ -417,7 +417,7 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
                 limits=limits,
                 differs=partial(runs_differ, kinds=kinds) if failure.kind == "nondeterminism" else None,
                 progress=update,
-                workers=session.workers if failure.scenario.test else None,
+                workers=session.workers,
             )
     except InputError:  # one run of the file does not show the failure
         return failure

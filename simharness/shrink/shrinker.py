@@ -148,7 +148,7 @@ class Shrinker:
         limits: The limits after which a candidate run is aborted.
         differs: Tells whether two runs of a scenario differ. If given, this is the failure, and not an assertion.
         progress: Called after every candidate run.
-        workers: They run the next candidates ahead. The result is the same without them.
+        workers: They run the next candidates of a service test ahead. The result is the same without them.
 
     Raises:
         InputError: If no assertion of the scenario fails and the run is not aborted, or if a second run does not fail.
@@ -168,7 +168,9 @@ class Shrinker:
         progress: Callable[[Progress], None] | None = None,
         workers: Workers | None = None,
     ) -> None:
-        self._workers = workers if differs is None else None
+        self._workers = (
+            workers if differs is None and scenario.test else None
+        )  # other runs are cheap, or need their steps
         self._kinds, self._limits, self._differs, self._progress = kinds, limits, differs, progress
         self._max_runs, self._max_total_dispatches, self._is_time_up = max_runs, max_total_dispatches, is_time_up
         self._runs = self._dispatches = 0

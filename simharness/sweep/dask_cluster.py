@@ -57,7 +57,7 @@ def parallel_map(
 
     Args:
         function: A function of a module that the workers can import.
-        items: Its arguments.
+        items: Its arguments. It is asked again after each result, so an item may depend on earlier results.
         address: The address of the scheduler; empty for a cluster of `jobs` workers on this machine.
         jobs: The number of workers of that cluster.
 

@@ -27,6 +27,8 @@ def parallel_map(
 ) -> Iterator[Found]:
     """Yield the result of a function for each item, in order. Up to `jobs` processes run it; each first calls `start`.
 
+    `items` is asked again after each result, even if it had no item before. So an item may depend on earlier results.
+
     Raises:
         Exception: If an item, or `start`, has raised it.
         OperationalError: If a process is killed from outside.

@@ -1,6 +1,7 @@
 """Runs the seeds of a sweep on several processes, and returns their rows in the order of seeds."""
 
 from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing
 from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -11,6 +12,7 @@ from simharness.model.errors import InputError, UsageError, choose
 from simharness.model.plugin import Plugin
 from simharness.model.safe_repr import printable
 from simharness.overrides import Overrides
+from simharness.properties.search import Rounds
 from simharness.properties.seeded_examples import SEPARATOR
 from simharness.scenario.loader import load
 from simharness.sweep import dask_cluster
@@ -30,6 +32,8 @@ class RunId(NamedTuple):
 
     seed: int
     case: Case
+    plan: str = ""
+    """For a service test; see `Rounds`."""
 
     def __str__(self) -> str:
         """Return the seed and the values of the case."""
@@ -37,7 +41,7 @@ class RunId(NamedTuple):
 
     def has(self, row: Row) -> bool:
         """Tell whether a row is that of this run."""
-        return (row["seed"], row["case"]) == self
+        return (row["seed"], row["case"]) == self[:2] and self.plan in ("", row.get("plan"))
 
 
 class Task(NamedTuple):
@@ -74,7 +78,22 @@ class Task(NamedTuple):
 
     def row(self, run: RunId) -> Row:
         """Return the row of a run."""
-        return self.target().row(*run, twice=self.twice or run.seed % TWICE_EVERY == 0)
+        target, twice = self.target(), self.twice or run.seed % TWICE_EVERY == 0
+        if run.plan and isinstance(target, PropertyTarget):
+            return target.planned_row(run.seed, run.plan, twice=twice)
+        return target.row(run.seed, run.case, twice=twice)
+
+
+class _PlannedRuns(Iterator[RunId]):
+    """Gives each run its plan. It has no next run while that needs an earlier row, and goes on once the row is entered."""
+
+    def __init__(self, runs: Iterator[RunId], rounds: Rounds) -> None:
+        self._runs, self._rounds = runs, rounds
+
+    def __next__(self) -> RunId:
+        if (plan := self._rounds.next_plan()) is None:
+            raise StopIteration
+        return next(self._runs)._replace(plan=plan)
 
 
 @lru_cache(maxsize=1)
@@ -136,7 +155,21 @@ def rows(task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask:
     Raises:
         InputError: If the file belongs to another sweep, or other code wrote it.
     """
-    runs = task.runs(seeds)
+    runs, target = task.runs(seeds), task.target()
+    # The first example of a plan has no fault, so a single seed gets random faults instead.
+    rounds = target.rounds(seeds[0]) if isinstance(target, PropertyTarget) and seeds[1:] else None
+    with closing(
+        _rows(task, seeds, runs if rounds is None else _PlannedRuns(runs, rounds), jobs, file, dask)
+    ) as source:
+        for row in source:
+            if rounds is not None:
+                rounds.enter(row.get("findings", ""))
+            yield row
+
+
+def _rows(
+    task: Task, seeds: range, runs: Iterator[RunId], jobs: int, file: RowFile | None, dask: str | None
+) -> Generator[Row]:
     if file is not None:
         yield from resumed_rows(file, runs, task.row)
     if dask is not None:

@@ -25,6 +25,7 @@ from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.goals import Goal, GoalKind, Goals
 from simharness.properties.judge_run import ExampleResult, judge_example, label_of_run, run_example
 from simharness.properties.machine import property_named
+from simharness.properties.search import Rounds
 from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, SeededExamples, examples_of
 from simharness.properties.shrinking import runs_differ
 from simharness.registry import KINDS
@@ -63,7 +64,9 @@ class ExampleTarget(SweepTarget):
 
     def row(self, seed: int, case: Case, *, twice: bool = False) -> Row:
         """Return the row of a run. The second run starts from the scenario file; a failing run always has one."""
-        drawn = self.example(seed, case)
+        return self._row_of(seed, case, self.example(seed, case), twice=twice)
+
+    def _row_of(self, seed: int, case: Case, drawn: DrawnExample, *, twice: bool) -> Row:
         example = drawn.ran or run_example(drawn.scenario, KINDS, drawn.limits)._replace(goals=drawn.goals)
         # A cold run confirms the first example of each process that begins from the snapshot of an earlier one.
         twice |= example.snapshots.is_reused and not self._has_reused
@@ -150,8 +153,11 @@ class ExampleTarget(SweepTarget):
     def _example_of(self, row: Row) -> DrawnExample:
         """Draw the example of a row again, but only once: a property with rules must run to be drawn."""
         if self._last is None or self._last[:2] != (row["seed"], row["case"]):
-            self._last = row["seed"], row["case"], self.example(row["seed"], row["case"])
+            self._last = row["seed"], row["case"], self._draw_again(row)
         return self._last[2]
+
+    def _draw_again(self, row: Row) -> DrawnExample:
+        return self.example(row["seed"], row["case"])
 
     def _file(self, row: Row, scenario: Scenario) -> RunFile:
         fails = _is_shown_by_file(row)
@@ -207,6 +213,22 @@ class PropertyTarget(ExampleTarget):
         """Return the example of a seed."""
         del case
         return self._examples.example(seed)
+
+    def rounds(self, first_seed: int) -> Rounds | None:
+        """Begin to plan the runs of a service test. None for a property: each of its runs depends on its seed alone."""
+        planning = self._examples.test.planning
+        return None if planning is None else planning.rounds(first_seed)
+
+    def planned_row(self, seed: int, plan: str, *, twice: bool) -> Row:
+        """Return the row of a run that follows a plan of `rounds`."""
+        drawn = self._draw_again({"seed": seed, "plan": plan})
+        return self._row_of(seed, {}, drawn, twice=twice) | {"plan": plan, "findings": drawn.findings}
+
+    def _draw_again(self, row: Row) -> DrawnExample:
+        if not row.get("plan"):
+            return super()._draw_again(row)
+        with self._session():
+            return self._examples.example(row["seed"], row["plan"])
 
     def goals(self) -> Goals:
         """Return a missed goal for each file with automatic fixtures or set-up functions, which a sweep cannot run."""

@@ -55,6 +55,9 @@ class RowForm(msgspec.Struct, kw_only=True):
     """Figures to add up over all runs."""
     maxima: dict[str, _Count] = {}
     """Figures of which the sweep reports the maximum."""
+    plan: str = ""
+    findings: str = ""
+    """For a service test: what earlier rows have decided about the run, and what it tells later ones."""
 
 
 class RunFile(NamedTuple):

@@ -10,8 +10,11 @@ from simharness.properties import session_options
 from simharness.properties.failures import PropertyFailedError
 from simharness.properties.faults.site_list import SiteList
 from simharness.registry import KINDS
+from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.services.planner import Planner
+from simharness.sweep.row_file import RowFile
+from simharness.sweep.run_seeds import Task, rows
 from simharness.workers import Workers, available_cores
 from tests.services.apps import cases
 from tests.services.test_fault_plan import findings_of, request
@@ -43,6 +46,18 @@ def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str]) -> Non
         results.append((emit(raised.value.failure.scenario), stats.rows, stats.counters, list(stats.sites)))
     assert results[0] == results[1]
     assert set(from_workers) == {"ExampleJob", "_CandidateJob"}
+
+
+@pytest.mark.slow
+def test_a_sweep_follows_the_list_alike_on_one_core_on_two_and_when_resumed(tmp_path: Path) -> None:
+    """SV14."""
+    task, path = Task("tests.services.apps.planned::reads_again"), tmp_path / "rows.ndjson"
+    target, whole = task.load(), list(rows(task, range(8), jobs=1))
+    assert [any(row["faults"].values()) for row in whole] == [False, *[True] * 7]
+    assert simulate(target.file_of(whole[3]).scenario).digest == whole[3]["digest"]
+    for count, jobs in ((2, 1), (8, 2)):
+        with RowFile(path, task.header()) as file:
+            assert list(rows(task, range(count), jobs, file)) == whole[:count]
 
 
 class Where(NamedTuple):
