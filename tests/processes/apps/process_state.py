@@ -12,6 +12,7 @@ from kernel_probes import in_thread
 from system_probes import LIBC, block, c, child, signal_set, until_zombie
 
 PR_SET_NAME, PR_GET_NAME, PR_SET_TIMERSLACK, PR_GET_TIMERSLACK, MADV_WIPEONFORK, FE_UPWARD = 15, 16, 29, 30, 18, 0x800
+MEMBARRIER, BARRIER, REGISTER_FOR_BARRIERS = 324, 8, 16
 MATH = ctypes.CDLL("libm.so.6")
 
 
@@ -50,6 +51,7 @@ def main():
     block(SIGCHLD, SIGUSR1, SIGRTMIN)
     wiped, excluded = (mmap.mmap(-1, 4096, mmap.MAP_PRIVATE) for _ in range(2))
     wiped[0], excluded[0] = 1, 2
+    c("syscall", MEMBARRIER, REGISTER_FOR_BARRIERS, 0, 0)
     wiped.madvise(MADV_WIPEONFORK), excluded.madvise(mmap.MADV_DONTFORK)
     until_zombie(child(lambda: os.kill(os.getppid(), SIGUSR1) or 7))
     for value in (11, 12):
@@ -63,6 +65,7 @@ def main():
         say(info)
     os.kill(masked, SIGUSR2), os.killpg(member, SIGTERM)
     say("memory", wiped[0], excluded[0], os.waitpid(child(lambda: wiped[0]), 0)[1])
+    say("barrier", c("syscall", MEMBARRIER, BARRIER, 0, 0))
     for _ in range(5):
         say(os.waitid(os.P_ALL, 0, os.WEXITED))
     say("end", c("wait", None))

@@ -82,9 +82,12 @@ def test_processes_threads_and_signals_are_copied() -> None:
     assert (connection.refusals, len(connection.snapshots), cold.failures()) == ([], 3, [])
     assert ran.printed() == cold.printed()
     assert ran.digest == cold.digest
-    assert {"('thread', 65536, b'worker', 12345, 2048)", "('memory', 1, 2, 0)", "('end', 'ECHILD')"} < set(
-        ran.printed()
-    )
+    assert {
+        "('thread', 65536, b'worker', 12345, 2048)",
+        "('memory', 1, 2, 0)",
+        "('barrier', 0)",
+        "('end', 'ECHILD')",
+    } < set(ran.printed())
 
 
 def test_peers_start_and_restart_in_a_branch() -> None:
@@ -109,11 +112,25 @@ def test_peers_start_and_restart_in_a_branch() -> None:
     assert ran.digest == run(peers, mutations=tuple(faults)).digest
 
 
-def test_a_refusal_leaves_the_run_as_it_is() -> None:
-    code = "import ctypes, time\nctypes.CDLL(None).syscall(56, 0x400 | 17, 0, 0, 0, 0)\ntime.sleep(2)\nprint('awake')"
-    peers = {"a": python("-S", "-c", code)}  # `clone` with CLONE_FILES
+SPAWN = """
+os.mkfifo('pipe')
+if os.fork(): time.sleep(2), os.open('pipe', os.O_WRONLY)
+else: os.posix_spawn('/bin/true', ['true'], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, 'pipe', os.O_RDONLY, 0)])
+"""
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        ("ctypes.CDLL(None).syscall(56, 0x400 | 17, 0, 0, 0, 0)", "between a thread and a process"),
+        (SPAWN, "in the middle of starting a program"),
+    ],
+    ids=["CLONE_FILES", "vfork"],
+)
+def test_a_refusal_leaves_the_run_as_it_is(code: str, words: str) -> None:
+    peers = {"a": python("-S", "-c", f"import ctypes, os, time\n{code}\ntime.sleep(2)\nprint('awake')")}
     ran, connection = branched(peers, S)
-    assert (["between a thread and a process" in reason for reason in connection.refusals]) == [True]
+    assert [words in reason for reason in connection.refusals] == [True]
     assert ran.digest == run(peers).digest
 
 

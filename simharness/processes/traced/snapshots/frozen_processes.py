@@ -47,7 +47,9 @@ class FrozenProcess:
     """
 
     def __init__(self, process: Process) -> None:
-        if process.vfork_parent is not None or not process.call_address:
+        # The caller of `vfork` is stopped inside the kernel's call, from before its child runs until its own next slice.
+        in_vfork = any(thread.call and thread.call_name in {"clone", "vfork"} for thread in process.threads)
+        if in_vfork or not process.call_address:
             raise CannotCopyError(f"{process.name} is in the middle of starting a program")
         if process.has_unusual_sharing:
             raise CannotCopyError(f"{process.name} uses `clone` for something between a thread and a process")
