@@ -116,7 +116,7 @@ class Draws:
             self._data.max_choices = len(self._data.prefix)
 
     def follow(self, choices: Choices) -> None:
-        """Begin the example with these choices, unless Hypothesis has its own: the simplest ones, or those that it repeats."""
+        """Begin the example with these choices, unless Hypothesis gives its own, as when it repeats an example."""
         if not self._data.prefix:
             self._data.prefix = choices
 
