@@ -37,7 +37,7 @@ def test_the_failure_is_real(tmp_path: Path) -> None:
     is_timed = re.compile(r" +\d+\.\d+ s  ").match
     report = "\n".join("..." if is_timed(line) or line.startswith("___") else line for line in shown)
     project = play("$ simharness new --service bank\n$ cd bank\n", tmp_path)
-    play(f"$ pytest --hypothesis-seed=0 # exits with 1\n...\n{report}\n", project)
+    play(f"$ pytest --hypothesis-seed=1 # exits with 1\n...\n{report}\n", project)
     shutil.copy(ROOT / "tests/readme_failure.toml", project)
     story = "\n".join(f"...{line.strip()}" for line in shown if is_timed(line))
     play(f"$ simharness run readme_failure.toml # exits with 1\n...\n{story}\n", project)
