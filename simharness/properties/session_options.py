@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -14,10 +15,10 @@ from simharness.model.snapshots import SnapshotUse
 from simharness.overrides import Overrides
 from simharness.properties.faults.site_list import SiteList
 from simharness.registry import KINDS
-from simharness.workers import Workers
 
 if TYPE_CHECKING:
     from simharness.properties.goals import Goals
+    from simharness.workers import Workers
 
 ANY_SPEED: Final[dict[str, Any]] = {
     "deadline": None,
@@ -214,7 +215,6 @@ class Session:
         self.options = options
         self.kinds = KINDS
         self.observer = Observer()
-        self.workers = Workers(options.jobs)
         self.around_search: Callable[[Any], AbstractContextManager[object]] = nullcontext
         """Encloses each search. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
         self.test_id = ""
@@ -224,6 +224,13 @@ class Session:
         self.applied_overrides: set[int] = set()
         """The bugs and options that the running test has set in a peer, as indices of `Overrides.settings`."""
         self._by_name: dict[str, dict[str, PropertyStats]] = {}
+
+    @cached_property
+    def workers(self) -> "Workers":
+        """The processes that run examples and candidates ahead."""
+        from simharness.workers import Workers  # noqa: PLC0415  # the peer of a test imports this module too, and needs none
+
+        return Workers(self.options.jobs)
 
     def stats(self, name: str) -> PropertyStats:
         """Return the stats of a property in the running test."""

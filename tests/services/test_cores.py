@@ -16,7 +16,7 @@ from simharness.services.planner import Planner
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.workers import Workers, available_cores
-from tests.services.apps import cases
+from tests.services.apps import planned
 from tests.services.test_fault_plan import findings_of, request
 
 
@@ -36,13 +36,14 @@ def from_workers(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.mark.slow
-def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str]) -> None:
+def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("simharness.properties.shrinking.MAX_RUNS", 10)
     results = []
     for jobs in (1, 2):
         with session_options.using(session_options.Options(seed=0, jobs=jobs)) as session:
             with pytest.raises(PropertyFailedError) as raised:
-                cases.adds_twice()
-            stats = session.stats("adds_twice")
+                planned.sells_two_seats()
+            stats = session.stats("sells_two_seats")
         results.append((emit(raised.value.failure.scenario), stats.rows, stats.counters, list(stats.sites)))
     assert results[0] == results[1]
     assert set(from_workers) == {"ExampleJob", "_CandidateJob"}
