@@ -34,6 +34,7 @@ class Handler(BaseHTTPRequestHandler):
 payments = []
 ThreadingHTTPServer(("0.0.0.0", 80), Handler).serve_forever()
 """
+_AT_LEAST = "import hypothesis\n@hypothesis.settings(max_examples={})"
 _TEST = """
 from urllib.request import urlopen
 import simharness as sim
@@ -99,8 +100,7 @@ def test_a_property_has_no_list_and_keeps_its_number_of_examples() -> None:
 @pytest.mark.slow
 def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tmp_path: Path) -> None:
     """The list takes more than `max_examples`. The second search also runs in a worker of pytest-xdist."""
-    two = "import hypothesis\n@hypothesis.settings(max_examples=2)"
-    test, results = _TEST.format(settings=two, faults="", paths=["pay"]), []
+    test, results = _TEST.format(settings=_AT_LEAST.format(2), faults="", paths=["pay"]), []
     cores = os.sched_getaffinity(0)
     for name, allowed, options in (("one", {min(cores)}, ()), ("all", cores, ("-n1",))):
         directory = project(tmp_path / name, bank=_BANK.format(is_broken=False), test_bank=test)
@@ -111,7 +111,9 @@ def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tm
             )
         finally:
             os.sched_setaffinity(0, cores)
-        found = re.search(r"test_pays: \d+ examples, \d+ with a fault\. Tried all .*\n  look at: (\S+)", done.stdout)
+        found = re.search(
+            r"test_pays: \d+ examples, \d+ with a fault\. Tried all .*\n.*\n  look at: (\S+)", done.stdout
+        )
         assert (done.returncode, bool(found), "reached each" in done.stdout) == (0, True, False), done.stdout
         (verdicts,) = directory.glob(".simharness/properties/*")
         results.append((found[0], directory.joinpath(found[1]).read_text("utf-8"), verdicts.read_text("utf-8")))
@@ -120,7 +122,7 @@ def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tm
 
 @pytest.mark.slow
 def test_one_bug_at_two_sites_is_two_failures_with_links(tmp_path: Path) -> None:
-    test = _TEST.format(settings="", faults="sim.CONNECTION_RESET", paths=["pay", "refund"])
+    test = _TEST.format(settings=_AT_LEAST.format(12), faults="sim.CONNECTION_RESET", paths=["pay", "refund"])
     project(tmp_path, bank=_BANK.format(is_broken=True), test_bank=test)
     options = "--sim-all-faults", "--sim-keep-going", "--hypothesis-seed=1"
     text = run_pytest(tmp_path, "-q", *options, env={"PYTHONHASHSEED": "0"}).stdout

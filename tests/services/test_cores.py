@@ -61,6 +61,16 @@ def test_a_sweep_follows_the_list_alike_on_one_core_on_two_and_when_resumed(tmp_
             assert list(rows(task, range(count), jobs, file)) == whole[:count]
 
 
+@pytest.mark.slow
+def test_a_list_that_is_done_ends_no_search_early_and_no_time_means_no_shrink(monkeypatch: pytest.MonkeyPatch) -> None:
+    """V27, V29."""
+    monkeypatch.setattr(SiteList, "is_done", True)
+    monkeypatch.delattr("simharness.properties.judge.shrink_failure")
+    options = session_options.Options(all_faults=True, shrink_seconds=0)
+    with session_options.using(options), pytest.raises(PropertyFailedError):
+        planned.sells_two_seats()
+
+
 class Where(NamedTuple):
     """Returns its process. In a worker, some numbers raise an error or end the process."""
 

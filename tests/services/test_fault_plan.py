@@ -143,7 +143,7 @@ def search_of(test, profile=session_options.FIX) -> tuple[SiteList, Failure | No
 @pytest.mark.slow
 def test_each_example_but_the_first_has_a_fault_with_an_effect() -> None:
     sites, failure = search_of(planned.reads_again)
-    assert (failure, sites.examples, sites.examples_with_effect) == (None, 10, 9)
+    assert (failure, sites.examples, sites.examples_with_effect) == (None, 13, 12)
     assert sites.is_done
     assert all(entry.tried_in for entry in sites)
 

@@ -15,7 +15,7 @@ SHOP = sim.system(store=_SERVER, api=_SERVER, test=_NO_STALLS)
 
 
 @seed(0)
-@settings(max_examples=10)
+@settings(max_examples=13)
 @sim.test(STORE, reads=st.integers(1, 3))
 def reads_again(world, reads):
     with world.faults():
