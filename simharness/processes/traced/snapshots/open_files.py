@@ -106,6 +106,15 @@ def own_descriptors() -> dict[int, str]:
     return links
 
 
+def check_before_reading(machine: "Machine") -> None:
+    """Raise CannotCopyError for what makes it useless or harmful to read the disk. A watch of inotify would report that."""
+    if machine.start.template.writable:
+        raise CannotCopyError(f"{machine.start.peer} may change real files, by the setting `writable`")
+    for process in machine.processes.alive:
+        if "anon_inode:inotify" in [process.link(f"fd/{number}") for number in _numbers_in(f"/proc/{process.pid}/fd")]:
+            raise CannotCopyError(f"{process.name} of {machine.start.peer} watches files with inotify")
+
+
 class SavedFiles:
     """The open files of one machine.
 
@@ -200,8 +209,7 @@ class SavedFiles:
                 return PipeEnd(found)
         if is_private and stat.S_ISREG(mode) and not plain.status.st_nlink:
             return NamelessFile(found)
-        name = self._machine.files.guest_path(link)
-        return plain.refuse("watches files with inotify" if link == "anon_inode:inotify" else f"has {name} open")
+        return plain.refuse(f"has {self._machine.files.guest_path(link)} open")
 
     def release(self, store: Store) -> None:
         """Save the rest of the state. Then close all that the originals have, because copies need their locks and names."""

@@ -14,7 +14,7 @@ from simharness.processes.traced.snapshots.descriptions import Rebuild
 from simharness.processes.traced.snapshots.disks import SavedDisk
 from simharness.processes.traced.snapshots.guest_calls import CannotCopyError
 from simharness.processes.traced.snapshots.mappings import SavedMappings
-from simharness.processes.traced.snapshots.open_files import SavedFiles, own_descriptors
+from simharness.processes.traced.snapshots.open_files import SavedFiles, check_before_reading, own_descriptors
 
 if TYPE_CHECKING:
     from simharness.processes.traced.machine import Machine
@@ -41,10 +41,10 @@ class SavedResources:
         """Closes the tracer's descriptors of the original files."""
         self._machines: dict[PeerDisk, tuple[SavedFiles, SavedMappings]] = {}
         try:
+            for machine in machines:
+                check_before_reading(machine)
             self._disks = {disk: SavedDisk(disk) for disk in (*[machine.disk for machine in machines], *disks)}
             for machine in machines:
-                if machine.start.template.writable:
-                    raise CannotCopyError(f"{machine.start.peer} may change real files, by the setting `writable`")  # noqa: TRY301  # as any other reason
                 files = SavedFiles(machine, self._disks[machine.disk], own, self._originals)
                 self._machines[machine.disk] = files, SavedMappings(machine, self._disks[machine.disk], files)
             for disk in self._disks.values():
