@@ -148,7 +148,8 @@ def files_without_a_name():
     yield describe(deleted, again, replaced, memory, unnamed, temporary.fileno())
     yield [(os.pread(number, 9, 0), os.pwrite(number, b"X", 0)) for number in (deleted, replaced, memory, unnamed)]
     yield os.read(again, 9), outcome(os.write, memory, b"more")
-    yield c("linkat", -100, f"/proc/self/fd/{unnamed}".encode(), -100, b"named", 0x400), tree()
+    yield [c("linkat", -100, b"/proc/self/fd/%d" % number, -100, b"%d" % number, 0x400) for number in (unnamed, temporary.fileno())]
+    yield tree()
 
 
 @copied

@@ -153,9 +153,18 @@ class NamelessFile(NamedFile):
             self.refuse("has opened a deleted file in several ways")
 
     def release(self, store: Store) -> None:
-        """Save the content."""
-        if self._first is self:
-            self._content = store.add_file(own_path(self.descriptor))
+        """Save the content, and find out whether the file can get a name. Linux shows O_EXCL in no other way."""
+        if self._first is not self:
+            return
+        self._content, self._exclusive = store.add_file(own_path(self.descriptor)), os.O_EXCL
+        if self.flags & os.O_TMPFILE == os.O_TMPFILE:
+            with suppress(FileNotFoundError):
+                # Only with a `dir_fd` does Python ask Linux to follow the link in `/proc`. An absolute path ignores it.
+                os.link(
+                    own_path(self.descriptor), name := self.machine.disk.root / "linked", src_dir_fd=self.descriptor
+                )
+                name.unlink()
+                self._exclusive = 0
 
     def create(self, rebuild: Rebuild) -> int:
         """Make a file with the same link in `/proc`. The link decides whether faults of the disk apply."""
@@ -168,7 +177,7 @@ class NamelessFile(NamedFile):
             return self._seek(rebuild.hold(os.open(own_path(memory), flags)))
         with _empty_tree(rebuild.disk, Path(name)):
             if flags & os.O_TMPFILE == os.O_TMPFILE:
-                descriptor = rebuild.hold(os.open(Path(name).parent, flags, stat.S_IRWXU))
+                descriptor = rebuild.hold(os.open(Path(name).parent, flags | self._exclusive, stat.S_IRWXU))
             else:
                 descriptor = rebuild.hold(os.open(name, flags | os.O_CREAT, stat.S_IRWXU))
         self._content.write_to(own_path(descriptor))
