@@ -56,13 +56,9 @@ def copy_of(system: str, python: str = sys.executable) -> Iterator[Path]:
 
 
 def search(project: Path, python: str, examples: int, *options: str, cores: int = 1) -> dict[str, Any]:
-    """Run pytest on some cores, and return what `timed_search` has measured, with the output. A failure does not end it."""
+    """Run pytest on some cores, and return what `timed_search` has measured, with the output."""
     result, allowed = project.parent / "result.json", sorted(os.sched_getaffinity(0))[:cores]
-    project.joinpath("conftest.py").write_text(
-        "from hypothesis import Phase, settings\n"
-        "settings.register_profile('no_shrink', phases=[Phase.generate])\nsettings.load_profile('no_shrink')\n"
-    )
-    words = [str(result), "--hypothesis-seed=1", f"--sim-examples={examples}", "--sim-keep-going", *options]
+    words = [str(result), "--hypothesis-seed=1", f"--sim-examples={examples}", "--sim-shrink-seconds=1", *options]
     command = ["taskset", "-c", ",".join(map(str, allowed)), python, str(_HERE / "timed_search.py"), *words]
     output = subprocess.run(
         command, cwd=project, check=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
@@ -81,7 +77,7 @@ def cost(system: str, pythons: dict[str, str], examples: int) -> None:
     real_s = without_simulator(system)["workload_s"]
     for name, python in pythons.items():
         with copy_of(system, python) as project:
-            result = search(project, python, examples)
+            result = search(project, python, examples, "--sim-keep-going")
         ends = [example["processor_s"] for example in result["examples"]]
         costs = [later - earlier for earlier, later in pairwise(ends)]
         if not costs:
@@ -112,7 +108,9 @@ def cores(system: str, _pythons: dict[str, str], examples: int) -> None:
     """Real time of the whole search, so the machine must be idle. `setup` has run before."""
     with copy_of(system) as project:
         search(project, sys.executable, 1)
-        one, two = (search(project, sys.executable, examples, cores=count)["real_s"] for count in (1, 2))
+        one, two = (
+            search(project, sys.executable, examples, "--sim-keep-going", cores=count)["real_s"] for count in (1, 2)
+        )
     say(
         f"{system}: {examples / one:.2f} examples a second on one core, {examples / two:.2f} on two: {one / two:.2f} times; "
         f"a busy loop: {2 * _busy_seconds(1) / _busy_seconds(2):.2f} times"
@@ -128,7 +126,9 @@ def _busy_seconds(processes: int) -> float:
 
 def digests(system: str, _pythons: dict[str, str], examples: int) -> None:
     with copy_of(system) as project:
-        result = search(project, sys.executable, examples, "--sim-check-determinism", cores=os.cpu_count() or 1)
+        result = search(
+            project, sys.executable, examples, "--sim-keep-going", "--sim-check-determinism", cores=os.cpu_count() or 1
+        )
     say(f"{result['output']}\n{system}: {len(result['examples'])} examples, as user {os.getuid()}")
     if len(result["examples"]) < examples:  # unlike other failures, a difference ends the search
         sys.exit(1)
@@ -136,7 +136,7 @@ def digests(system: str, _pythons: dict[str, str], examples: int) -> None:
 
 def growth(system: str, _pythons: dict[str, str], examples: int) -> None:
     with copy_of(system) as project:
-        result = search(project, sys.executable, examples, cores=os.cpu_count() or 1)
+        result = search(project, sys.executable, examples, "--sim-keep-going", cores=os.cpu_count() or 1)
     for number, example in enumerate(result["examples"], 1):
         if "processes" in example:
             say(

@@ -113,8 +113,11 @@ def measure(arguments: dict[str, Any]) -> dict[str, float]:
     while clock() - before > 0.1:  # a service may still import modules when it looks ready
         before = clock()
         time.sleep(2)
+    world = WorldWithoutFaults(system)
+    if system.prepare is not None:
+        world.prepared = system.prepare(world)
     start_s = clock()
-    test.function(WorldWithoutFaults(system), **arguments)
+    test.function(world, **arguments)
     return {"start_s": start_s, "workload_s": clock() - start_s}
 
 
