@@ -5,6 +5,8 @@ from msgspec.structs import replace
 
 from simharness.model.errors import EngineAbort
 from simharness.model.snapshots import NO_SNAPSHOTS, SnapshotUse, drop_snapshots, using_snapshots
+from simharness.processes.traced.protocol import Boot
+from simharness.processes.traced.tracer_process import TracerProcess
 from simharness.properties import judge_run
 from simharness.properties.judge_run import judge_example, run_example
 from simharness.properties.session_options import PropertyStats
@@ -12,14 +14,31 @@ from simharness.registry import KINDS
 from simharness.run import Run, simulate
 from tests.processes.traced.support import scenario_of as executables
 from tests.processes.traced.support import shell, what_is_missing
-from tests.services.apps import prepared
+from tests.services.apps import counter, prepared
 from tests.services.test_runs import scenario_of
+from tests.services.test_search import search_of
 
 
 @pytest.fixture
 def _tracer() -> None:
     if reason := what_is_missing((), ()):
         pytest.skip(reason)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("_tracer")
+def test_a_search_starts_its_services_once_and_cold_runs_agree(monkeypatch: pytest.MonkeyPatch) -> None:
+    starts, send = [], TracerProcess.exchange
+
+    def noting(self, message):
+        starts.extend([message.peer] if isinstance(message, Boot) and message.peer == "test" else [])
+        return send(self, message)
+
+    monkeypatch.setattr(TracerProcess, "exchange", noting)
+    stats, failure = search_of(counter.counts_from_the_start, examples=5)
+    assert (failure, stats.notes, stats.examples, stats.reused) == (None, [], 5, 4)
+    assert stats.counters["process_exit"]
+    assert len(starts) == 1 + stats.reruns + 1  # the snapshot, the second runs, and the check of its first reuse
 
 
 @pytest.mark.slow

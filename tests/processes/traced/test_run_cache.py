@@ -18,7 +18,7 @@ from simharness.processes.host.disk_calls import FileChange
 from simharness.processes.host.process_protocol import DisconnectedError, TurnEnd, TurnStart
 from simharness.processes.traced.client import Message, TracerClient
 from simharness.processes.traced.protocol import AskPaths, Boot, DiskAnswer, Image, Reply, Stop, Template, Turn
-from simharness.processes.traced.run_cache import MAX_SNAPSHOTS, MIN_CALLS, ReplyDiffersError, begin_run
+from simharness.processes.traced.run_cache import MAX_SNAPSHOTS, MAX_STARTS, MIN_CALLS, ReplyDiffersError, begin_run
 from simharness.processes.traced.tracer_process import NotCopied
 
 END_START: Final = "end of the start"
@@ -214,7 +214,7 @@ def test_the_least_recently_used_snapshots_end() -> None:
         turns_of(root, [(0, example), END_START, (0, 4)])
         for end in (5, 6):
             assert turns_of(root, [*START, *[(1, example)] * 3, (0, end)]) == (7 if (example, end) == (10, 5) else 4)
-    assert sum(snapshot.is_open for snapshot in root.snapshots) == 2 * MAX_SNAPSHOTS
+    assert sum(snapshot.is_open for snapshot in root.snapshots) == MAX_STARTS + MAX_SNAPSHOTS
 
 
 def test_after_a_refusal_an_earlier_turn_is_frozen() -> None:
@@ -237,7 +237,7 @@ def test_runs_are_cold_after_a_snapshot_has_died() -> None:
     run(root, [*START, (0, 5)])
     root.snapshots[0].close()
     assert turns_of(root, [*START, (0, 6)]) == 4
-    assert "has ended" in run(root, [*START, (0, 7)])[1].not_copied
+    assert "have ended" in run(root, [*START, (0, 7)])[1].not_copied
 
 
 def test_a_run_is_cold_while_another_has_the_cache() -> None:
