@@ -14,7 +14,7 @@ from simharness.registry import KINDS
 from simharness.run import Run, simulate
 from tests.processes.traced.support import scenario_of as executables
 from tests.processes.traced.support import shell, what_is_missing
-from tests.services.apps import counter, prepared
+from tests.services.apps import copied, prepared
 from tests.services.test_runs import scenario_of
 from tests.services.test_search import search_of
 
@@ -35,7 +35,7 @@ def test_a_search_starts_its_services_once_and_cold_runs_agree(monkeypatch: pyte
         return send(self, message)
 
     monkeypatch.setattr(TracerProcess, "exchange", noting)
-    stats, failure = search_of(counter.counts_from_the_start, examples=5)
+    stats, failure = search_of(copied.counts_from_the_start, examples=5)
     assert (failure, stats.notes, stats.examples, stats.reused) == (None, [], 5, 4)
     assert stats.counters["process_exit"]
     assert len(starts) == 1 + stats.reruns + 1  # the snapshot, the second runs, and the check of its first reuse

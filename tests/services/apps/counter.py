@@ -1,42 +1,47 @@
-"""A service that counts its requests in a file, and tests that would see the requests of another example."""
+"""A counter over HTTP. Its arguments: seconds until it listens, and the address."""
 
-from contextlib import suppress
-from http.server import BaseHTTPRequestHandler, HTTPServer
+import json
+import logging
+import os
+import signal
+import socket
+import sys
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from urllib.request import urlopen
 
-from hypothesis import strategies as st
-
-import simharness as sim
-
-
-def count():
-    with urlopen("http://counter", timeout=5) as response:
-        return int(response.read())
-
-
-SYSTEM = sim.system(
-    counter=sim.service("python -m tests.services.apps.counter", ready=80, executable=True),
-    prepare=lambda _world: count(),
-)
-
-
-@sim.test(SYSTEM, requests=st.integers(1, 3))
-def counts_from_the_start(world, requests):
-    assert count() == world.prepared + 1
-    for _ in range(requests):
-        with world.faults(sim.PROCESS_EXIT, linger_seconds=0), suppress(OSError, ValueError):
-            count()
+FILE = Path("count")
+LIMITS = iter((429, 408))
 
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        with Path("requests").open("ab") as file:
-            file.write(b".")
+        if self.path == "/add":
+            with FILE.open("a") as file:
+                file.write("x")
+            logging.info({"kind": "Added", "share": 0.5, "padding": "x" * 20_000})
+        elif self.path == "/exit":
+            os._exit(3)
+        elif self.path == "/missing":
+            return self.send_error(404)
+        elif self.path == "/limited" and (status := next(LIMITS, None)):
+            return self.send_error(status)
+        count = len(FILE.read_text()) if FILE.exists() else 0
+        body = json.dumps(
+            {"count": count, "peer": socket.gethostname(), "env": dict(os.environ), "began": BEGAN}
+        ).encode()
         self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(b"%d" % Path("requests").stat().st_size)
+        self.wfile.write(body)
 
 
-if __name__ == "__main__":
-    HTTPServer(("0.0.0.0", 80), Handler).serve_forever()
+BEGAN = time.time()
+print("booting")
+time.sleep(float(sys.argv[1]))
+server = ThreadingHTTPServer((sys.argv[2], 80), Handler)
+if drain_seconds := int(os.getenv("DRAIN_SECONDS", "0")):
+    signal.signal(signal.SIGTERM, lambda *_: threading.Timer(drain_seconds, server.shutdown).start())
+print("listening")
+server.serve_forever()
