@@ -4,10 +4,12 @@ import os
 import re
 import subprocess
 import sys
+import zlib
 from unittest import mock
 
 import pytest
 from hypothesis import strategies as st
+from msgspec import msgpack
 
 import simharness as sim
 from simharness.model.errors import RefusedError
@@ -259,3 +261,11 @@ def test_the_starter_finds_its_bug_and_passes_without_it(tmp_path) -> None:
         "simharness", "sweep", "tests/test_wallet.py::test_each_deposit_is_booked_once", "--seeds=0..40", "--jobs=1"
     )
     assert swept.returncode == 0, swept.stdout + swept.stderr
+
+
+def test_an_example_that_another_version_has_recorded_runs_as_a_new_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        "simharness.properties._hypothesis.Draws.recorded", lambda _: zlib.compress(msgpack.encode(([], [])))
+    )
+    with pytest.raises(pytest.skip.Exception, match="not today"):
+        cases.skips()
