@@ -47,6 +47,28 @@ def as_executables(world, number):
     record_draws(world, number)
 
 
+DRAWS = """import os, random, socket, time
+from random import seed
+name = "parent" if os.fork() else "child" if os.fork() else "seeded"
+name == "seeded" and seed(1)
+name == "parent" and (server := socket.create_server(("", 80)))
+time.sleep(5)
+print(name, random.random(), flush=True)
+time.sleep(99)
+"""
+
+
+@sim.test(
+    sim.system(
+        warm=sim.service(["python", "-c", DRAWS], ready=80, executable=True),
+        cold=sim.service(["sh", "-c", 'exec python -c "$0"', DRAWS], ready=80),
+    )
+)
+def draws_in_services(world):
+    time.sleep(6)
+    record("Drawn", lines=sorted(world.logs("warm")) + sorted(world.logs("cold")))
+
+
 LOADING = (
     "import os, socket, time; server = socket.create_server(('', 80)); "
     "[os.stat('.') for _ in range(20_000)]; print('loaded', flush=True); time.sleep(99)"

@@ -27,7 +27,7 @@ from simharness.processes.python.hooks import before
 from simharness.processes.python.inspection import Inspection, Reason, inspect_process
 from simharness.processes.python.thread_tracing import trace_threads
 from simharness.processes.traced.guest import CALL_GUEST, DUMP_GUEST, INTERRUPT_GUEST, LIBC, ThreadState, request
-from simharness.processes.traced.warm import guest_coverage, lock_holders, process_end
+from simharness.processes.traced.warm import guest_coverage, guest_random, lock_holders, process_end
 from simharness.processes.traced.warm.guest_stalls import GuestStalls
 
 
@@ -92,6 +92,7 @@ class PythonProcess:
 
     def _configure(self, start: Mapping[str, Any]) -> None:
         self._failures.tolerate = start["tolerate"]
+        guest_random.offer()
         process_end.watch(start["stop_signal"], self._inspect)
         debugger = Debugger(_ask_engine, _time_stopped)
         debugger.install()
@@ -127,6 +128,7 @@ class PythonProcess:
         start = request("start")
         lock_holders.install()
         guest_coverage.start()
+        guest_random.watch()
         self._configure(start)
         if sys.argv[0] == "-m":
             frames.set_entry(sys.orig_argv[-len(sys.argv)].removeprefix("-m"))
@@ -161,6 +163,7 @@ class PythonProcess:
 
     def _at_exit(self) -> None:
         self._inspect("exit")
+        guest_random.withdraw()  # Python soon frees the generator
         LIBC.signal(INTERRUPT_GUEST, None)  # Python soon cannot run its handler
         self._stalls.stop_watching([], all_threads=True)
         # Python now empties the modules of `sys.modules`, while finalizers still hash objects, log and fail.
