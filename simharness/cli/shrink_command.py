@@ -48,7 +48,8 @@ def run(args: argparse.Namespace) -> int:
     path = Path(args.out) if args.out is not None else _SHRUNK.joinpath(f"{default_name(args.file)}.toml")
     check_output_file(path, lambda data: data.startswith(_MARK.encode()), by="shrink")
     workers = Workers(available_cores())
-    workers.begin(kinds, [peer.kind for peer in scenario.peers])
+    writes = any(peer.kind_config.get("writable") for peer in scenario.peers)
+    workers.begin(kinds, [peer.kind for peer in scenario.peers], writes_real_files=writes)
     try:
         with progress.bar("shrinking", hidden=args.json) as show:
             shrinker = Shrinker(

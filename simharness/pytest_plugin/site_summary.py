@@ -20,6 +20,8 @@ class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
     pairs_at_writes: int
     tried_at_writes: int
     unlisted_sites: int
+    shared_starts: int
+    """0 if each example had its own start."""
     page: str = ""
     """The path of its page, or why that was not written."""
 
@@ -40,6 +42,13 @@ class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
             subject = f"The other {left}" if self.unreached else "All of them"
             lines.append(f"{subject} need about {_count(self._examples_for(left), 'more example')} (--sim-all-faults).")
         return lines
+
+    def start_lines(self) -> list[str]:
+        """Return how few starts were tried, if the examples have shared them."""
+        if not 0 < self.shared_starts < self.examples:
+            return []
+        remedy = "To find races during the start, use `sim.system(shared_starts=False)`"
+        return [f"The examples share {_count(self.shared_starts, 'start')} of the services. {remedy}."]
 
     def _examples_for(self, left: int) -> int:
         """Estimate the examples for some pairs, at the rate so far. The first example tries none."""
@@ -62,6 +71,7 @@ def summarize_sites(name: str, sites: SiteList) -> SiteSummary:
         pairs_at_writes=len(at_writes),
         tried_at_writes=sum(bool(entry.tried_in) for entry in at_writes),
         unlisted_sites=len(sites.unlisted),
+        shared_starts=len(sites.shared_starts),
     )
 
 

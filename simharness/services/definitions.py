@@ -73,6 +73,7 @@ class ServiceSystem:
     test: Service
     """The settings of the peer that runs the test function. Its command is not used."""
     prepare: Callable[[Any], object] | None
+    shared_starts: bool
 
     def peers(self, name: str) -> tuple[str, ...]:
         """Return the peers of a service, such as `api-1` and `api-2`. The name of a replica gives only that one.
@@ -244,6 +245,7 @@ def system(
     env: Env | None = None,
     env_file: str | PathLike[str] | None = None,
     prepare: Callable[[Any], object] | None = None,
+    shared_starts: bool = True,
     timeout_seconds: int = 180,
     test: Mapping[str, Any] | None = None,
     **services: Service,
@@ -257,6 +259,8 @@ def system(
             `World` when all services are ready, and may be async. The test function finds its result in `world.prepared`.
             It has no random faults, and an error in it fails the test. Executables are copied after it, so its time is
             spent once for many examples.
+        shared_starts: With False, each example starts the executables with another seed. That is slower, and finds races
+            during the start, such as two replicas that both run a migration.
         timeout_seconds: The test fails if its function has not returned after so many virtual seconds, from the start on.
         test: Settings of the peer that runs the test function, with the names that `service` has for them: `env`, `env_file`,
             `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls`, `decoder`, `executable`
@@ -280,6 +284,7 @@ def system(
     test_peer = _test_peer(test or {})
     is_function = callable(prepare) and not (isgeneratorfunction(prepare) or isasyncgenfunction(prepare))
     _require(prepare is None or is_function, "prepare", "a function of the world, without `yield`", "sim.system")
+    _require(type(shared_starts) is bool, "shared_starts", "True or False", "sim.system")
     _require(
         type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "sim.system"
     )
@@ -304,6 +309,7 @@ def system(
         timeout_seconds=timeout_seconds,
         test=test_peer,
         prepare=prepare,
+        shared_starts=shared_starts,
     )
 
 

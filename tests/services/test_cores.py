@@ -9,14 +9,16 @@ import pytest
 from simharness.properties import session_options
 from simharness.properties.failures import PropertyFailedError
 from simharness.properties.faults.site_list import SiteList
+from simharness.pytest_plugin.site_summary import summarize_sites
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.services.planner import Planner
+from simharness.services.sweep_rounds import decode_plan
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.workers import Workers, available_cores
-from tests.services.apps import planned
+from tests.services.apps import planned, prepared
 from tests.services.test_fault_plan import findings_of, request
 
 
@@ -71,6 +73,20 @@ def test_a_list_that_is_done_ends_no_search_early_and_no_time_means_no_shrink(mo
         planned.sells_two_seats()
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("from_workers")
+def test_examples_that_share_real_files_get_no_worker() -> None:
+    with session_options.using(session_options.Options(seed=0, jobs=2, examples=3)) as session:
+        prepared.with_real_files()
+        assert not session.workers._processes
+
+
+def test_a_system_may_give_each_example_its_own_start() -> None:
+    tests = (prepared.as_executables, prepared.with_own_starts)
+    plans = [decode_plan(test.searchable().planning.rounds(1).next_plan()) for test in tests]
+    assert [bool(plan.start) for plan in plans] == [True, False]
+
+
 class Where(NamedTuple):
     """Returns its process. In a worker, some numbers raise an error or end the process."""
 
@@ -114,13 +130,14 @@ def test_cheap_jobs_start_no_worker(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_long_search_has_few_starts_and_work_for_many_cores() -> None:
-    planner, plans, ahead = Planner(SiteList(), shared_seed=1), [], []
+    planner, plans, ahead = Planner(sites := SiteList(), shared_seed=1), [], []
     for number in range(1, 1_001):
         ahead.append(len(planner.upcoming()))
         plans.append(plan := planner.take())
         findings = findings_of(plan.assignment, [request("COMMIT")])
         planner.merge(plan.assignment, findings, number)
     assert [len({plan.start for plan in plans[:count]}) for count in (17, 30, 1_000)] == [1, 2, 7]
+    assert "share 7 starts" in summarize_sites("x", sites).start_lines()[0]
     assert [ahead[number - 1] for number in (1, 2, 64, 1_000)] == [1, 4, 16, 32]
     assert [plan.seed == plans[1].seed for plan in plans[:6]] == [False, True, False, True, True, False]
 

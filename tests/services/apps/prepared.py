@@ -69,6 +69,16 @@ def draws_in_services(world):
     record("Drawn", lines=sorted(world.logs("warm")) + sorted(world.logs("cold")))
 
 
+@sim.test(sim.system(dice=DICE, prepare=first_roll, test={"executable": True}, shared_starts=False))
+def with_own_starts(world):
+    roll()
+
+
+@sim.test(sim.system(dice=DICE, test={"writable": ["/tmp"]}))
+def with_real_files(world):
+    roll()
+
+
 LOADING = (
     "import os, socket, time; server = socket.create_server(('', 80)); "
     "[os.stat('.') for _ in range(20_000)]; print('loaded', flush=True); time.sleep(99)"
