@@ -349,7 +349,9 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
         hook = "" if is_private else machine.files.site_hook_in(link)
         added = [site_hook.NAME] if hook else []
         data = bytearray()
-        for name in sorted([name for name in (".", "..", *added, *os.listdir(path)) if name > last]):  # noqa: PTH208  # names
+        for name in sorted((".", "..", *added, *os.listdir(path))):  # noqa: PTH208  # names
+            if name <= last:
+                continue
             if name == bytecode.CACHE_DIRECTORY and not is_private:  # it may appear between two runs
                 continue
             encoded = os.fsencode(name)

@@ -103,6 +103,8 @@ class FrozenThread:
 
 def _pending(thread: Thread, mask: int, *, of_process: bool) -> list[SigInfo]:
     infos = thread.pending_signals(of_process=of_process) if mask else []
-    if mask != sum({signal_bit(info.signo) for info in infos}):  # Linux drops the details if the user has too many
+    if mask != sum(
+        sorted({signal_bit(info.signo) for info in infos})
+    ):  # Linux drops the details if the user has too many
         raise CannotCopyError(f"{thread.process.name} has a pending signal whose sender is unknown")
     return [signals.translated(thread, info) for info in infos]

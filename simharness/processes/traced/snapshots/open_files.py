@@ -94,7 +94,7 @@ def _keys_in_proc(process: Process) -> list[FileKey]:
 
 
 def _numbers_in(directory: str) -> list[int]:
-    return [int(name) for name in sorted(os.listdir(directory), key=int)]
+    return sorted(map(int, sorted(os.listdir(directory))))
 
 
 def own_descriptors() -> dict[int, str]:
