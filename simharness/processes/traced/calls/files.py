@@ -349,7 +349,7 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
         hook = "" if is_private else machine.files.site_hook_in(link)
         added = [site_hook.NAME] if hook else []
         data = bytearray()
-        for name in sorted((".", "..", *added, *os.listdir(path))):  # noqa: PTH208  # names
+        for name in sorted([".", "..", *added, *sorted(os.listdir(path))]):  # noqa: PTH208  # names
             if name <= last:
                 continue
             if name == bytecode.CACHE_DIRECTORY and not is_private:  # it may appear between two runs
