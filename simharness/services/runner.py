@@ -32,6 +32,7 @@ from simharness.model.service_test import (
     ServiceTestDecl,
 )
 from simharness.model.world_requests import BeginExample, GetTest
+from simharness.processes.python.hooks import before
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.properties._hypothesis import aimed_draws
 from simharness.services.rejections import rejection_of
@@ -97,6 +98,22 @@ def _watch_threads(world: World) -> None:
     threading.excepthook = on_error
 
 
+class _GlobalRandom:
+    """Lets the example decide the numbers of `random`, unless the user's code has chosen its state, as in a service."""
+
+    def __init__(self) -> None:
+        self._is_chosen = False
+        before(random, "seed", lambda a=None, *_, **__: self._note(is_chosen=a is not None))
+        before(random, "setstate", lambda *_, **__: self._note(is_chosen=True))
+
+    def _note(self, *, is_chosen: bool) -> None:
+        self._is_chosen = is_chosen
+
+    def begin_example(self) -> None:
+        if not self._is_chosen:
+            random.seed()  # from the random bytes of the system, which now depend on the example
+
+
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     STALL_GATE.is_open = False  # the world opens it
@@ -104,6 +121,7 @@ def main() -> None:
     declared = call(GetTest(), ServiceTestDecl)
     module_name, _, name = declared.function.partition(":")
     sys.meta_path.insert(0, _RewritingFinder(module_name))
+    global_random = _GlobalRandom()  # before the module can call `random.seed`, or bind it
     module = importlib.import_module(module_name)
     test = getattr(module, name).service_test
     record(TEST_IMPORTED, system=test.system.outline())
@@ -120,7 +138,7 @@ def main() -> None:
             if (prepare := test.system.prepare) is not None:
                 world.prepared = _result(prepare(world), loop)
             sources = call(BeginExample(), dict[str, str])
-            random.seed()  # from the random bytes of the system, which now depend on the example
+            global_random.begin_example()
             if mismatch := _mismatch(test.function, positional, sources):
                 _reject(Rejection.OTHER_PARAMETERS, mismatch)
                 return

@@ -47,6 +47,16 @@ def as_executables(world, number):
     record_draws(world, number)
 
 
+@sim.test(sim.system(prepare=lambda world: random.seed(1)))
+def keeps_its_seed():
+    assert random.random() == random.Random(1).random()
+
+
+@sim.test(sim.system(prepare=lambda world: random.seed(1), test={"executable": True}))
+def keeps_its_seed_as_executable():
+    assert random.random() == random.Random(1).random()
+
+
 DRAWS = """import os, random, socket, time
 from random import seed
 name = "parent" if os.fork() else "child" if os.fork() else "seeded"
