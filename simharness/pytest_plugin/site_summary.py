@@ -22,6 +22,10 @@ class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
     unlisted_sites: int
     shared_starts: int
     """0 if each example had its own start."""
+    copies: int = 0
+    """The examples that began from the snapshot of an earlier one."""
+    processes: int = 1
+    """The processes that have run examples, with pytest's own."""
     page: str = ""
     """The path of its page, or why that was not written."""
 
@@ -44,11 +48,15 @@ class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
         return lines
 
     def start_lines(self) -> list[str]:
-        """Return how few starts were tried, if the examples have shared them."""
+        """Return how few starts were tried, and what that has saved, if the examples have shared them."""
         if not 0 < self.shared_starts < self.examples:
             return []
         remedy = "To find races during the start, use `sim.system(shared_starts=False)`"
-        return [f"The examples share {_count(self.shared_starts, 'start')} of the services. {remedy}."]
+        processes = "1 process" if self.processes == 1 else f"{self.processes} processes"
+        return [
+            f"{self.copies} of {self.examples} examples began from a snapshot. They ran in {processes}.",
+            f"They share {_count(self.shared_starts, 'start')} of the services. {remedy}.",
+        ]
 
     def _examples_for(self, left: int) -> int:
         """Estimate the examples for some pairs, at the rate so far. The first example tries none."""
@@ -72,6 +80,8 @@ def summarize_sites(name: str, sites: SiteList) -> SiteSummary:
         tried_at_writes=sum(bool(entry.tried_in) for entry in at_writes),
         unlisted_sites=len(sites.unlisted),
         shared_starts=len(sites.shared_starts),
+        copies=sites.copies,
+        processes=sites.processes,
     )
 
 

@@ -356,3 +356,5 @@ def test_workers_add_up():
     shown = table([total], width=100, colour=False)
     assert "partition 3" in shown
     assert "\x1b" not in shown
+    total.name, total.counters = "test_" + "long" * 15, {"connection_reset": 17}
+    assert "connection_reset 17" in table([total], width=80, colour=False)

@@ -113,6 +113,7 @@ def test_a_job_that_fails_in_a_worker_runs_here_and_no_worker_stays() -> None:
 
     workers.begin(KINDS, [])
     first = process_of(1)
+    assert workers.processes_used == 2
     workers.close()
     with pytest.raises(ProcessLookupError):
         os.kill(first, 0)
@@ -137,7 +138,7 @@ def test_a_long_search_has_few_starts_and_work_for_many_cores() -> None:
         findings = findings_of(plan.assignment, [request("COMMIT")])
         planner.merge(plan.assignment, findings, number)
     assert [len({plan.start for plan in plans[:count]}) for count in (17, 30, 1_000)] == [1, 2, 7]
-    assert "share 7 starts" in summarize_sites("x", sites).start_lines()[0]
+    assert "share 7 starts" in summarize_sites("x", sites).start_lines()[1]
     assert [ahead[number - 1] for number in (1, 2, 64, 1_000)] == [1, 4, 16, 32]
     assert [plan.seed == plans[1].seed for plan in plans[:6]] == [False, True, False, True, True, False]
 

@@ -10,6 +10,7 @@ from simharness.processes.traced.tracer_process import TracerProcess
 from simharness.properties import judge_run
 from simharness.properties.judge_run import judge_example, run_example
 from simharness.properties.session_options import PropertyStats
+from simharness.pytest_plugin.site_summary import summarize_sites
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
 from tests.processes.traced.support import scenario_of as executables
@@ -38,7 +39,8 @@ def test_a_search_starts_its_services_once_and_cold_runs_agree(monkeypatch: pyte
     stats, failure = search_of(copied.counts_from_the_start, examples=5)
     assert (failure, stats.notes, stats.examples, stats.reused) == (None, [], 5, 4)
     assert stats.counters["process_exit"]
-    assert len(starts) == 1 + stats.reruns + 1  # the snapshot, the second runs, and the check of its first reuse
+    assert len(starts) == 1 + stats.reruns  # the snapshot, and the second runs
+    assert summarize_sites("x", stats.sites).start_lines()[0].startswith("4 of 5 examples began from a snapshot.")
 
 
 @pytest.mark.slow
