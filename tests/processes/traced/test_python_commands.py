@@ -271,7 +271,8 @@ def test_the_digest_does_not_depend_on_bytecode_or_earlier_runs(project: Path) -
     """Times and the order of sets stay, in a warm command and in its child, whether a module was compiled before or not."""
     write(project / "many.py", "".join(f"class C{number}: pass\n" for number in range(300)))
     code = """
-        import subprocess, sys, time, many
+        import os, subprocess, sys, time, many
+        print(os.listdir(os.path.dirname(many.__file__)), [id(bytes(size)) for size in range(2, 200, 16)], end=" ")
         print(time.monotonic_ns(), [type(item).__name__ for item in {many.C1(), many.C2(), many.C3(), many.C4()}])
         subprocess.run([sys.executable, "-c", "import many, time; print(time.monotonic_ns(), id(many.C299))"])
     """
@@ -280,6 +281,8 @@ def test_the_digest_does_not_depend_on_bytecode_or_earlier_runs(project: Path) -
     assert len(first.printed()) == 2
     assert not (project / "__pycache__").exists()
     assert compileall.compile_dir(project, quiet=1)
+    for name in (".hypothesis", ".pytest_cache", ".simharness"):  # the first test of a project creates them
+        (project / name).mkdir()
     run({"a": python("-c", "import decimal, many")})
     assert run(peers).events == first.events
 

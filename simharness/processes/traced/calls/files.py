@@ -31,6 +31,11 @@ from simharness.processes.traced.instructions import SCRATCH_BYTES
 from simharness.processes.traced.threads import Thread, Waiting
 from simharness.processes.traced.virtual_files import link_of
 
+_TOOL_DIRECTORIES: Final = (bytecode.CACHE_DIRECTORY, ".hypothesis", ".pytest_cache", ".simharness")
+"""Real directories do not list these, because a test creates them between two runs.
+
+Python lists each directory on its search path. One more name there moves later objects, and some programs use their `id`.
+"""
 _EXCLUSIVE: Final = os.O_CREAT | os.O_EXCL
 _BLOCK_BYTES: Final = 4096
 _DISK_BLOCKS: Final = (100 << 30) // _BLOCK_BYTES
@@ -352,7 +357,7 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
         for name in sorted([".", "..", *added, *sorted(os.listdir(path))]):  # noqa: PTH208  # names
             if name <= last:
                 continue
-            if name == bytecode.CACHE_DIRECTORY and not is_private:  # it may appear between two runs
+            if name in _TOOL_DIRECTORIES and not is_private:
                 continue
             encoded = os.fsencode(name)
             length = aligned(_NAME_AT + len(encoded) + 1, LONG.size)  # with the zero that ends the name
