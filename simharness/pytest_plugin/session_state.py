@@ -38,7 +38,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--sim-shrink-seconds": {
         "metavar": "N",
         "type": partial(_count, minimum=0),
-        "help": f"shrink a failure for at most N seconds of real time; 0: not at all (default: {SHRINK_SECONDS})",
+        "help": f"real seconds to shrink a failure; 0: do not shrink (default: {SHRINK_SECONDS})",
     },
     "--sim-jobs": {
         "metavar": "N",
