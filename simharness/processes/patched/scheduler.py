@@ -177,7 +177,9 @@ class ThreadScheduler:
 
     def wake(self) -> None:
         """Allow a thread switch here if the order of threads is random."""
-        if self.draw is not None and self._waiting and self.draw(2):
+        # The begin of a turn, such as the search for deadlocks, runs in a thread that already waits. A second wait would
+        # replace the condition of the first.
+        if self.draw is not None and self._waiting and self.current not in self._waiting and self.draw(2):
             self.block(_always, None)
 
     def count_poll(self) -> None:
