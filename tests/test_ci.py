@@ -16,57 +16,41 @@ from tests.documents import ROOT, block
 SCRIPTS: Final = sorted(path for path in ROOT.joinpath(".ci").iterdir() if path.is_file())
 WORKFLOWS: Final = sorted(ROOT.glob(".github/workflows/*.yml"))
 STAND_IN: Final = """#!/bin/sh
-{ basename "$0"; printf "'%s' " "$@"; } | tr '\\n' ' ' >> "$PLAYED"
-echo >> "$PLAYED"
+line=$(printf "'%s' " "${0##*/}" "$@" | tr '\\n' ' ')
+echo "$line" >> "$PLAYED"
+if test "$1 $2" = "-m venv"; then mkdir -p "$4/bin" && ln -sf "$0" "$4/bin/pip"; fi
 case "$PYTHONHASHSEED" in
     "$WRONG") echo '{"digest": "bad"}' ;;
     *) echo '{"digest": "900d"}' ;;
 esac
+test "${0##*/}" != "$WRONG"
 """
-TOOLS: Final = (
-    "python",
-    "python3",
-    "python3.11",
-    "python3.12",
-    "python3.13",
-    "python3.14",
-    "pytest",
-    "simharness",
-    "cmp",
-    "apt-get",
-)
+VERSIONS: Final = ("3.11", "3.12", "3.13", "3.14")
+TOOLS: Final = ("python", "python3", "pytest", "simharness", "ruff", "uv", "cmp", "apt-get", "sudo")
 
 
-class Night:
-    """One playing of .ci/nightly in which every program that it calls only writes down how it was called."""
+class Played:
+    """One run of a script in which every program only records its call. `wrong` is a hash seed or a program that fails."""
 
-    def __init__(self, root: Path, *, wrong: str = "none") -> None:
+    def __init__(self, root: Path, script: str, *arguments: str, wrong: str = "none") -> None:
         programs = root.joinpath("bin")
         programs.mkdir()
         shutil.copytree(ROOT.joinpath(".ci"), root.joinpath(".ci"))
-        root.joinpath("tests").symlink_to(ROOT.joinpath("tests"))
-        stand_ins = [programs.joinpath(tool) for tool in TOOLS] + [root / ".ci/wheels"]
-        for version in ("dev", "3.11", "3.12", "3.13", "3.14", "torch", "oldest", "servers", "mutants"):
-            inside = root.joinpath("made", version, "bin")
-            inside.mkdir(parents=True)
-            stand_ins += [inside.joinpath(tool) for tool in ("pip", "pytest", "simharness", "uv")]
-        stand_ins += [root.joinpath("made", name, "bin", "python") for name in ("servers", "mutants")]
-        for place in stand_ins:
+        for name in ("tests", "pyproject.toml"):
+            root.joinpath(name).symlink_to(ROOT.joinpath(name))
+        tools = [programs / tool for tool in (*TOOLS, *(f"python{version}" for version in VERSIONS))]
+        for place in (*tools, root / ".ci/wheels", root / ".ci/without_systems"):
             place.write_text(STAND_IN, encoding="utf-8")
             place.chmod(0o755)
-        # Nothing makes environments here, so they stand ready: the script's own `rm` is what takes a real one away.
-        # And root calls `apt-get` without `sudo`.
-        for name, command in (("rm", "cp -r made .venv-ci"), ("id", "echo 0")):
-            programs.joinpath(name).write_text(f"#!/bin/sh\n{command}\n", encoding="utf-8")
-            programs.joinpath(name).chmod(0o755)
         played = root.joinpath("played")
+        played.touch()
         surroundings = {
             "PATH": f"{programs}{os.pathsep}/usr/bin{os.pathsep}/bin",
             "PLAYED": str(played),
             "WRONG": wrong,
         }
         self.outcome = subprocess.run(
-            [str(root.joinpath(".ci", "nightly")), "200"], env=surroundings, check=False, capture_output=True, text=True
+            [root / ".ci" / script, *arguments], env=surroundings, check=False, capture_output=True, text=True
         )
         self.commands = [shlex.split(line) for line in played.read_text(encoding="utf-8").splitlines()]
 
@@ -85,8 +69,8 @@ def test_a_script_parses(script: Path) -> None:
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.name)
 def test_a_script_names_commands_that_exist(script: Path) -> None:
     """Each literal call of the command line is one that its parser takes; each path below properties/ or tests/ is there."""
-    text = re.sub(r"\$\w+|\$\(\(.*?\)\)", "1", script.read_text(encoding="utf-8"))
-    for line in re.findall(r"^simharness (.*)$", text, re.MULTILINE):
+    text = re.sub(r"\$\w+|\$\(+[^)\n]*\)+", "1", script.read_text(encoding="utf-8"))
+    for line in re.findall(r"^ *simharness ([^|\n]*)", text, re.MULTILINE):
         build_parser(words := shlex.split(line)).parse_args(words)
     for path in re.findall(r"\b(?:properties|tests|scenarios)/[\w./]*", text):
         assert ROOT.joinpath(path).exists(), path
@@ -124,29 +108,52 @@ def test_packages_are_installed_as_root_or_through_sudo(
     assert (done.returncode, "chromium" in done.stdout + done.stderr) == (0 if callers else 1, True)
 
 
+@pytest.mark.slow
 def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
     """From end to end, each command parses, slow tests run too, and both shapes, every planted bug and every Python are tried."""
-    night = Night(tmp_path)
+    night = Played(tmp_path, "nightly")
     assert night.outcome.returncode == 0, night.outcome.stderr
     assert night.outcome.stdout.endswith("== all good\n")
     asked = [build_parser(words).parse_args(words) for words in night.of("simharness")]
     sweeps = [args for args in asked if args.command == "sweep"]
     covered = [(args.target, args.seeds, args.option) for args in sweeps if args.coverage and args.twice]
-    assert covered == [("supervisor", "0..200", [])]
+    assert covered == [("supervisor", "0..50000", [])]
     assert [(args.system, args.bug) for args in asked if args.command == "bugs"] == [("all", [])]
     assert "training" in [args.target for args in sweeps]
     assert night.of("wheels")
     named = [words[words.index("-m") + 1] for words in night.of("pytest") if "-m" in words]
-    assert set(named) == {""}
+    assert set(named) == {"", "nightly"}
     assert ["lowest-direct" in words for words in night.of("uv")] == [True]
-    for version in ("3.11", "3.12", "3.13", "3.14"):
+    assert night.of("without_systems")
+    for version in VERSIONS:
         assert f"Python {version}" in night.outcome.stdout
-        assert ["-m", "venv", f".venv-ci/{version}"] in night.of(f"python{version}")
+        assert ["-m", "venv", "--clear", f"{tmp_path}/.venv-ci/{version}"] in night.of(f"python{version}")
 
 
-def test_a_night_sees_another_digest(tmp_path: Path) -> None:
-    """A run that depends on the hash seed ends the night at once, and says of what it depends."""
-    night = Night(tmp_path, wrong="4242")
+def test_a_night_goes_on_after_another_digest(tmp_path: Path) -> None:
+    """The step ends at once and names the cause. The next step runs at the asked size, in the same environment."""
+    night = Played(tmp_path, "nightly", "--percent", "1", "hash_seeds", "training", wrong="4242")
     assert night.outcome.returncode == 1
     assert "PYTHONHASHSEED=4242 changes what a run does" in night.outcome.stderr
-    assert night.of("pytest") == []
+    assert night.outcome.stdout.endswith("== failed: hash_seeds\n")
+    assert night.of("simharness")[3:] == [["sweep", "training", "--seeds", "0..5"]]
+    assert len(night.of("pip")) == 1
+
+
+def test_a_run_ends_at_the_first_command_that_fails(tmp_path: Path) -> None:
+    """Also if it is not the last command of its step."""
+    run = Played(tmp_path, "run", wrong="ruff")
+    assert (run.outcome.returncode, run.commands[-1]) == (1, ["ruff", "check", "."])
+
+
+def test_an_unknown_step_is_refused_before_any_step_runs(tmp_path: Path) -> None:
+    run = Played(tmp_path, "run", "lint", "lnit")
+    assert (run.outcome.returncode, run.commands) == (2, [])
+    assert "lnit: no such step" in run.outcome.stderr
+
+
+@pytest.mark.parametrize("script", ["run", "nightly"])
+def test_each_step_is_listed(script: str, tmp_path: Path) -> None:
+    """A full run would leave out a function that is not declared as a step."""
+    listed = [line.split()[0] for line in Played(tmp_path, script, "--list").outcome.stdout.splitlines()]
+    assert listed == re.findall(r"^step_(\w+)\(\)", ROOT.joinpath(".ci", script).read_text("utf-8"), re.MULTILINE)

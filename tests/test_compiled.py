@@ -77,6 +77,7 @@ def bundles(place: Path, package: Path) -> dict[str, bytes]:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler")
 def test_compiled_and_pure_runs_are_equal(tmp_path: Path) -> None:
     """Builds the compiled wheel, and compares whole bundles. Without optimisation it builds faster; `.ci/wheels` optimises."""

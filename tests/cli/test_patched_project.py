@@ -143,6 +143,7 @@ def test_a_patch_names_files_of_the_project(simharness: Terminal, project: Path)
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_the_failure_of_a_property_is_kept(simharness: Terminal, project: Path) -> None:
     """The command names its page, which is that of the run with the patch."""
     folder = project / "tests"

@@ -44,6 +44,7 @@ def test_a_restarted_server_resets_its_old_connections() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_a_thousand_restarts_leave_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """No process, no descriptor and no file stays."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))  # other processes have directories in the common one

@@ -37,7 +37,7 @@ def descendants() -> int:
     return len(found) - 1
 
 
-@pytest.mark.parametrize("count", [20, pytest.param(1_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("count", [20, pytest.param(1_000, marks=[pytest.mark.slow, pytest.mark.nightly])])
 def test_restarts_leave_nothing(count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After kills and restarts, there are as many processes, descriptors and files as after a run without them."""
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))

@@ -98,6 +98,7 @@ def test_a_plain_number_is_the_only_value():
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_subsets_shrink_to_one_and_reach_each():
     """Faults testing: every kind may be drawn, alone or with most of the others. One that only ends faults comes with a fault."""
     some = EVERY.subsets().filter(lambda on: len(on) < len(FAULTS))

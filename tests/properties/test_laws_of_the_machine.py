@@ -65,6 +65,7 @@ def test_law_1_in_a_few_examples():
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_law_1_the_file_and_the_machine_have_one_digest():
     """Over at least 500 random examples, each fault kind with an effect, the emitted file gives the machine's own digest."""
     examples, counters = 0, Counter()
@@ -192,6 +193,7 @@ def test_law_4_the_surroundings_change_nothing(alone, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "args", [("-n", "1"), ("-n", "5"), ("-n", "2", "--dist", "loadscope"), ("-n", "5", "--dist", "loadscope")]
 )
@@ -201,6 +203,7 @@ def test_case_b05_any_number_of_workers(alone, tmp_path, args):
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("hash_seed", ["0", "1", "random"])
 def test_law_4_hash_seeds(alone, tmp_path, hash_seed):
     """Set and dictionary order of the interpreter is no input."""
@@ -208,6 +211,7 @@ def test_law_4_hash_seeds(alone, tmp_path, hash_seed):
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_law_2_an_example_database_changes_nothing(alone, tmp_path):
     """A database full of other seeds' failures lies there; a session with a seed does not look at it."""
     session(tmp_path, "-n", "0", seed=None)
@@ -218,6 +222,7 @@ def test_law_2_an_example_database_changes_nothing(alone, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_law_2_and_case_b07_busy_processors(alone, tmp_path):
     """Four busy processes beside the session: same failing tests, same minimal scenarios."""
     spin = "while True: pass"

@@ -43,6 +43,7 @@ def test_a_count_repeats_a_timed_search(tmp_path: Path) -> None:
     assert re.search(r"green never reached: .*an effect of disk_crash.*, event Lost\n", text)
 
 
+@pytest.mark.nightly
 def test_a_failure_of_a_timed_search_is_repeated_by_a_count(tmp_path: Path) -> None:
     """A failure ends the search at once, and has no lines about coverage."""
     project(tmp_path, test_gap=STREAM_PROPERTY)

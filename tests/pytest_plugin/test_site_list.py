@@ -98,6 +98,7 @@ def test_a_property_has_no_list_and_keeps_its_number_of_examples() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tmp_path: Path) -> None:
     """The list takes more than `max_examples`. The second search also runs in a worker of pytest-xdist."""
     test, results = _TEST.format(settings=_AT_LEAST.format(2), faults="", paths=["pay"]), []
@@ -121,6 +122,7 @@ def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tm
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_one_bug_at_two_sites_is_two_failures_with_links(tmp_path: Path) -> None:
     test = _TEST.format(settings=_AT_LEAST.format(12), faults="sim.CONNECTION_RESET", paths=["pay", "refund"])
     project(tmp_path, bank=_BANK.format(is_broken=True), test_bank=test)

@@ -238,6 +238,7 @@ def test_a_missing_server_says_how_to_install_it() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_the_starter_finds_its_bug_and_passes_without_it(tmp_path) -> None:
     """The file of the failure and a sweep agree with pytest, before and after the fix."""
     play(block("docs/reference/services.md", "play", "new").text, tmp_path)

@@ -121,6 +121,7 @@ def test_a_target_is_swept(simharness: Terminal) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_pytest_switches_the_bug_on(tmp_path: Path, site: Path) -> None:
     """With `--bug`; or with `--sim-option` in a project that has its own `--bug`. The help names no system."""
     root = project(tmp_path / "project", test_rooms=PROPERTY)
@@ -136,6 +137,7 @@ def test_pytest_switches_the_bug_on(tmp_path: Path, site: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("workers", [(), ("-n", "1")])
 def test_pytest_refuses_a_bug_that_no_test_had(tmp_path: Path, site: Path, workers: tuple[str, ...]) -> None:
     """The property passes, but that says nothing about the bug. An option that does apply is not named."""

@@ -98,6 +98,7 @@ def test_a_file_that_the_property_no_longer_draws_says_how_to_forget_it(tmp_path
     assert (session(tmp_path, fix)[0], known(tmp_path)) == (0, [])
 
 
+@pytest.mark.nightly
 def test_a_file_that_no_longer_loads_leaves_the_verdict_to_its_seed(tmp_path: Path) -> None:
     assert session(tmp_path, "", "--hypothesis-seed=1")[0] == 1
     (path,) = known(tmp_path)

@@ -177,6 +177,7 @@ TestWithLine = WithLine.TestCase
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_pytest_runs_each_property_of_a_module_once(tmp_path):
     """It needs no `TestCase` line. Base classes and imported properties are left out. A vacuous one fails."""
     done = run_pytest(project(tmp_path, test_all=MODULE), "-v", env={"PYTHONHASHSEED": "0"})

@@ -81,6 +81,7 @@ def test_killed_writers(tmp_path: Path, writers: int, count: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("writers", [1, 2])
 def test_two_hundred_killed_writers(tmp_path: Path, writers: int) -> None:
     """The same with 100 kills each."""

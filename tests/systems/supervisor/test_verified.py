@@ -169,12 +169,14 @@ def test_a_verified_object_never_lives_again() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_a_verified_object_never_lives_again_in_ten_thousand_examples() -> None:
     """The same, 10,000 examples."""
     run(machine(), 10_000)
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("bug", ["IGNORE_REQUEUE_BIT", "OPEN_DURING_REQUEUE"])
 def test_the_machine_has_teeth(bug: str) -> None:
     """With the rule switched off that the property rests on, a verified object lives again."""

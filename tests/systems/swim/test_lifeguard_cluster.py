@@ -8,6 +8,7 @@ from tests.benchmarks.lifeguard import CONFIG, detection, false_deaths
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_slow_members_no_longer_condemn_healthy_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """With a quarter of the members slow, the deployed version has 50 times as many false deaths, with Lifeguard or without."""
     plain, guarded = (false_deaths(range(4), 65, guarded=on) for on in (False, True))
@@ -25,6 +26,7 @@ def test_a_death_in_a_calm_cluster_is_detected_as_fast() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_a_death_amid_slow_members_is_detected_somewhat_later() -> None:
     """Every healthy member still detects it; what waiting for slow witnesses costs stays below a suspicion timeout of 5 s."""
     costs = []

@@ -100,6 +100,7 @@ def check_r4(deployed: list[Figures], current: list[Figures], scale: int) -> Non
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_r4s_the_refute_storm_in_sixty_seconds() -> None:
     """R4s over 20 seeds: median incarnation of the orchestrator at least 20 deployed, at most 9 current, at least 3 to 1."""
     check_r4(r4s_figures("deployed"), r4s_figures("current"), 1)
@@ -115,6 +116,7 @@ def test_r4s_flaps_while_probes_succeed() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_r4_the_refute_storm_in_seven_minutes() -> None:
     """R4 over 5 seeds, because each run takes seconds: the figures of R4s times seven."""
     runs = {

@@ -89,6 +89,7 @@ def test_the_three_agree(shape: Shape) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("shape", SHAPES)
 def test_the_three_agree_on_many_seeds(shape: Shape) -> None:
     """Two hundred seeds in each shape."""

@@ -36,6 +36,7 @@ def test_schedules_keep_the_invariants_and_replay() -> None:
     run_state_machine_as_test(Replayed, settings=settings(**chosen, stateful_step_count=STEPS))
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("bug", "invariants", "budget"),
     [

@@ -78,6 +78,7 @@ def test_a09_the_only_helper_is_asked_every_time(helpers: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("helpers", [1, 2, 3])
 def test_a09_ten_thousand_rounds(helpers: int) -> None:
     """A09 at the size of the report: a chance of 2.6 % would show 260 times."""
