@@ -131,8 +131,6 @@ class Joins(sim.SimulationMachine):
 
 _FAULT_MS: Final = 2_000
 _RECOVERY_MS: Final = 25_000
-_WITHDRAWAL_MS: Final = 20_000
-"""A peer that has left withdraws its names by gossip alone. In the smallest messages, that waits behind all other names."""
 
 
 def _eventful(numbers: Numbers) -> sim.Scenario:
@@ -155,9 +153,7 @@ def _eventful(numbers: Numbers) -> sim.Scenario:
     gone_ns = numbers["gone_ms"] * NS_PER_MS
     own: dict[str, dict[str, Any]] = {last: {"leave_at_ns": gone_ns}} if numbers["leaves"] else {}
     script += [] if numbers["leaves"] else [PeerKill(at_ns=gone_ns, peer=last)]
-    is_slow = numbers["leaves"] and numbers["names"] and numbers["message_bytes"] == MIN_MESSAGE_BYTES
-    quiet_ms = _RECOVERY_MS + (_WITHDRAWAL_MS if is_slow else 0)
-    return _cluster(numbers, own, script, (max(end_ms, numbers["gone_ms"]) + quiet_ms,), joining=False)
+    return _cluster(numbers, own, script, (max(end_ms, numbers["gone_ms"]) + _RECOVERY_MS,), joining=False)
 
 
 class Lifecycle(sim.SimulationMachine):

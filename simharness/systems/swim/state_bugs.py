@@ -198,6 +198,8 @@ class CombinedPiggyback(Names):
 
     __slots__ = ()
 
+    pushes_withdrawals = False
+
     def wrap(self, membership: bytes) -> bytes:
         """Add the oldest pending names and metadata to the membership."""
         names, metadata = self.registry, self.metadata

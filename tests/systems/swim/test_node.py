@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.systems.swim.config import MAX_INCARNATION
+from simharness.systems.swim.config import DEPLOYED, MAX_INCARNATION
 from simharness.systems.swim.diagnostics import GossipReceived, IncarnationBumped, InputRefused, Transition
 from simharness.systems.swim.ids import Directory, node_id
 from simharness.systems.swim.members import MemberState
@@ -18,6 +18,7 @@ from simharness.systems.swim.messages import (
     Ping,
     PingReq,
     Record,
+    RegistryGossip,
 )
 from simharness.systems.swim.node import SwimNode
 from simharness.systems.swim.wire import encode, unpack
@@ -271,6 +272,19 @@ def test_leaving_spreads_and_is_not_undone() -> None:
     assert events(out, IncarnationBumped) == []
     timed = alone(leave_at_ns=10 * TICK)
     assert carried(next_ping(timed)[1].message) == [(node_id("a"), DEAD, 0)]
+
+
+@pytest.mark.parametrize(("deployed", "told"), [(False, "bc"), (True, "")])
+def test_a_node_that_leaves_pushes_its_withdrawals(*, deployed: bool, told: str) -> None:
+    """Each member gets the tombstones at the tick of the leave. The deployed version has gossip only."""
+    node = alone("a", "bc", names=("n",), leave_at_ns=TICK, bugs=DEPLOYED if deployed else frozenset())
+    pushed = [
+        (output.to, entry.name, entry.tombstone)
+        for output in sent(node.tick(TICK))
+        if isinstance(output.message, RegistryGossip)
+        for entry in output.message.entries
+    ]
+    assert sorted(pushed) == sorted((node_id(peer), "n", True) for peer in told)
 
 
 @given(
