@@ -20,6 +20,7 @@ from simharness import (
     TimerFired,
 )
 from simharness.extension import IdleTicks, Wire
+from simharness.systems.swim.assertions.model import RULE_BROKEN
 from simharness.systems.swim.bugs import node_class
 from simharness.systems.swim.config import config_from
 from simharness.systems.swim.diagnostics import (
@@ -34,6 +35,9 @@ from simharness.systems.swim.diagnostics import (
 from simharness.systems.swim.host_codec import Malformed
 from simharness.systems.swim.ids import Directory, NodeId, node_id
 from simharness.systems.swim.messages import IndirectAck, JoinResponse, Message
+from simharness.systems.swim.model.lockstep import Model
+from simharness.systems.swim.model.steps import FailedSend, Input, Sent, Start
+from simharness.systems.swim.operations import Farewell, Leave, Operation, Register, Unregister
 from simharness.systems.swim.outbox import Outgoing
 from simharness.systems.swim.wire import TAGS, encode, encoded_size
 
@@ -206,21 +210,31 @@ class SwimHost:
         self._directory = directory
         self.idle_ticks = IdleTicks()
         settings = config_from(config, tick_period_ns, instance)
+        own = node_id(host_id)
+        members = [] if joining else _membership(peers)
+        seeds = [node_id(seed) for seed in config["seeds"]] if joining else []
+        incarnation = 0 if instance else config["initial_incarnation"]
         self.node = node_class(settings.bugs)(
             directory=directory,
-            self_id=node_id(host_id),
+            self_id=own,
             config=settings,
-            members=() if joining else _membership(peers),
-            seeds=[node_id(seed) for seed in config["seeds"]] if joining else (),
-            incarnation=0 if instance else config["initial_incarnation"],
+            members=members,
+            seeds=seeds,
+            incarnation=incarnation,
             restarted=bool(instance),
         )
+        self._model: Model | None = None
+        if config.get("check_model"):
+            others = tuple([member for member in members if member[0] != own])
+            self._model = Model(Start(own, settings, others, tuple(seeds), incarnation, bool(instance), directory))
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Tick the node."""
         self._catch_up()
         outputs = self.node.tick(now_ns)
         self.idle_ticks.until_ns = self.node.idle_until_ns()
+        if self._model is not None:
+            return self._checked(None, now_ns, outputs, [])
         return self._actions(outputs, []) if outputs else _NOTHING
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
@@ -236,7 +250,8 @@ class SwimHost:
             return self._receive(message.message, now_ns)
         if isinstance(message, SendFailed):
             target, queue_full = self._directory.ids[message.to], message.reason == "relay_queue_full"
-            return self._actions(self.node.report_send_failure(target, now_ns, queue_full=queue_full), [])
+            outputs = self.node.report_send_failure(target, now_ns, queue_full=queue_full)
+            return self._checked(FailedSend(target, queue_full), now_ns, outputs, [])
         if isinstance(message, TimerFired):
             return self._served(message.token, now_ns)
         if isinstance(message, SlowedDown):
@@ -246,9 +261,26 @@ class SwimHost:
             rule="unknown-envelope", detail=f"{message!r} is not for a swim host", host_id=self.id, at_ns=now_ns
         )
 
-    def farewell(self, now_ns: int) -> Sequence[Action]:
-        """Return the last messages before the process ends. They withdraw the names of the node."""
-        return self._actions(self.node.farewell(now_ns), [])
+    def operate(self, operation: Operation, now_ns: int) -> Sequence[Action]:
+        """Carry out an operation at once, also in a slow process.
+
+        Raises:
+            ValueError: If a name to register is empty or too long.
+        """
+        self._catch_up()
+        outputs: Sequence[Any] = ()
+        if isinstance(operation, Leave):
+            outputs = self.node.depart(now_ns)
+        elif isinstance(operation, Farewell):
+            outputs = self.node.farewell(now_ns)
+        elif isinstance(operation, Register):
+            self.node.register(operation.name)
+        elif isinstance(operation, Unregister):
+            self.node.unregister(operation.name)
+        else:
+            self.node.set_metadata(operation.relay_url, operation.node_name)
+        self.idle_ticks.until_ns = self.node.idle_until_ns()
+        return self._checked(operation, now_ns, outputs, [])
 
     def snapshot(self) -> bytes:
         """Return the node's tier-2 state with host names, registered names, and unverified claims (§9.3)."""
@@ -259,7 +291,26 @@ class SwimHost:
         """Tell the node of the ticks that the engine has skipped."""
         if self.idle_ticks.skipped:
             self.node.skip_ticks(self.idle_ticks.skipped)
+            if self._model is not None:
+                self._model.skip_ticks(self.idle_ticks.skipped)
             self.idle_ticks.skipped = 0
+
+    def _checked(self, given: Input | None, now_ns: int, outputs: Sequence[Any], actions: list[Action]) -> list[Action]:
+        """Translate the outputs of one input, or of a tick if it is None, and show both to the model."""
+        actions = self._actions(outputs, actions)
+        model = self._model
+        if model is None:
+            return actions
+        sent = [Sent(output.to, output.message) for output in outputs if isinstance(output, Outgoing)]
+        events = [output for output in outputs if not isinstance(output, Outgoing)]
+        if given is None:
+            model.tick(now_ns, sent, events)
+        else:
+            model.follow(now_ns, given, sent, events)
+        if model.broken is not None:
+            actions.append(RecordEvent({"kind": RULE_BROKEN, **model.broken}))
+            self._model = None  # it no longer knows the state of the node
+        return actions
 
     def _served(self, token: int, now_ns: int) -> Sequence[Action]:
         """Process the message that a slow process has finished, and start the next one. The node itself sets no timers."""
@@ -278,7 +329,7 @@ class SwimHost:
         receipts: list[Action] = [self._receipt(message)] if self._records_receipts else []
         outputs = self.node.handle(message, now_ns)
         self.idle_ticks.until_ns = self.node.idle_until_ns()
-        return self._actions(outputs, receipts)
+        return self._checked(message, now_ns, outputs, receipts)
 
     def _receipt(self, message: Any) -> RecordEvent:
         sender = _sender(message)

@@ -71,6 +71,8 @@ class SwimTable(msgspec.Struct):
     """They are added to those of the profile."""
     lifeguard: bool | Lifeguard = False
     """`true` enables it with all defaults."""
+    check_model: bool = False
+    """Run the model of the protocol beside the node. It records the first broken rule for `swim_rules_hold`."""
 
 
 class SwimKind(Kind):
@@ -146,7 +148,7 @@ def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
     table["bugs"] = [bug.value for bug in Bug if bug in profile.bugs or bug in config["bugs"]]
     if table["lifeguard"] is True:
         table["lifeguard"] = msgspec.to_builtins(Lifeguard())
-    for field in ("metadata", "lifeguard"):
+    for field in ("metadata", "lifeguard", "check_model"):
         if not table.get(field):
             table.pop(field, None)
     return {field: table[field] for field in SwimTable.__struct_fields__ if field in table}

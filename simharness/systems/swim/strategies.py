@@ -199,3 +199,17 @@ def dead_everywhere_ms(peers: int, interval_ms: int = 500, timeout_ms: int = 600
     longer of the probe interval and twice the probe timeout. Round trips must be shorter than the probe timeout.
     """
     return peers * max(interval_ms, 2 * timeout_ms) + 2 * suspicion_ms
+
+
+def with_model(scenario: Scenario, config: Mapping[str, Any] | None = None) -> Scenario:
+    """Return the scenario with the model beside each node. `config` replaces fields of each node's resolved `kind_config`."""
+    fields = {**(config or {}), "check_model": True}
+    peers = []
+    for peer in scenario.peers:
+        table = peer.kind_config
+        if peer.kind == "swim":
+            table = {**table, **fields}
+        elif peer.kind == "stage" and table.get("node") is not None:
+            table = {**table, "node": {**table["node"], **fields}}
+        peers.append(msgspec.structs.replace(peer, kind_config=table))
+    return msgspec.structs.replace(scenario, peers=tuple(peers))

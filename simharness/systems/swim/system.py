@@ -17,6 +17,7 @@ SYSTEM: Final = Plugin(
         "no_flap_while_probes_ok": "simharness.systems.swim.assertions:NoFlapWhileProbesOk",
         "peer_detected_dead_within": "simharness.systems.swim.assertions:PeerDetectedDeadWithin",
         "self_incarnation_bounded": "simharness.systems.swim.assertions:SelfIncarnationBounded",
+        "swim_rules_hold": "simharness.systems.swim.assertions:SwimRulesHold",
         "worker_alive_throughout": "simharness.systems.swim.assertions:WorkerAliveThroughout",
     },
     properties={

@@ -9,6 +9,7 @@ Example:
 from simharness.systems.swim.assertions.alive import AllAliveAt, AllAliveThroughout
 from simharness.systems.swim.assertions.convergence import ConvergenceAfter, PeerDetectedDeadWithin
 from simharness.systems.swim.assertions.incarnation import SelfIncarnationBounded
+from simharness.systems.swim.assertions.model import SwimRulesHold
 from simharness.systems.swim.assertions.probes import NoDeadWhenProbesOk, NoFlapWhileProbesOk
 from simharness.systems.swim.assertions.resurrection import DeadPeerResurrectsWithin
 from simharness.systems.swim.assertions.stages import NameResolvesWithin, WorkerAliveThroughout
@@ -23,5 +24,6 @@ __all__ = [
     "NoFlapWhileProbesOk",
     "PeerDetectedDeadWithin",
     "SelfIncarnationBounded",
+    "SwimRulesHold",
     "WorkerAliveThroughout",
 ]

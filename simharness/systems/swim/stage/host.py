@@ -21,6 +21,7 @@ from simharness import (
     WorkerExited,
 )
 from simharness.systems.swim.host import FIRST_TICKET, SwimHost
+from simharness.systems.swim.operations import Farewell, Register
 
 READY: Final = 1
 EXIT: Final = 2
@@ -99,7 +100,7 @@ class StageHost:
     def _start(self, now_ns: int) -> Sequence[Action]:
         """Register the name, start the worker and the node, and handle the messages that have waited."""
         actions: list[Action] = [self._change_state(StageState.REGISTERING)]
-        self._register(self._name)
+        actions += self._register(self._name, now_ns)
         name = {"kind": "register_name", "name": self._name, "address": self._address, "peer_node_id": self.id}
         actions += [RecordEvent(name), self._change_state(StageState.RUNNING)]
         if self._script is not None:
@@ -115,10 +116,9 @@ class StageHost:
             actions += self._swim.tick(now_ns)
         return actions
 
-    def _register(self, name: str) -> None:
+    def _register(self, name: str, now_ns: int) -> Sequence[Action]:
         self._names[name] = self._address
-        if self._swim is not None:
-            self._swim.node.register(name)
+        return _NOTHING if self._swim is None else self._swim.operate(Register(name), now_ns)
 
     def _change_state(self, state: StageState) -> RecordEvent:
         before, self._state = self._state, state
@@ -133,9 +133,8 @@ class StageHost:
         if token != READY or "ready_after_ns" not in script or self._spawned_ns is None or self._ready:
             return _NOTHING
         self._ready = True
-        if "ready_name" in script:
-            self._register(script["ready_name"])
-        return (RecordEvent({"kind": "worker_ready", **self._worker, "uptime_ms": self._uptime_ms(now_ns)}),)
+        actions = self._register(script["ready_name"], now_ns) if "ready_name" in script else _NOTHING
+        return (*actions, RecordEvent({"kind": "worker_ready", **self._worker, "uptime_ms": self._uptime_ms(now_ns)}))
 
     def _exited(self, worker: WorkerExited, now_ns: int) -> Sequence[Action]:
         """Halt the stage, because its worker exited. The exit may be scripted, or come from the timeline of the scenario.
@@ -151,7 +150,7 @@ class StageHost:
             actions.append(RecordEvent({"kind": "SubprocessExited", **process}))
             self._spawned_ns = None
         if self._names and self._swim is not None:
-            actions += self._swim.farewell(now_ns)
+            actions += self._swim.operate(Farewell(), now_ns)
         self._exit_reason = worker.reason
         exited = {"reason": worker.reason, "status_code": worker.status_code, "signal": worker.signal}
         return [

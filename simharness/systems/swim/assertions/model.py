@@ -1,0 +1,52 @@
+"""`swim_rules_hold`: no node breaks a rule of the model."""
+
+from typing import Final
+
+from simharness import NS_PER_MS, Scenario
+from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, Subscription
+
+RULE_BROKEN: Final = "SwimRuleBroken"
+
+
+class SwimRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="swim_rules_hold"):
+    """No node breaks a rule of the protocol.
+
+    It judges the nodes with `check_model = true`, and is Inconclusive if there is none.
+    """
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        tables = [peer.kind_config.get("node") or peer.kind_config for peer in scenario.peers]
+        return _SwimRulesHoldChecker(has_model=any(table.get("check_model") for table in tables))
+
+
+class _SwimRulesHoldChecker(Checker):
+    def __init__(self, *, has_model: bool) -> None:
+        super().__init__()
+        self._has_model = has_model
+
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        """Subscribe to the broken rules of all nodes."""
+        return (Subscription(RULE_BROKEN, "", "", self.on_broken),)
+
+    def on_broken(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        """Fail at the first one."""
+        if self.outcome is None:
+            self.note = _explain(host, event)
+            self.conclude("Fail", EvidenceRef(at_ns, "", key))
+
+    def on_end(self, _end_ns: int, *, cut: bool) -> None:
+        """No rule was broken."""
+        self.conclude("Pass" if self._has_model and not cut else "Inconclusive")
+
+
+def _explain(host: str | None, event: Payload) -> str:
+    lines = [
+        f"{host} broke the rule {event['rule']}: {event['sentence']}",
+        f"expected: {event['expected']}",
+        f"seen:     {event['seen']}",
+    ]
+    for step in event["steps"]:
+        first, *rest = step["lines"]
+        lines += [f"at {step['at_ns'] // NS_PER_MS} ms, {first}", *[f"    {line}" for line in rest]]
+    return "\n".join(lines)

@@ -1,0 +1,56 @@
+"""Values of the protocol as text, with host names and decoded gossip."""
+
+from collections.abc import Collection
+from inspect import get_annotations
+
+import msgspec
+
+from simharness.systems.swim.config import Fields
+from simharness.systems.swim.ids import ID_BYTES, Directory, NodeId
+from simharness.systems.swim.members import MemberState
+from simharness.systems.swim.messages import MetadataEntry, NameEntry, Record
+from simharness.systems.swim.model.gossip import Claim, gossip_of
+from simharness.systems.swim.model.steps import Sent
+
+
+def describe(value: object, directory: Directory) -> str:
+    """Return a value as one line, such as `Ping(sender=a, sequence=3, piggyback=[Suspect(b, 0)])`."""
+    if isinstance(value, bytes):
+        return directory.name(NodeId(value)) if len(value) == ID_BYTES else repr(value)
+    if isinstance(value, MemberState):
+        return value.name.title()
+    if isinstance(value, Claim | Record | NameEntry | MetadataEntry | Sent):
+        return _entry(value, directory)
+    if isinstance(value, msgspec.Struct | Fields):
+        return f"{type(value).__name__}({', '.join(_fields(value, directory))})"
+    if isinstance(value, Collection) and not isinstance(value, str):
+        items = [describe(item, directory) for item in (value.items() if isinstance(value, dict) else value)]
+        return f"[{', '.join(sorted(items) if isinstance(value, set | frozenset) else items)}]"
+    return str(value)
+
+
+def _entry(value: Claim | Record | NameEntry | MetadataEntry | Sent, directory: Directory) -> str:
+    if isinstance(value, Sent):
+        return f"{describe(value.message, directory)} to {directory.name(value.to)}"
+    node = directory.name(value.node)
+    if isinstance(value, NameEntry):
+        word = "Tombstone" if value.tombstone else "Name"
+        address = "" if value.actor_addr == value.node else f", address={directory.name(value.actor_addr)}"
+        return (
+            f"{word}({value.name}, owner={node}{address}, timestamp={value.timestamp}, generation={value.generation})"
+        )
+    if isinstance(value, MetadataEntry):
+        return f"Metadata({node}, {value.relay_url}, {value.node_name}, generation={value.generation})"
+    accuser = f", accuser={directory.name(value.accuser)}" if isinstance(value, Claim) and value.accuser else ""
+    return f"{value.state.name.title()}({node}, {value.incarnation}{accuser})"
+
+
+def _fields(value: object, directory: Directory) -> list[str]:
+    fields = {name: getattr(value, name) for name in get_annotations(type(value))}
+    if "piggyback" in fields:
+        try:
+            fields["piggyback"], fields["names"], fields["metadata"] = gossip_of(value)
+        except ValueError:
+            fields["piggyback"] = repr(fields["piggyback"])
+    shown = {name: item for name, item in fields.items() if item is not False and item not in (None, "", ())}
+    return [f"{name}={describe(item, directory)}" for name, item in shown.items()]

@@ -1,0 +1,46 @@
+"""A rule, a group of rules, and the error for a rule that is broken."""
+
+from collections.abc import Iterable
+from enum import Enum
+
+from simharness.systems.swim.model.describe import describe
+from simharness.systems.swim.model.steps import Start, Step
+
+
+class Rule(Enum):
+    """Each group has one subclass. The name of a member is that of the rule, and its value is the rule in one sentence."""
+
+
+class Broken(Exception):  # noqa: N818  # it reads as a verdict: `raise Broken(...)`
+    """The node has broken a rule in the current step.
+
+    Args:
+        rule: The rule.
+        expected: What the rule demands here, with host names and numbers.
+        seen: What the node did.
+        earlier: The earlier steps that matter. The report shows them, and the current one. None is left out.
+    """
+
+    def __init__(self, rule: Rule, expected: str, seen: str, earlier: Iterable[Step | None] = ()) -> None:
+        super().__init__(f"{rule.name}: expected {expected}, seen {seen}")
+        self.rule, self.expected, self.seen = rule, expected, seen
+        self.earlier = [step for step in earlier if step is not None]
+
+
+class Rules:
+    """A group of rules for one process of one node."""
+
+    def __init__(self, start: Start) -> None:
+        self.start = start
+
+    def step(self, step: Step) -> None:
+        """Follow one step.
+
+        Raises:
+            Broken: If the node has broken a rule.
+        """
+        raise NotImplementedError  # each group defines it
+
+    def show(self, value: object) -> str:
+        """Return an id, a claim, an entry, a message, an event, or a collection of them, as text with host names."""
+        return describe(value, self.start.directory)

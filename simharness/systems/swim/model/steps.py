@@ -1,0 +1,60 @@
+"""What the model sees of one process of a node: how it starts, and each input with what the node then did."""
+
+from typing import NamedTuple
+
+import msgspec
+
+from simharness.systems.swim.config import SwimConfig
+from simharness.systems.swim.diagnostics import DiagnosticEvent
+from simharness.systems.swim.ids import Directory, NodeId
+from simharness.systems.swim.messages import Message
+from simharness.systems.swim.operations import Operation
+
+
+class Start(NamedTuple):
+    """The start of one process. A restart without memory is a new start, with new groups of rules."""
+
+    node: NodeId
+    config: SwimConfig
+    members: tuple[tuple[NodeId, int], ...]
+    """The id and incarnation of each other node that it holds Alive at the start. Empty if it joins."""
+    seeds: tuple[NodeId, ...]
+    incarnation: int
+    restarted: bool
+    directory: Directory
+    """`directory.name(node)` is the host name, for the text of a broken rule."""
+
+
+class Tick(msgspec.Struct, frozen=True):
+    """A tick. Ticks that the engine skipped, because the node said that nothing is due, are one step: the last of them."""
+
+    gap_ns: int | None
+    """The time since the tick just before it, skipped or not; None for the first. It is longer after a pause."""
+
+
+class FailedSend(msgspec.Struct, frozen=True):
+    """The report that a message could not be sent. With `queue_full`, the cause was a congestion."""
+
+    to: NodeId
+    queue_full: bool
+
+
+Input = Tick | Message | FailedSend | Operation
+
+
+class Sent(NamedTuple):
+    """A message that the node sent."""
+
+    to: NodeId
+    message: Message
+
+
+class Step(NamedTuple):
+    """One input of a node, and what the node did. `gossip.gossip_of` decodes what a message carries."""
+
+    now_ns: int
+    tick: int
+    """The number of ticks of this process so far, including this one and skipped ones."""
+    input: Input
+    sent: tuple[Sent, ...] = ()
+    events: tuple[DiagnosticEvent, ...] = ()

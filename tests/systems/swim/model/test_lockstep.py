@@ -1,0 +1,56 @@
+"""The model sees every input of a node, and its first broken rule fails the run."""
+
+import msgspec
+import pytest
+
+import simharness as sim
+from simharness.systems.swim.assertions import SwimRulesHold
+from simharness.systems.swim.messages import Ack
+from simharness.systems.swim.model import lockstep
+from simharness.systems.swim.model.rules import Broken, Rules
+from simharness.systems.swim.model.steps import Step, Tick
+from simharness.systems.swim.strategies import swim_cluster, with_model
+from tests.systems.swim.model.lockstep import broken_rule
+
+CLUSTER = msgspec.structs.replace(
+    swim_cluster({"peers": 3, "latency_ms": 10}, duration_ms=2_000, own=lambda peer: {"names": [f"of-{peer}"]}),
+    assertions=(SwimRulesHold(),),
+)
+
+
+def test_a_pass_needs_the_model() -> None:
+    """Without it nothing was checked."""
+    assert sim.simulate(with_model(CLUSTER)).verdicts[0].outcome == "Pass"
+    assert sim.simulate(CLUSTER).verdicts[0].outcome == "Inconclusive"
+
+
+def test_skipped_ticks_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The number and the time of each tick agree, although most ticks are no step."""
+    ticks: list[Step] = []
+
+    class Watching(Rules):
+        def step(self, step: Step) -> None:
+            if isinstance(step.input, Tick):
+                ticks.append(step)
+
+    monkeypatch.setattr(lockstep, "GROUPS", (Watching,))
+    assert broken_rule(CLUSTER) is None
+    assert len(ticks) < 3 * max(step.tick for step in ticks)
+    assert len({step.now_ns - step.tick * 50 * sim.NS_PER_MS for step in ticks}) <= 3
+
+
+def test_the_first_broken_rule_is_the_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The note has the rule and the decoded message. Each node reports one rule at most."""
+
+    class NoAcks(Rules):
+        def step(self, step: Step) -> None:
+            if isinstance(step.input, Ack):
+                raise Broken(lockstep.WireRule.GOSSIP_IS_READABLE, "silence", "an Ack")
+
+    monkeypatch.setattr(lockstep, "GROUPS", (NoAcks,))
+    run = sim.simulate(with_model(CLUSTER))
+    (verdict,) = run.verdicts
+    assert verdict.outcome == "Fail"
+    for part in ("GOSSIP_IS_READABLE: The piggyback", "expected: silence", "gets Ack(sender=", "names=[Name(of-"):
+        assert part in verdict.note
+    assert len(run.trace.of_kind("SwimRuleBroken")) == 3
