@@ -24,6 +24,7 @@ from simharness.systems.swim.assertions import (
     NoDeadWhenProbesOk,
     NoFlapWhileProbesOk,
 )
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import OWN_RELAY, RELAY, behind, swim_cluster
 
 # --- battery A ----------------------------------------------------------------------------------------------------------
@@ -80,7 +81,7 @@ def _calm_outside_the_cut(facts: Facts) -> Iterator[Assertion]:
     yield ConvergenceAfter(after_ns=last_ns, within_ns=20_000 * NS_PER_MS, peers=facts.peers("swim"))
 
 
-class RelayConnDrop(sim.SimulationMachine):
+class RelayConnDrop(SwimProperty):
     """When a connection through the relay fails and returns, no peer flaps or dies, however long it was down.
 
     Battery, family A: the fault hits one ordered pair or both directions, for 100 ms to 30 s, alone or at the instant in which a
@@ -126,7 +127,7 @@ def _flaky(numbers: Numbers) -> sim.Scenario:
     return behind(OWN_RELAY, cluster)
 
 
-class AsymmetricLoss(sim.SimulationMachine):
+class AsymmetricLoss(SwimProperty):
     """If one host has a lossy uplink, only its own messages are lost, and only its own probes time out.
 
     Battery, family D: the leg from one host to the relay loses between 8 % for three minutes and 40 % for 36 seconds. With two

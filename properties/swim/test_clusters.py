@@ -8,6 +8,7 @@ from simharness.model.assertions import Assertion
 from simharness.model.units import NS_PER_MS
 from simharness.properties.strategies import Numbers
 from simharness.systems.swim.assertions import ConvergenceAfter, NoDeadWhenProbesOk, NoFlapWhileProbesOk
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster, swim_meshes
 
 _JOINED_MS, _END_MS = 10_000, 25_000
@@ -34,7 +35,7 @@ def _everybody_in(facts: Facts) -> Iterator[Assertion]:
     yield ConvergenceAfter(after_ns=_JOINED_MS * NS_PER_MS, within_ns=within_ns, peers=facts.peers("swim"))
 
 
-class Convergence(sim.SimulationMachine):
+class Convergence(SwimProperty):
     """Nodes that know only one seed node, and join at different times under loss, eventually all hold each other Alive.
 
     One snapshot within fifteen seconds must show agreement. Not every snapshot can, because loss may cause a suspicion at any time.
@@ -66,7 +67,7 @@ def _talkative(numbers: Numbers) -> sim.Scenario:
     return swim_cluster(numbers, duration_ms=8_000, timeout_ms=200, own=own)
 
 
-class MessageSize(sim.SimulationMachine):
+class MessageSize(SwimProperty):
     """No message is longer than 4,096 bytes, however many names and however much metadata the members have.
 
     Loss causes suspicions, so the gossip queues are never empty. Exists for COMBINED_PIGGYBACK: with this bug every message
@@ -88,7 +89,7 @@ class MessageSize(sim.SimulationMachine):
     max_examples = 6
 
 
-class MeshUnderFaults(sim.SimulationMachine):
+class MeshUnderFaults(SwimProperty):
     """No peer flaps while its probes succeed, whatever faults hit links and peers. After the faults all peers agree on every state.
 
     Each example injects partitions, loss, latency and kills. Then all faults end, killed peers restart, and twenty seconds pass. A
@@ -111,7 +112,7 @@ class MeshUnderFaults(sim.SimulationMachine):
     max_examples = 20
 
 
-class MeshUnderShortFaults(sim.SimulationMachine):
+class MeshUnderShortFaults(SwimProperty):
     """Link faults that are shorter than the suspicion timeout cause no flap and no false death.
 
     The faults are bursts of loss and spikes of latency of at most 1.5 seconds. The suspicion timeout is 5 seconds.

@@ -10,6 +10,7 @@ from simharness.model.units import NS_PER_MS
 from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions import PeerDetectedDeadWithin as Detected
 from simharness.systems.swim.checks import asked_before_dead, suspicion_runs_its_time
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 
 _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 500, 600, 2_000
@@ -37,7 +38,7 @@ def _killed(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class KillDetect(sim.SimulationMachine):
+class KillDetect(SwimProperty):
     """Every other peer holds a killed peer Dead after at most N probe rounds and twice the suspicion timeout.
 
     The space has three to eight peers, up to 10 % loss, and round trips below the probe timeout. An observer probes the peer once
@@ -81,7 +82,7 @@ def _noticed(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class DetectionTime(sim.SimulationMachine):
+class DetectionTime(SwimProperty):
     """All members hold a dead peer Dead within a time that grows only with the logarithm of their number.
 
     SWIM's paper (Das, Gupta, Motivala 2002) expects the first failed probe after e/(e-1) periods, because targets are random. Here
@@ -114,7 +115,7 @@ def _confirmed(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class ConfirmedDeath(sim.SimulationMachine):
+class ConfirmedDeath(SwimProperty):
     """With Lifeguard, a real death is known almost as soon as without it, because the other members confirm the suspicion.
 
     Each confirmation may take one more probe interval. A suspicion that lacks one lasts many times as long. A small cluster needs

@@ -4,10 +4,11 @@ from functools import partial
 
 import simharness as sim
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk, SelfIncarnationBounded
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster
 
 
-class GossipFlap(sim.SimulationMachine):
+class GossipFlap(SwimProperty):
     """No peer flaps while probes succeed both ways, and no incarnation number exceeds 15 in 20 seconds.
 
     Four to six peers have links of 120 to 150 ms, with a direct timeout of 200 ms. This is below the round trip, and the whole
@@ -31,7 +32,7 @@ class GossipFlap(sim.SimulationMachine):
     max_examples = 8
 
 
-class GossipFlapHealthy(sim.SimulationMachine):
+class GossipFlapHealthy(SwimProperty):
     """With a probe budget well above the round trip, the same cluster has no flap, and loss causes at most two new incarnations.
 
     This control shows that the flap comes from the probe budget and not from the harness.

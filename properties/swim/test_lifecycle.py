@@ -11,6 +11,7 @@ from simharness.model.units import NS_PER_MS
 from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions.true_views import ViewsAreTrue
 from simharness.systems.swim.config import MIN_LIFEGUARD_BYTES, MIN_MESSAGE_BYTES
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.protocol_checks import (
     leave_is_gossiped_in_full,
     messages_keep_the_rules,
@@ -112,7 +113,7 @@ def _newcomer_knows_all(facts: Facts) -> Iterator[Assertion]:
     yield ViewsAreTrue(at_ns=facts.scenario.snapshots[0].at_ns, observers=members[-1:], members=members)
 
 
-class Joins(sim.SimulationMachine):
+class Joins(SwimProperty):
     """A newcomer knows all members, names and metadata one round trip after it has asked. Soon all members know it too.
 
     The cluster has up to 32 members, and the limit of a message may be the lowest. The answer to a join then has several parts.
@@ -156,7 +157,7 @@ def _eventful(numbers: Numbers) -> sim.Scenario:
     return _cluster(numbers, own, script, (max(end_ms, numbers["gone_ms"]) + _RECOVERY_MS,), joining=False)
 
 
-class Lifecycle(sim.SimulationMachine):
+class Lifecycle(SwimProperty):
     """Each node keeps the rules of the protocol at every step, with any settings. After the faults each view is true.
 
     Some peers are cut off in one direction or both, paused or restarted, for less or more than a suspicion timeout. The others lose
@@ -207,7 +208,7 @@ def _known_by_gossip(facts: Facts) -> Iterator[Assertion]:
     yield ViewsAreTrue(at_ns=facts.scenario.duration_ns, observers=peers, members=_members(facts))
 
 
-class NamesByGossip(sim.SimulationMachine):
+class NamesByGossip(SwimProperty):
     """Gossip alone spreads names and metadata, before any states are compared. A peer that leaves withdraws its names.
 
     Anti-entropy repairs what gossip misses, so a property with a later deadline would not notice that gossip is broken.
@@ -232,7 +233,7 @@ def _shrinking(numbers: Numbers) -> sim.Scenario:
     return _cluster({**_PLAIN, **numbers}, own, script, (_LEAVE_MS + 10_000,), joining=False)
 
 
-class GossipBudget(sim.SimulationMachine):
+class GossipBudget(SwimProperty):
     """Each member sends an update exactly as often as its settings say, and then no more.
 
     The number depends on how many members live, so one peer has died before. A send that fails does not count.

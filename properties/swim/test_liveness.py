@@ -14,6 +14,7 @@ from simharness.systems.swim.assertions.shared_state import KnowEachOther
 from simharness.systems.swim.assertions.traffic import join_sends_no_names_again
 from simharness.systems.swim.checks import only_dead_peers_declared_dead
 from simharness.systems.swim.config import SYNC_INTERVALS
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import RELAY, behind, short_fault, swim_cluster
 
 _INTERVAL_MS: Final = 1_000
@@ -78,7 +79,7 @@ def _agree_at_the_end(facts: Facts) -> Iterator[Assertion]:
     yield KnowEachOther(from_ns=facts.end_ns, peers=facts.peers("swim")[:-1])
 
 
-class LastingFault(sim.SimulationMachine):
+class LastingFault(SwimProperty):
     """Healthy peers know each other's membership, names and metadata 10 N probe intervals after they are connected.
 
     One of the N peers is dead, cut off, or cut off in one direction until the end. Before, the cluster was split while peers
@@ -116,7 +117,7 @@ def _agree_throughout(facts: Facts) -> Iterator[Assertion]:
     yield KnowEachOther(from_ns=_SPREAD_MS * NS_PER_MS, peers=facts.peers("swim")[:-1])
 
 
-class ReturningPeer(sim.SimulationMachine):
+class ReturningPeer(SwimProperty):
     """Peers that never lose contact always resolve each other's names, even when a peer returns that held them Dead.
 
     Three or four peers have a name each. One is cut off for 14 to 20 s.
@@ -142,7 +143,7 @@ def _joined_late(numbers: Numbers) -> sim.Scenario:
     return _cluster(numbers, _LATE_JOIN_MS + 5_000, [], joining=True, own=own)
 
 
-class JoinCost(sim.SimulationMachine):
+class JoinCost(SwimProperty):
     """A peer that joins gets the names from its seed. No other peer sends them again.
 
     Three to six peers have a name each, but for the last one. It joins after 30 s, when the others are quiet.
@@ -162,7 +163,7 @@ def _slowed(numbers: Numbers) -> sim.Scenario:
     return _cluster(numbers, _OVERLOAD_MS, [slow], own=_named)
 
 
-class SlowHost(sim.SimulationMachine):
+class SlowHost(SwimProperty):
     """No peer is suspected while names spread and one peer handles only five messages a second. Probes alone need two.
 
     Five peers have a name each. The slow one stays slow for the whole 40 s.
@@ -185,7 +186,7 @@ def _calm_in_the_second_half(facts: Facts) -> Iterator[Assertion]:
     yield AllAliveThroughout(window_start_ns=facts.end_ns // 2, window_end_ns=facts.end_ns, peers=facts.peers("swim"))
 
 
-class SlowNetwork(sim.SimulationMachine):
+class SlowNetwork(SwimProperty):
     """While round trips take up to four probe timeouts, no peer is declared Dead, and after 20 probe intervals none is suspected.
 
     All links of three or four peers are slow for the whole 40 s.
@@ -219,7 +220,7 @@ def _death_is_known(facts: Facts) -> Iterator[Assertion]:
     yield PeerDetectedDeadWithin(peer="a", after_ns=after_ns, within_ns=facts.end_ns - after_ns)
 
 
-class SmallRelayQueue(sim.SimulationMachine):
+class SmallRelayQueue(SwimProperty):
     """Behind a relay whose queue holds a few messages, all know of a death within 13 s, and no other peer is declared Dead.
 
     Exists for GOSSIP_FILLS_QUEUE.

@@ -21,6 +21,7 @@ from simharness.systems.swim.checks import (
     only_dead_peers_declared_dead,
     probed_in_every_round,
 )
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster
 
 _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 500, 200, 2_000
@@ -75,7 +76,7 @@ def _found_dead(facts: Facts) -> Iterator[Assertion]:
     yield PeerDetectedDeadWithin(peer=facts.peers("swim")[0], after_ns=after_ns, within_ns=facts.end_ns - after_ns)
 
 
-class DeathDuringPauses(sim.SimulationMachine):
+class DeathDuringPauses(SwimProperty):
     """All observers detect a death, even if they are paused many times.
 
     A pause delays detection only by its own length, because a suspicion timeout continues after it and does not restart. Exists for
@@ -114,7 +115,7 @@ def _churning(numbers: Numbers) -> sim.Scenario:
     return _cluster(numbers, duration_ms, script, _SHORT_SUSPICION_MS)
 
 
-class DeathDuringRestarts(sim.SimulationMachine):
+class DeathDuringRestarts(SwimProperty):
     """While some peers restart, the others detect a death within SWIM's bound and probe every peer in each round.
 
     A changed member list must not restart the probe round: the last peers of the list would then never be probed. Exists for
@@ -150,7 +151,7 @@ def _nobody_else_suffers(facts: Facts) -> Iterator[Assertion]:
         yield NoDeadWhenProbesOk(peer=peer, window_start_ns=0, window_end_ns=facts.end_ns)
 
 
-class OutageOfOne(sim.SimulationMachine):
+class OutageOfOne(SwimProperty):
     """An outage of one peer causes at most one refutation for each peer, and no healthy peer becomes Dead.
 
     The outage is shorter or longer than a suspicion timeout. Exists for DEATH_RUMOUR_BELIEVED and OLD_PROBE_ACCUSES.
@@ -170,7 +171,7 @@ def _settled(facts: Facts) -> Iterator[Assertion]:
     yield AllAliveAt(at_ns=facts.end_ns, peers=facts.peers("swim"))
 
 
-class OutageSettles(sim.SimulationMachine):
+class OutageSettles(SwimProperty):
     """Soon after an outage no peer is suspected any more.
 
     During the outage the isolated peer suspects the others. Its gossip reaches them once its sends succeed again, and they refute
@@ -201,7 +202,7 @@ def _disturbed(numbers: Numbers) -> sim.Scenario:
     return _cluster(numbers, at_ms, script, _SHORT_FAULT_SUSPICION_MS)
 
 
-class ShortFaults(sim.SimulationMachine):
+class ShortFaults(SwimProperty):
     """Faults that are shorter than a suspicion timeout make no peer Dead, whatever their kind and the size of the cluster.
 
     Each fault hits one peer or a fifth of them: an outage in one direction or both, a pause, or a restart. Before a node
@@ -238,7 +239,7 @@ def _lost_then_cut_off(numbers: Numbers) -> sim.Scenario:
     return _cluster(numbers, outage_ms + _SUSPICION_MS + _SETTLED_MS, script)
 
 
-class OutageAfterLoss(sim.SimulationMachine):
+class OutageAfterLoss(SwimProperty):
     """An outage that is shorter than a suspicion timeout makes no peer Dead, even if a probe was lost just before it.
 
     The peer is heard in between, so the suspicion must count from then. With two peers no relay saves the probe. Exists for
@@ -278,7 +279,7 @@ def _gossip_ends(facts: Facts) -> Iterator[Assertion]:
     yield sim.EventCount(event_kind="GossipReceived", max=peers * peers // 2 * messages)
 
 
-class GossipEnds(sim.SimulationMachine):
+class GossipEnds(SwimProperty):
     """After deaths the gossip ends, although dead peers are still probed regularly to see whether they are back.
 
     A probe of a dead peer must not put its death into the gossip queue again. Exists for REPROBE_SPREADS_DEATH.
@@ -321,7 +322,7 @@ def _names_resolve(facts: Facts) -> Iterator[Assertion]:
         )
 
 
-class NamesInOperation(sim.SimulationMachine):
+class NamesInOperation(SwimProperty):
     """A name resolves on every peer, even if it was registered during an outage, or if one of its owners has died.
 
     Peers that have restarted know all names again.
@@ -370,7 +371,7 @@ def _all_back(facts: Facts) -> Iterator[Assertion]:
         yield PeerDetectedDeadWithin(peer=first, after_ns=max(returns), within_ns=2_000 * NS_PER_MS)
 
 
-class RollingUpgrade(sim.SimulationMachine):
+class RollingUpgrade(SwimProperty):
     """After an upgrade in which each peer leaves, restarts and returns, all peers hold each other Alive.
 
     A peer that died before the upgrade stays Dead for all, including the peers that return. Exists for RESTART_LEAVES_AGAIN and

@@ -13,10 +13,11 @@ from simharness.systems.swim.checks import (
     healthy_cluster,
     suspicion_runs_its_time,
 )
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster
 
 
-class HealthyCluster(sim.SimulationMachine):
+class HealthyCluster(SwimProperty):
     """In a cluster without faults, every probe is acknowledged (acked == sent), no peer changes state, and none refutes.
 
     Round trips take 10 to 150 ms, plus two cold dials for the first one. The probe budget is 600 ms, and a link is free again when
@@ -33,7 +34,7 @@ class HealthyCluster(sim.SimulationMachine):
     max_examples = 15
 
 
-class DemandServed(sim.SimulationMachine):
+class DemandServed(SwimProperty):
     """After a failed send to a live peer, the sender probes that peer as soon as its current probe is over.
 
     Loss makes sends fail during other probes. No peer can die in the run of fifteen seconds, because the suspicion timeout is
@@ -57,7 +58,7 @@ class DemandServed(sim.SimulationMachine):
     max_examples = 12
 
 
-class ProbesJoin(sim.SimulationMachine):
+class ProbesJoin(SwimProperty):
     """Each acknowledged probe was really answered: its Ping was sent, and the round trip is not shorter than the latency.
 
     Loss makes indirect probes frequent. So a helper often has two probes of one target: its own, and one for another peer. Exists
@@ -89,7 +90,7 @@ def _refuting(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class SuspicionTimers(sim.SimulationMachine):
+class SuspicionTimers(SwimProperty):
     """No peer is declared Dead before the full suspicion timeout has passed, or after it has answered.
 
     Loss and a short probe budget cause many suspicions that are refuted. One peer is killed after six seconds, so that every

@@ -12,6 +12,7 @@ from simharness.systems.swim.assertions import ConvergenceAfter
 from simharness.systems.swim.assertions import DeadPeerResurrectsWithin as Resurrects
 from simharness.systems.swim.assertions import NameResolvesWithin as Resolves
 from simharness.systems.swim.checks import answered_is_not_accused, back_in_two_refutes, pause_is_excused
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 
 _REPROBE_MS = 2_500
@@ -56,7 +57,7 @@ def _after_heal(facts: Facts) -> Iterator[Assertion]:
                 yield Resurrects(peer=peer, after_ns=mutation.at_ns, within_ns=within_ns)
 
 
-class PartitionHeal(sim.SimulationMachine):
+class PartitionHeal(SwimProperty):
     """After a partition in which both sides declared each other Dead, all peers hold each other Alive again.
 
     Only the regular probes of dead peers can reconnect the two sides. The Ping carries the claim that the peer is Dead, and the Ack
@@ -86,7 +87,7 @@ def _names_resolve(facts: Facts) -> Iterator[Assertion]:
                 )
 
 
-class NamesSurvive(sim.SimulationMachine):
+class NamesSurvive(SwimProperty):
     """A name resolves on every peer again, once its owner, which was falsely declared Dead, is known to be alive.
 
     The last snapshot is judged, so the name must also remain. Exists for FALSE_DEATH_ERASES_NAMES: the tombstone has priority over
@@ -131,7 +132,7 @@ def _after_restart(facts: Facts) -> Iterator[Assertion]:
             yield Resurrects(peer=mutation.peer, after_ns=mutation.at_ns, within_ns=within_ns)
 
 
-class RestartRejoin(sim.SimulationMachine):
+class RestartRejoin(SwimProperty):
     """A process that restarts without memory is Alive on every peer again after at most two refutations.
 
     This holds for every earlier incarnation number up to the highest that can be refuted. Exists for ONE_STEP_REFUTE: if each
@@ -167,7 +168,7 @@ def _frozen(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class PauseExcused(sim.SimulationMachine):
+class PauseExcused(SwimProperty):
     """A node that was paused during a probe does not suspect other peers because it missed their answers.
 
     The Ack that arrived during the pause is lost, so the node repeats the probe. In most examples a suspicion is about to time out
@@ -203,7 +204,7 @@ def _whispering(numbers: Numbers) -> sim.Scenario:
     )
 
 
-class RumoursSettled(sim.SimulationMachine):
+class RumoursSettled(SwimProperty):
     """When a peer answers a probe, the prober drops all older suspicions about it and never spreads them.
 
     The third of three peers is isolated, too briefly for a death, and suspects the others. It sends this suspicion to one of them

@@ -7,6 +7,7 @@ import simharness as sim
 from simharness.checks.bounds import RelayQueueDepthBounded
 from simharness.model.links import RelayDecl
 from simharness.properties.strategies import Numbers
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import RELAY, behind, swim_cluster
 
 MAX_BYTES: Final = 4_096
@@ -30,7 +31,7 @@ def _talkative(numbers: Numbers) -> sim.Scenario:
     return behind(relay, cluster)
 
 
-class RelayHol(sim.SimulationMachine):
+class RelayHol(SwimProperty):
     """At a relay with limited egress, no probe is late and the queue stays short, because no message exceeds 4,096 bytes.
 
     Four to six peers exchange names and metadata through a relay with an egress of 7 to 9 kB a second for each peer. With less

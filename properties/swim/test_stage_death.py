@@ -17,6 +17,7 @@ from simharness.systems.swim.assertions import (
     PeerDetectedDeadWithin,
     WorkerAliveThroughout,
 )
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import OWN_RELAY, behind
 
 _TICK_MS, _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 100, 1_000, 1_200, 4_000
@@ -96,7 +97,7 @@ def _observed(facts: Facts) -> Iterator[Assertion]:
                 )
 
 
-class StageDeath(sim.SimulationMachine):
+class StageDeath(SwimProperty):
     """A stage whose worker exits records this once and halts. All others declare it Dead in time; they and their names stay alive.
 
     Two to four stages and their orchestrator use one relay. The exit comes at any time after the first second, before or

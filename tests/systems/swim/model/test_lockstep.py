@@ -4,12 +4,15 @@ import msgspec
 import pytest
 
 import simharness as sim
+from simharness.properties.machine import property_named
 from simharness.systems.swim.assertions import SwimRulesHold
 from simharness.systems.swim.messages import Ack
 from simharness.systems.swim.model import lockstep
 from simharness.systems.swim.model.rules import Broken, Rules
 from simharness.systems.swim.model.steps import Step, Tick
+from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster, with_model
+from simharness.systems.swim.system import SYSTEM
 from tests.systems.swim.model.lockstep import broken_rule
 
 CLUSTER = msgspec.structs.replace(
@@ -54,3 +57,11 @@ def test_the_first_broken_rule_is_the_failure(monkeypatch: pytest.MonkeyPatch) -
     for part in ("GOSSIP_IS_READABLE: The piggyback", "expected: silence", "gets Ack(sender=", "names=[Name(of-"):
         assert part in verdict.note
     assert len(run.trace.of_kind("SwimRuleBroken")) == 3
+
+
+@pytest.mark.parametrize("name", SYSTEM.properties)
+def test_each_property_checks_the_model(name: str) -> None:
+    """It is the first assertion, so it is the failure if another one fails at the same time."""
+    machine = property_named(name)
+    assert issubclass(machine, SwimProperty)
+    assert machine.assertions[0] == SwimRulesHold()
