@@ -272,6 +272,7 @@ def test_the_digest_does_not_depend_on_bytecode_or_earlier_runs(project: Path) -
     write(project / "many.py", "".join(f"class C{number}: pass\n" for number in range(300)))
     code = """
         import os, subprocess, sys, time, many
+        print(os.stat(os.path.dirname(many.__file__))[3:], end=" ")
         print(os.listdir(os.path.dirname(many.__file__)), [id(bytes(size)) for size in range(2, 200, 16)], end=" ")
         print(time.monotonic_ns(), [type(item).__name__ for item in {many.C1(), many.C2(), many.C3(), many.C4()}])
         subprocess.run([sys.executable, "-c", "import many, time; print(time.monotonic_ns(), id(many.C299))"])

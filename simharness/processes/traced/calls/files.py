@@ -389,13 +389,38 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
         thread, path or ("." if flags & AT_EMPTY_PATH else ""), directory, _last(flags & AT_SYMLINK_NOFOLLOW)
     )
     if not location.is_private and not location.is_rewritten:
-        return RUN_FREE
+        return _stat_real(thread, location.real, address, follows=not flags & AT_SYMLINK_NOFOLLOW)
     status = os.stat(location.real, follow_symlinks=not flags & AT_SYMLINK_NOFOLLOW)  # noqa: PTH116  # faster
     simulated = _simulated_status(thread, status)
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
         simulated.size = len(os.fsencode(_link_text(thread, location.real)))
     simulated.write(thread, address)
     return 0
+
+
+def _stat_real(thread: Thread, path: str, address: int, *, follows: bool) -> Outcome:
+    """Give a directory that peers cannot change the time 0.
+
+    Its real time changes when a tool creates its cache there. Python would then list it again, which moves later objects.
+    """
+    try:
+        status = os.stat(path, follow_symlinks=follows)  # noqa: PTH116  # faster
+    except OSError:
+        return RUN_FREE
+    if not stat.S_ISDIR(status.st_mode) or f"{path}/".startswith(("/proc/", *thread.machine.start.template.writable)):
+        return RUN_FREE
+    Stat(
+        dev=status.st_dev,
+        ino=status.st_ino,
+        nlink=1,
+        mode=status.st_mode,
+        uid=status.st_uid,
+        gid=status.st_gid,
+        size=_BLOCK_BYTES,
+        blksize=_BLOCK_BYTES,
+    ).write(thread, address)
+    thread.finish(0)
+    return DONE_FREE
 
 
 @handles("stat", "lstat")
