@@ -1,0 +1,111 @@
+"""The rules of membership and gossip hold for a real node, and each names what a faulty node does wrong."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from simharness.systems.swim.bugs import node_class
+from simharness.systems.swim.config import MAX_INCARNATION, Bug, SwimConfig
+from simharness.systems.swim.dissemination import GossipQueue
+from simharness.systems.swim.ids import Directory, node_id
+from simharness.systems.swim.members import MemberList, MemberState
+from simharness.systems.swim.messages import Ack, JoinRequest, Ping
+from simharness.systems.swim.model.membership_rules import MembershipRules
+from simharness.systems.swim.model.rules import Broken
+from simharness.systems.swim.model.steps import FailedSend, Input, Sent, Start, Step, Tick
+from simharness.systems.swim.node import SwimNode
+from simharness.systems.swim.outbox import Outgoing
+from simharness.systems.swim.unverified_suspicions import UnverifiedSuspicions
+from simharness.systems.swim.wire import pack_updates, update_json
+
+A, B, C, D = map(node_id, "abcd")
+ALIVE, SUSPECT, DEAD = MemberState
+
+
+def ping(*claims: tuple[Any, MemberState, int]) -> Ping:
+    return Ping(B, 1, pack_updates([update_json(*claim) for claim in claims]))
+
+
+def first_broken(inputs: Sequence[Input], *bugs: Bug) -> str | None:
+    """Give the inputs to node `a` of four, and return the name of the first rule that it breaks."""
+    config = SwimConfig(tick_period_ns=1, probe_interval=50, probe_timeout=50, suspicion_timeout=3, gossip_lambda=1)
+    start = Start(A, config, ((B, 0), (C, 0), (D, 0)), (), 0, restarted=False, directory=Directory(tuple("abcd")))
+    node = node_class(frozenset(bugs))(directory=start.directory, self_id=A, config=config, members=start.members)
+    rules, tick = MembershipRules(start), 0
+    for given in inputs:
+        if isinstance(given, Tick):
+            tick += 1
+            outputs = node.tick(tick)
+        elif isinstance(given, FailedSend):
+            outputs = node.report_send_failure(given.to, tick, queue_full=given.queue_full)
+        else:
+            outputs = node.handle(given, tick)
+        sent = tuple(Sent(output.to, output.message) for output in outputs if isinstance(output, Outgoing))
+        events = tuple(output for output in outputs if not isinstance(output, Outgoing))
+        try:
+            rules.step(Step(tick, tick, given, sent, events))
+        except Broken as broken:
+            return broken.rule.name
+    return None
+
+
+@pytest.mark.parametrize(
+    ("rule", "bug", "inputs"),
+    [
+        ("ACCUSATION_IS_REFUTED", Bug.REFUTE_STALE_CLAIM, [ping((A, SUSPECT, 0))] * 2),
+        ("ACCUSATION_IS_REFUTED", Bug.ONE_STEP_REFUTE, [ping((A, DEAD, 4))]),
+        ("RUMOUR_IS_VERIFIED_FIRST", Bug.DEATH_RUMOUR_BELIEVED, [ping((C, DEAD, 0))]),
+        ("RUMOUR_IS_VERIFIED_FIRST", Bug.HEARSAY_OVER_EVIDENCE, [Ack(C, 9), ping((C, SUSPECT, 0))]),
+        ("ANSWER_DROPS_HELD_CLAIM", Bug.CLAIM_SURVIVES_ACK, [Ack(C, 9), ping((C, SUSPECT, 0)), Ack(C, 9), Tick(1)]),
+        (
+            "FAILED_SEND_SPENDS_NO_GOSSIP",
+            Bug.FAILED_SEND_SPENDS_GOSSIP,
+            [ping((C, ALIVE, 1)), FailedSend(B, queue_full=False), ping()],
+        ),
+        ("CONGESTION_STOPS_GOSSIP", Bug.GOSSIP_FILLS_QUEUE, [ping((C, ALIVE, 1)), FailedSend(B, queue_full=True)]),
+        ("RECEIVER_IS_TOLD_THE_CLAIM", Bug.REPROBE_SPREADS_DEATH, [ping((B, SUSPECT, 0))] * 3),
+    ],
+)
+def test_a_planted_bug_breaks_its_rule(rule: str, bug: Bug, inputs: list[Input]) -> None:
+    assert first_broken(inputs) is None
+    assert first_broken(inputs, bug) == rule
+
+
+ENQUEUE = GossipQueue.enqueue
+
+
+def enqueue_without_renewal(queue: GossipQueue, *arguments: Any) -> None:
+    left = [(entry, entry.remaining) for entry in queue.taken]
+    ENQUEUE(queue, *arguments)
+    for entry, remaining in left:
+        entry.remaining = remaining
+
+
+@pytest.mark.parametrize(
+    ("rule", "fault", "inputs"),
+    [
+        ("STRONGER_CLAIM_WINS", (MemberList, "apply", lambda *_: False), [ping((C, ALIVE, 1))]),
+        ("FIRST_CONTACT_ADDS_MEMBER", (MemberList, "apply", lambda *_: False), [Ping(node_id("e"), 1)]),
+        ("FAILED_PROBE_SUSPECTS", (MemberList, "suspect", lambda *_: False), [Tick(1)] * 150),
+        (
+            "HELD_SUSPICION_EXPIRES",
+            (UnverifiedSuspicions, "expired", lambda *_: []),
+            [Ack(C, 9), ping((C, SUSPECT, 0)), *[Tick(1)] * 3],
+        ),
+        ("MALFORMED_CLAIM_IS_REFUSED", (SwimNode, "_credible", lambda *_: True), [ping((C, DEAD, MAX_INCARNATION))]),
+        ("JOIN_RESPONSE_LISTS_ALL", (MemberList, "__iter__", lambda _: iter(())), [JoinRequest(sender=B)]),
+        ("UPDATE_IS_SENT_ITS_BUDGET", (MemberList, "cluster_size", 5), [ping((C, ALIVE, 1))] * 3),
+        (
+            "NEWER_UPDATE_RENEWS_BUDGET",
+            (GossipQueue, "enqueue", enqueue_without_renewal),
+            [ping((C, ALIVE, 1)), ping((C, ALIVE, 2)), ping()],
+        ),
+    ],
+)
+def test_a_faulty_part_breaks_its_rule(
+    rule: str, fault: tuple[type, str, Any], inputs: list[Input], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert first_broken(inputs) is None
+    monkeypatch.setattr(*fault)
+    assert first_broken(inputs) == rule
