@@ -22,6 +22,12 @@ def steps_of(verdict: Verdict) -> list[tuple[int, str]]:
     return [step for step in steps if verdict.failing is None or step[0] <= verdict.failed_at_ns]
 
 
+def explanation_of(verdict: Verdict) -> list[str]:
+    """Return the lines of the note of a Fail whose assertion explains itself; nothing for another verdict."""
+    explains = verdict.outcome == "Fail" and getattr(assertion_class(verdict.kind), "explains_itself", False)
+    return verdict.note.split("\n") if explains and verdict.note else []
+
+
 def forbids_program_failures(verdict: Verdict) -> bool:
     """Tell whether a verdict is on the assertion that no program fails, which each scenario with programs has."""
     return (verdict.parameters.get("event_kind"), verdict.parameters.get("max")) == (PROGRAM_FAILED, 0)

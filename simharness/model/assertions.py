@@ -29,6 +29,8 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
 
     reads_message_sizes: ClassVar[bool] = False
     """Whether the run must record a `MessageSent` event for each message."""
+    explains_itself: ClassVar[bool] = False
+    """Whether the note of a Fail is the whole explanation: a headline, then lines. Reports show it in place of records."""
 
     def checker(self, scenario: Any) -> Any:
         """Return a new `Checker` for one run of the `Scenario`. It holds all state, because runs share an assertion."""

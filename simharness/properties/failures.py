@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from simharness.bundle.event_encoding import encode_line
-from simharness.checks.claims import RULES_HOLD, claim_of, forbids_program_failures, milliseconds
+from simharness.checks.claims import RULES_HOLD, claim_of, explanation_of, forbids_program_failures, milliseconds
 from simharness.checks.named_check import NamedCheck
 from simharness.model.assertions import Evidence, Verdict
 from simharness.model.disk import interrupted_call_note
@@ -71,6 +71,8 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     label: str = ""
     """Its name in the header of its file; empty if one run does not show it."""
     evidence: tuple[str, ...] = ()
+    is_explained: bool = False
+    """Whether `evidence` is the whole explanation. A guess at what led to the failure would then only distract."""
     claim: str = ""
     """The claim of the assertion or check, in one line."""
     scenario: Scenario
@@ -332,6 +334,9 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
         return Failure(kind=failed.kind, headline=headline, **fields)
     about = ", ".join(f"{key}={value}" for key, value in failed.parameters.items() if key != "kind")
     when = f"at {milliseconds(failed.failed_at_ns)} in {fields['property_name']}"
+    if lines := explanation_of(failed):
+        headline = f"{failed.kind}: {lines[0]} {when}"
+        return Failure(kind=failed.kind, headline=headline, evidence=tuple(lines[1:]), is_explained=True, **fields)
     events = [record for record in records if isinstance(record, EventRecord)]
     if error is not None:  # the run goes on, and later failures of programs mostly follow from the first
         last_ns = error.virtual_time_ns + NS_PER_MS

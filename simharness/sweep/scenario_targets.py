@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.bundle.digest import event_lines
+from simharness.checks.claims import explanation_of
 from simharness.model.assertions import Verdict
 from simharness.model.code_reference import load_reference
 from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS
@@ -175,7 +176,8 @@ def _note(verdict: Verdict) -> str:
     peer = verdict.parameters.get("peer")
     about = "" if peer is None else f" about {peer}"
     when = f" (at {verdict.failing.virtual_time_ns} ns)" if verdict.failing else ""
-    return f"{verdict.name} {verdict.kind}{about}{when}" + (f": {verdict.note}" if verdict.note else "")
+    note = next(iter(explanation_of(verdict)), verdict.note)
+    return f"{verdict.name} {verdict.kind}{about}{when}" + (f": {note}" if note else "")
 
 
 class FileTarget(ExampleTarget):

@@ -30,3 +30,19 @@ def test_rare_records_come_before_periodic_ones() -> None:
     assert [each.record.at_ns for each in ranked[:6]] == [46, 5, 4, 45, 3, 44]
     assert [each.went_back for each in ranked[:5]] == [(), (), ("index fell from 4 to 2",), (), ()]
     assert len(ranked) == len(lines)
+
+
+def test_sizes_and_durations_never_go_back() -> None:
+    """They fall all the time, so only the term is worth a remark."""
+    amounts = ("payload_bytes", "item_count", "size", "budget_ticks")
+    lines = [Event(at, at, "a", "Got", {"kind": "Got", **dict.fromkeys((*amounts, "term"), 9 - at)}) for at in range(2)]
+    view = RunView(
+        trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
+        calls=[Call("a", 0, ()), Call("a", 1, (0,))],
+        messages=(),
+        call_of={0: 0, 1: 1},
+        failures=[FailedCheck("a0", "", 1, lines[-1:])],
+        end_ns=2,
+        replay="",
+    )
+    assert rank_influences(view, (), lines)[0].went_back == ("term fell from 9 to 8",)

@@ -1,6 +1,6 @@
 """`swim_rules_hold`: no node breaks a rule of the model."""
 
-from typing import Final
+from typing import ClassVar, Final
 
 from simharness import NS_PER_MS, Scenario
 from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, Subscription
@@ -13,6 +13,8 @@ class SwimRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="swim_rules_
 
     It judges the nodes with `check_model = true`, and is Inconclusive if there is none.
     """
+
+    explains_itself: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -42,11 +44,12 @@ class _SwimRulesHoldChecker(Checker):
 
 def _explain(host: str | None, event: Payload) -> str:
     lines = [
-        f"{host} broke the rule {event['rule']}: {event['sentence']}",
+        f"{host} broke the rule {event['rule']}",
+        f"rule:     {event['sentence']}",
         f"expected: {event['expected']}",
         f"seen:     {event['seen']}",
     ]
     for step in event["steps"]:
         first, *rest = step["lines"]
-        lines += [f"at {step['at_ns'] // NS_PER_MS} ms, {first}", *[f"    {line}" for line in rest]]
+        lines += [f"at {step['at_ns'] // NS_PER_MS} ms, {host} {first}", *[f"    {line}" for line in rest]]
     return "\n".join(lines)

@@ -84,8 +84,8 @@ class Model:
 
     def _lines(self, step: Step) -> Iterator[str]:
         directory = self._start.directory
-        given = "" if isinstance(step.input, Tick) else f": gets {describe(step.input, directory)}"
-        yield f"tick {step.tick}{given}"
+        given = "ticks" if isinstance(step.input, Tick) else f"gets {describe(step.input, directory)}"
+        yield f"(tick {step.tick}) {given}"
         for event in step.events:
             if not isinstance(event, GossipReceived):  # the message shows the gossip itself
                 yield f"notes {describe(event, directory)}"

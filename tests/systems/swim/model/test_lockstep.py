@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 import simharness as sim
+from simharness.properties.failures import of_verdicts
 from simharness.properties.machine import property_named
 from simharness.systems.swim.assertions import SwimRulesHold
 from simharness.systems.swim.messages import Ack
@@ -54,9 +55,18 @@ def test_the_first_broken_rule_is_the_failure(monkeypatch: pytest.MonkeyPatch) -
     run = sim.simulate(with_model(CLUSTER))
     (verdict,) = run.verdicts
     assert verdict.outcome == "Fail"
-    for part in ("GOSSIP_IS_READABLE: The piggyback", "expected: silence", "gets Ack(sender=", "names=[Name(of-"):
-        assert part in verdict.note
+    for part in (
+        "rule GOSSIP_IS_READABLE\nrule:     The piggyback",
+        "expected: silence",
+        "gets Ack(sender=",
+        "names=[Name(of-",
+    ):
+        assert part in str(verdict.note)
     assert len(run.trace.of_kind("SwimRuleBroken")) == 3
+    failure = of_verdicts(run.verdicts, run.records, property_name="p", scenario=run.scenario)
+    assert failure is not None
+    assert "broke the rule GOSSIP_IS_READABLE at " in failure.headline
+    assert failure.evidence == tuple(str(verdict.note).splitlines()[1:])
 
 
 @pytest.mark.parametrize("name", SYSTEM.properties)
