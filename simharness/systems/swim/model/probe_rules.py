@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from simharness.systems.swim.model.answers import AnswerRules
+from simharness.systems.swim.model.probes import ProbeRules
 from simharness.systems.swim.model.rules import Rules
 
-GROUPS: Final[tuple[type[Rules], ...]] = ()
+GROUPS: Final[tuple[type[Rules], ...]] = (AnswerRules, ProbeRules)
