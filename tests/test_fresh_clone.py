@@ -73,13 +73,20 @@ def test_pytest_skips_what_needs_a_package(bare: Path, tmp_path: Path) -> None:
     assert "verdicts" not in text
 
 
+def test_other_packages_run_only_on_request() -> None:
+    """The main job has no skips, and one line says what it left out. The test above names the folder."""
+    code, text = run(Path(sys.executable), "pytest", "-n1", "properties/", "-k", "test_real or test_public_bugs")
+    assert (code, "skipped" in text) == (pytest.ExitCode.NO_TESTS_COLLECTED, False), text
+    assert text.count("pytest properties/real") == 1, text
+
+
 def test_an_example_skips_without_its_packages(bare: Path) -> None:
     code, text = run(bare, "pytest", "examples", "-k", "shop")
     assert (code, "1 skipped" in text, "examples/shop needs fastapi" in text) == (0, True, True), text
 
 
 def test_all_is_collected(bare: Path) -> None:
-    code, text = run(bare, "pytest", "--collect-only", ".")
+    code, text = run(bare, "pytest", "--collect-only", ".", "properties/real")
     assert code == 0, text
 
 
