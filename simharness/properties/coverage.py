@@ -60,6 +60,12 @@ def check_counter(name: str, *, file: str, field: str) -> None:
         raise InputError(file=file, field=field, rule=f"unknown counter {name!r}; choose from {choices}")
 
 
+def injected_kinds(scenario: Scenario) -> list[str]:
+    """Return the kinds of the faults of a scenario, timed or triggered, in alphabetical order."""
+    mutations = (*scenario.mutations, *(triggered.mutation for triggered in scenario.triggered))
+    return sorted(FAULTS.keys() & map(kind_of, mutations))
+
+
 def needs_observer(kinds: Iterable[str]) -> bool:
     """Tell whether any of these fault kinds has an effect that only a `DeliveryObserver` sees."""
     return any(FAULTS[kind].in_delays for kind in kinds if kind in FAULTS)

@@ -140,7 +140,7 @@ class SimulationMachine(RuleBasedStateMachine):
     max_pending: ClassVar[int] = EXAMPLE_PENDING
     """The maximum number of queued entries in one example. An example with more fails."""
     requires: ClassVar[tuple[str, ...] | None] = None
-    """Counters that must be non-zero with `--sim-coverage`. None means the faults and events that `faults` names."""
+    """Counters that must be non-zero with `--sim-coverage`. None means the named faults and events, and planned faults."""
     name: ClassVar[str] = ""
     """The property's name in reports; made from the class name if empty."""
 

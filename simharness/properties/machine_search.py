@@ -75,7 +75,7 @@ def searchable_machine(
         limits=limits_of(machine),
         runner=runner,
         faults=machine.faults,
-        required_counters=_required_counters(machine),
+        requires=None if machine.requires is None else tuple(machine.requires),
         class_name=cls.__name__,
     )
 
@@ -83,13 +83,6 @@ def searchable_machine(
 def limits_of(machine: Any) -> Limits:
     """Return the limits of one example of a machine, or of its class."""
     return Limits(machine.max_dispatches, machine.max_pending)
-
-
-def _required_counters(machine: Any) -> tuple[str, ...]:
-    faults = machine.faults
-    aimed = [f"event:{name}" for name in faults.events or ()]
-    named = () if faults.is_default else faults.kinds
-    return (*named, *aimed) if machine.requires is None else tuple(machine.requires)
 
 
 def _class_of(machine: Any) -> Any:

@@ -17,7 +17,7 @@ from simharness.model.snapshots import drop_snapshots
 from simharness.properties import _hypothesis, session_options
 from simharness.properties.distinct_failures import deciding_failure, goes_on_after
 from simharness.properties.failures import Failure, PropertyFailedError, failure_error
-from simharness.properties.faults.allowed import Faults
+from simharness.properties.faults.allowed import ENDS, Faults
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example
 from simharness.properties.session_options import PropertyStats
@@ -71,14 +71,28 @@ class Searchable:
     planning: Planning | None = None
     faults: Faults = Faults()  # noqa: RUF009  # it is frozen
     """The faults that it declares. A service test declares none: it names them while it runs."""
-    required_counters: tuple[str, ...] = ()
-    """The counters that must not stay zero with `--sim-coverage`."""
+    requires: tuple[str, ...] | None = None
+    """The counters that it lists as required; None if it has no such list. See `required`."""
     class_name: str = ""
     """The class of a property, for the code in the report of a failure."""
     runtime: str = ""
     """For reports on a service test: the runtime that was chosen for it, and why."""
     update_saved: Callable[[Scenario], Scenario] = lambda scenario: scenario
     """Brings the scenario of a known failure up to date, before it runs again."""
+
+    def required(self, injected: Iterable[str]) -> tuple[str, ...]:
+        """Return the counters that must not stay zero, given the kinds of faults that were injected.
+
+        `--sim-coverage` and sweeps share this rule. Without a list in `requires`, these are the named events and faults, and
+        the faults that the scenarios plan.
+        """
+        if self.requires is not None:
+            return self.requires
+        aimed = [f"event:{name}" for name in self.faults.events or ()]
+        if self.faults.is_default:  # they include disk crashes, and correct code need not use its disk
+            return tuple(aimed)
+        planned = [kind for kind in injected if kind not in ENDS]  # the quiet phase adds ends to any scenario
+        return tuple(dict.fromkeys((*self.faults.kinds, *planned, *aimed)))
 
 
 def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin], *, twice: bool) -> None:

@@ -134,6 +134,8 @@ class PropertyStats:
         self.reruns = 0
         self.outcomes: Counter[str] = Counter()
         self.counters: Counter[str] = Counter()
+        self.injected: set[str] = set()
+        """The kinds of faults in the scenarios of the examples, with or without an effect."""
         self.goals: Goals = {}
         """The goals of the examples, and whether one has reached each; see `vacuity`."""
         self.sites = SiteList()

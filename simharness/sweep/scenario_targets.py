@@ -21,8 +21,8 @@ from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.snapshots import using_snapshots
 from simharness.overrides import Overrides
 from simharness.properties import session_options
+from simharness.properties.coverage import injected_kinds
 from simharness.properties.failures import run_command
-from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.goals import Goal, GoalKind, Goals
 from simharness.properties.judge_run import ExampleResult, judge_example, label_of_run, run_example
 from simharness.properties.machine import property_named
@@ -85,14 +85,13 @@ class ExampleTarget(SweepTarget):
         if (abort := result.abort) is not None:
             error = {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}
             return row | {"digest": "", "failed": [abort.rule], "notes": [], "error": error}
-        faults = (*run.scenario.mutations, *(triggered.mutation for triggered in run.scenario.triggered))
         failed = [verdict for verdict in result.verdicts if verdict.outcome == "Fail"]
         return row | {
             "digest": run.digest,
             "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in result.verdicts).items())),
             "failed": [verdict.kind for verdict in failed],
             "notes": [*map(_note, failed)],
-            "faults": {kind: result.counters[kind] for kind in sorted(map(kind_of, faults)) if kind in FAULTS},
+            "faults": {kind: result.counters[kind] for kind in injected_kinds(run.scenario)},
             "goals": {str(goal): is_reached for goal, is_reached in result.goals.items()},
             "counters": dict(sorted(result.counters.items())),
         }
@@ -240,14 +239,13 @@ class PropertyTarget(ExampleTarget):
             if re.search(_PYTEST_SETUP, file.read_bytes())
         }
 
-    @property
-    def requires_effects(self) -> bool:
-        """False for the default faults: they include disk crashes, and correct code need not use its disk."""
-        return not self._examples.test.faults.is_default
+    def requires_effect(self, kind: str) -> bool:
+        """Tell whether `--sim-coverage` requires an effect of this kind of fault, once it is injected."""
+        return kind in self._examples.test.required([kind])
 
     def coverage_gaps(self, totals: Totals) -> list[str]:
         """Return the counters that `--sim-coverage` requires and that stayed zero."""
-        return [f"no {name}" for name in self._examples.test.required_counters if not totals.counters[""][name]]
+        return [f"no {name}" for name in self._examples.test.required(totals.faults) if not totals.counters[""][name]]
 
 
 def _files_of_test(test_id: str) -> list[Path]:

@@ -107,9 +107,9 @@ class SweepTarget:
     coverage_from_seeds: ClassVar[int | None] = None
     """A sweep of so many seeds checks its coverage without `--coverage`."""
 
-    @property
-    def requires_effects(self) -> bool:
-        """Whether a sweep is inconclusive if some kind of fault is injected and never has an effect."""
+    def requires_effect(self, kind: str) -> bool:
+        """Tell whether a sweep is inconclusive if this kind of fault is injected and never has an effect."""
+        del kind
         return True
 
     def __init__(
@@ -220,8 +220,8 @@ def describe(row: Row) -> str:
 class Totals:
     """The results of a sweep so far. Rows are added in the order of seeds."""
 
-    def __init__(self, rows: Iterable[Row] = (), *, requires_effects: bool = True) -> None:
-        self._requires_effects = requires_effects
+    def __init__(self, rows: Iterable[Row] = (), *, requires_effect: Callable[[str], bool] = lambda _: True) -> None:
+        self._requires_effect = requires_effect
         self.seeds = self.runs = 0
         self.outcomes: Counter[str] = Counter()
         self.verdicts: Counter[str] = Counter()
@@ -275,7 +275,8 @@ class Totals:
     def is_inconclusive(self) -> bool:
         """Whether a verdict was Inconclusive, a required fault never had an effect, or the Pass is vacuous."""
         is_undecided = self.verdicts["Inconclusive"] or self.outcomes["Inconclusive"]
-        return bool(is_undecided or (self._requires_effects and self.faults_without_effect) or missed_goals(self.goals))
+        lacks_effect = any(map(self._requires_effect, self.faults_without_effect))
+        return bool(is_undecided or lacks_effect or missed_goals(self.goals))
 
     @property
     def faults_without_effect(self) -> tuple[str, ...]:

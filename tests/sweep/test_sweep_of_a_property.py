@@ -19,6 +19,7 @@ from simharness.sweep.run_seeds import RunId, resumed_rows
 from simharness.sweep.scenario_targets import ExampleTarget
 from simharness.sweep.target import Row
 from tests.cli.support import Terminal
+from tests.properties.running import project, run_pytest
 
 _PROPERTY = """
 from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, faults
@@ -31,6 +32,20 @@ class Busy(SimulationMachine):
     max_dispatches = 10_000
 
 TestBusy = Busy.TestCase
+"""
+_PLANNED = """
+from msgspec.structs import replace
+from simharness import EventCount, SimulationMachine, meshes
+from simharness.model.mutations import DiskFull, PeerKill
+
+def with_faults(mesh):
+    peer = mesh.peers[0].id
+    return replace(mesh, mutations=(DiskFull(at_ns=1, peer=peer, duration_ns=1), PeerKill(at_ns=10**9, peer=peer)))
+
+class Planned(SimulationMachine):
+    scenarios = meshes(peers=2).map(with_faults)
+    assertions = (EventCount(event_kind="EchoReceived", max=9_999),)
+    requires = {requires}
 """
 _MORE = """
 import os
@@ -274,6 +289,21 @@ def test_only_a_named_fault_must_have_an_effect(simharness: Terminal, is_default
     simharness.directory.joinpath(name).write_text(f"from msgspec.structs import replace\n{text}")
     said = simharness("sweep", f"{name}::Busy", "--seeds", "0..20", "--jobs", "1")
     assert (said.code, "disk_crash was injected and never had an effect" in said.out) == (code, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("requires", "codes"), [(None, (3, 1)), (("peer_kill",), (0, 0))])
+def test_pytest_and_a_sweep_require_the_same_faults(
+    simharness: Terminal, requires: tuple[str, ...] | None, codes: tuple[int, int]
+) -> None:
+    """A planned fault must have an effect, unless `requires` leaves it out. It counts in the summary if it has one."""
+    name = f"test_planned_{codes[0]}"
+    project(simharness.directory, **{name: _PLANNED.format(requires=requires)})
+    said = simharness("sweep", f"{name}.py::Planned", "--seeds", "0..1", "--jobs", "1")
+    done = run_pytest(simharness.directory, "-q", "--sim-coverage", "--sim-examples=1")
+    assert (said.code, done.returncode) == codes, said.out + done.stdout
+    assert "disk_full was injected and never had an effect" in said.out
+    assert "kinds of faults: 1;" in done.stdout
 
 
 def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
