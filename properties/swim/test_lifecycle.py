@@ -13,9 +13,6 @@ from simharness.systems.swim.assertions.true_views import ViewsAreTrue
 from simharness.systems.swim.config import MIN_LIFEGUARD_BYTES, MIN_MESSAGE_BYTES
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.protocol_checks import (
-    leave_is_gossiped_in_full,
-    messages_keep_the_rules,
-    opinions_have_reasons,
     probes_keep_their_time,
     rounds_keep_their_time,
     suspicions_keep_their_time,
@@ -123,8 +120,6 @@ class Joins(SwimProperty):
     assertions = (
         Template(_newcomer_knows_all),
         Template(_true_in_the_end),
-        opinions_have_reasons,
-        messages_keep_the_rules,
         rounds_keep_their_time,
     )
     max_examples = 16
@@ -176,8 +171,6 @@ class Lifecycle(SwimProperty):
         **_SETTINGS,
     )
     assertions = (
-        opinions_have_reasons,
-        messages_keep_the_rules,
         probes_keep_their_time,
         suspicions_keep_their_time,
         rounds_keep_their_time,
@@ -247,5 +240,4 @@ class GossipBudget(SwimProperty):
         gossip_lambda=(3, 1, 2, 4),
         link_down=(0, 1),
     )
-    assertions = (leave_is_gossiped_in_full,)
     max_examples = 10

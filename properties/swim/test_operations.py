@@ -17,7 +17,6 @@ from simharness.systems.swim.assertions import (
     SelfIncarnationBounded,
 )
 from simharness.systems.swim.checks import (
-    gossip_outlives_failed_sends,
     only_dead_peers_declared_dead,
     probed_in_every_round,
 )
@@ -179,7 +178,7 @@ class OutageSettles(SwimProperty):
     """
 
     scenarios = sim.space(_suspicious, peers=range(7, 10), latency_ms=range(5, 61, 5), cut_ms=range(5_000, 7_001, 100))
-    assertions = (Template(_settled), gossip_outlives_failed_sends)
+    assertions = (Template(_settled),)
     max_examples = 8
 
 

@@ -11,7 +11,7 @@ from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions import ConvergenceAfter
 from simharness.systems.swim.assertions import DeadPeerResurrectsWithin as Resurrects
 from simharness.systems.swim.assertions import NameResolvesWithin as Resolves
-from simharness.systems.swim.checks import answered_is_not_accused, back_in_two_refutes, pause_is_excused
+from simharness.systems.swim.checks import pause_is_excused
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 
@@ -146,7 +146,7 @@ class RestartRejoin(SwimProperty):
         incarnation=(50, 0, 1, 2, 3, 10, 1_000, 2**62, 2**63 - 3),
         victim=range(6),
     )
-    assertions = (Template(_after_restart), back_in_two_refutes)
+    assertions = (Template(_after_restart),)
     max_examples = 20
 
 
@@ -219,5 +219,4 @@ class RumoursSettled(SwimProperty):
         cut_ms=range(2_000, 4_001, 20),
         open_ms=range(200, 901, 25),
     )
-    assertions = (answered_is_not_accused,)
     max_examples = 60

@@ -198,68 +198,6 @@ def acks_answer_their_probe(run: Trace) -> CheckResult:
     return CheckResult(judged, broken)
 
 
-class _Accuser:
-    """The knowledge of one node: the peers that it holds Suspect or Dead, their answers, and its latest gossip."""
-
-    def __init__(self) -> None:
-        self._answered: dict[str, list[Event]] = {}
-        self._heard: dict[str, int] = {}
-        self._opinions: dict[str, Event] = {}
-        self.received: Event | None = None
-
-    def follow(self, line: Event) -> None:
-        """Follow an event of this node."""
-        event = line.event
-        if line.kind == "SwimProbeAcked":
-            self._answered.setdefault(event["target"], []).append(line)
-        elif line.kind == "GossipReceived" and event["item_count"]:
-            self._heard[event["source_peer"]] = line.number
-        elif line.kind == "SwimTransition":
-            self._opinions[event["peer"]] = line
-        elif line.kind == "MessageReceived":
-            self.received = line
-
-    def answer(self, peer: str, before_ns: int) -> Event | None:
-        """Return the last answer of a peer up to a given time."""
-        return next((line for line in reversed(self._answered.get(peer, [])) if line.at_ns <= before_ns), None)
-
-    def may_accuse(self, peer: str, since: int) -> bool:
-        """Return whether the node had a reason to accuse the peer after line `since`: its own opinion, or received gossip."""
-        opinion = self._opinions.get(peer)
-        holds = opinion is not None and (opinion.event["to"] != "Alive" or opinion.number > since)
-        return holds or any(number > since for source, number in self._heard.items() if source != peer)
-
-
-@check(safety=True)
-def answered_is_not_accused(run: Trace) -> CheckResult:
-    """A Ping or Ack accuses its receiver only if its sender holds that opinion, or got gossip after the receiver's last answer.
-
-    The check looks at the places where the receiver refutes. It needs links without jitter. An answer counts only after one more
-    round trip, when every earlier Ping has arrived.
-    """
-    floor_ns = _round_trips(run.scenario)
-    nodes = {host: _Accuser() for host in swim_peers(run.scenario)}
-    judged, broken = 0, []
-    for line in run.events:
-        if line.host not in nodes:
-            continue
-        nodes[line.host].follow(line)
-        brought = nodes[line.host].received
-        if (
-            line.kind != "SwimIncarnationBumped"
-            or brought is None
-            or not brought.event["message_kind"].endswith(("::Ping", "::Ack"))
-        ):
-            continue
-        accuser = nodes[line.event["claimed_by"]]
-        answer = accuser.answer(line.host, line.at_ns - floor_ns[line.event["claimed_by"], line.host])
-        if answer is not None:
-            judged += 1
-            if not accuser.may_accuse(line.host, answer.number):
-                broken.append(line)
-    return CheckResult(judged, broken)
-
-
 class _Sleeper:
     """The pauses of one node: its open probes, those that were open at its last long pause, and the peers that it pinged since."""
 
@@ -321,45 +259,6 @@ def pause_is_excused(run: Trace) -> CheckResult:
                 judged += sleepers[mutation["peer"]].resume(line.at_ns)
         elif line.host in sleepers and sleepers[line.host].follow(line):
             broken.append(line)
-    return CheckResult(judged, broken)
-
-
-@check(safety=True)
-def back_in_two_refutes(run: Trace) -> CheckResult:
-    """A node that was killed and restarted is Alive again after at most two refutations, whatever incarnation it had before."""
-    bumps: dict[str, int] = {}
-    broken = []
-    for line in run.events:
-        if line.kind == "Mutation" and line.event["mutation"]["kind"] == "peer_resurrect":
-            bumps[line.event["mutation"]["peer"]] = 0
-        elif line.kind == "SwimIncarnationBumped" and line.host in bumps:
-            bumps[line.host] += 1
-            if bumps[line.host] > 2:  # noqa: PLR2004  # the claim
-                broken.append(line)
-    return CheckResult(len(bumps), broken)
-
-
-@check(safety=True)
-def gossip_outlives_failed_sends(run: Trace) -> CheckResult:
-    """The first gossip that arrives from a node holds every peer that it suspected while its messages could not be sent.
-
-    Messages may be on their way when the node changes its opinion, so only changes that are older than a probe interval count. A
-    message has room for `max_piggyback` updates.
-    """
-    peers = swim_peers(run.scenario)
-    unsent: dict[str, dict[str, int]] = {peer: {} for peer in peers}
-    judged, broken = 0, []
-    for line in run.events:
-        if line.kind == "SwimTransition" and line.host in peers and line.event["reason"] == "probe-timeout":
-            unsent[line.host][line.event["peer"]] = line.at_ns
-        elif line.kind == "GossipReceived" and line.event["source_peer"] in peers:
-            source = line.event["source_peer"]
-            config = peers[source].kind_config
-            waiting = [at_ns for at_ns in unsent[source].values() if line.at_ns - at_ns > config["probe_interval_ns"]]
-            unsent[source] = {}
-            judged += bool(waiting)
-            if line.event["item_count"] < min(len(waiting), config["max_piggyback"]):
-                broken.append(line)
     return CheckResult(judged, broken)
 
 

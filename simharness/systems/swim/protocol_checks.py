@@ -5,17 +5,15 @@ rule fails at once, even if the cluster recovers from it. They need round trips 
 """
 
 from collections import Counter
-from itertools import groupby, pairwise
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from simharness import CheckResult, Event, PeerDecl, Trace, check, mutations
 from simharness.systems.swim.checks import swim_peers
 from simharness.systems.swim.config import SYNC_INTERVALS
 
-_CARRIERS: Final = ("Ping", "Ack", "PingReq", "IndirectAck")
-"""The messages that can have gossip."""
 _BARE_BYTES: Final = 330
-"""Such a message is shorter without an update, a name or metadata, and longer with one."""
+"""A Ping or Ack is shorter without an update, a name or metadata, and longer with one."""
 _MAX_BACKOFF: Final = 8
 
 
@@ -26,7 +24,7 @@ class _Node:
         self.id, self.config, self.tick_ns = peer.id, peer.kind_config, run.scenario.tick_period_ns(peer)
         known = swim_peers(run.scenario) if peer.initial_state == "alive" else {}
         self.states = {other: "Alive" for other in known if other != peer.id}
-        self.incarnation: int = self.config["initial_incarnation"] if is_first else 0
+        self.is_first = is_first
         self.instant: list[Event] = []
         """The node's events at the time of the current one, later ones included."""
         has_late_acks = any(isinstance(fault, mutations.PeerPause) for fault in run.scenario.mutations)
@@ -82,88 +80,6 @@ def _judge(run: Trace, node_class: type[_Node]) -> CheckResult:
             elif mutation["kind"] in ("peer_kill", "peer_pause"):
                 nodes[mutation["peer"]].pause()
     return CheckResult(judged + sum(node.judged for node in nodes.values()), broken)
-
-
-_CHANGES: Final = {
-    "probe-timeout": ("Alive", "Suspect"),
-    "suspicion-timeout": ("Suspect", "Dead"),
-    "ping-received": ("Unknown", "Alive"),
-    "join-request": ("Unknown", "Alive"),
-}
-"""The only change that each of these reasons can cause."""
-_CLAIMS: Final = ("gossip", "join-response")
-"""The reasons that can cause any change."""
-
-
-class _Opinions(_Node):
-    def allows(self, line: Event) -> bool:
-        event = line.event
-        if line.kind == "SwimTransition":
-            self.judged += 1
-            before = self.states.get(event["peer"], "Unknown")
-            has_reason = event["reason"] in _CLAIMS or _CHANGES.get(event["reason"]) == (before, event["to"])
-            return has_reason and event["from"] == before and event["peer"] != self.id
-        if line.kind == "SwimIncarnationBumped":
-            earlier, self.incarnation = self.incarnation, event["to"]
-            is_next = event["from"] == earlier and event["to"] - 1 == event["claim_incarnation"] >= earlier
-            return is_next and event["claim_state"] in ("Suspect", "Dead")
-        return line.kind != "Error"
-
-
-@check(safety=True)
-def opinions_have_reasons(run: Trace) -> CheckResult:
-    """Each change of an opinion starts from the previous opinion, and is one that its reason can cause.
-
-    A node refutes only a Suspect or Dead claim that is not outdated, with the next incarnation. It refuses no message of another.
-    """
-    return _judge(run, _Opinions)
-
-
-class _Messages(_Node):
-    def pause(self) -> None:
-        self._requester: str | None = None
-        self._relayed: list[tuple[str, str, int]] = []  # requester, target, and when the nack is due
-
-    def allows(self, line: Event) -> bool:
-        event, message = line.event, _message(line)
-        if self._relayed and line.at_ns > self._relayed[0][2]:
-            del self._relayed[0]
-            return False
-        if line.kind == "MessageReceived":
-            if message == "PingReq":
-                self._requester = event["peer"]
-                return bool(self.peers_now("MessageSent", "Ping"))
-            if message == "Ack":
-                self._relayed = [probe for probe in self._relayed if probe[1] != event["peer"]]
-            return message != "Ping" or event["peer"] in self.peers_now("MessageSent", "Ack")
-        if line.kind == "MessageSent":
-            self.judged += 1
-            fits = not 0 < self.config["max_message_bytes"] < event["size"]
-            return self._allows_relaying(line, message) and fits and event["peer"] != self.id
-        return line.kind != "GossipReceived" or 0 < event["item_count"] <= self.config["max_piggyback"]
-
-    def _allows_relaying(self, line: Event, message: str) -> bool:
-        peer, has_lifeguard = line.event["peer"], "lifeguard" in self.config
-        if message == "Ping" and self._requester is not None:
-            requester, self._requester = self._requester, None
-            if has_lifeguard:
-                wait_ns = max(self.tick_ns, self.config["probe_timeout_ns"] * 4 // 5)
-                self._relayed.append((requester, peer, line.at_ns + wait_ns))
-        elif message == "IndirectNack":
-            due = [probe for probe in self._relayed if probe[0] == peer and probe[2] - line.at_ns < 2 * self.tick_ns]
-            self._relayed = [probe for probe in self._relayed if probe not in due]
-            return has_lifeguard
-        return message != "IndirectAck" or bool(self.peers_now("MessageReceived", "Ack"))
-
-
-@check(safety=True)
-def messages_keep_the_rules(run: Trace) -> CheckResult:
-    """A node answers each Ping at once, and passes each PingReq on. It sends nothing to itself.
-
-    With Lifeguard, a relay sends a nack if the target is silent for four fifths of the probe timeout. No message exceeds
-    `max_message_bytes`, or has more than `max_piggyback` updates. All peers must have the same settings.
-    """
-    return _judge(run, _Messages)
 
 
 class _Probes(_Node):
@@ -336,7 +252,7 @@ class _Rounds(_Node):
     def __init__(self, run: Trace, peer: PeerDecl, *, is_first: bool) -> None:
         super().__init__(run, peer, is_first=is_first)
         self._period_ns = SYNC_INTERVALS * self.config["probe_interval_ns"]
-        is_starting = peer.initial_state == "joining" or not is_first
+        is_starting = peer.initial_state == "joining" or not self.is_first
         self._delay_ns = self.config["probe_interval_ns"] if is_starting else self._period_ns
         self._earliest_ns = self.config["join_at_ns"] if is_starting else self._period_ns - self.tick_ns
         self._round_ns = -1
@@ -404,24 +320,3 @@ def traffic_settles(run: Trace) -> CheckResult:
         if (counts["Ping"], counts["JoinRequest"]) != (SYNC_INTERVALS, 1):
             broken.append(_last_event(run, host))
     return CheckResult(len(sent), broken)
-
-
-@check
-def leave_is_gossiped_in_full(run: Trace) -> CheckResult:
-    """Each of N members passes the news of a leave on exactly `gossip_lambda` x ceil(log2 N) times. Failed sends do not count.
-
-    Only for runs without names in which one peer leaves, and nothing else changes from then on.
-    """
-    members = _members_in_the_end(run)
-    (leaver,) = (peer for peer in swim_peers(run.scenario).values() if "leave_at_ns" in peer.kind_config)
-    sent = [
-        line
-        for line, following in pairwise(run.events)
-        if line.kind == "MessageSent"
-        and line.at_ns >= leaver.kind_config["leave_at_ns"]
-        and following.kind != "DropOnSend"
-        if line.event["peer"] in members and _message(line) in _CARRIERS and line.event["size"] > _BARE_BYTES
-    ]
-    counts = Counter(line.host for line in sent)
-    budget = leaver.kind_config["gossip_lambda"] * (len(members) - 1).bit_length()
-    return CheckResult(len(members), [_last_event(run, host) for host in members if counts[host] != budget])

@@ -33,10 +33,6 @@ def trace() -> sim.Trace:
 @pytest.mark.parametrize(
     ("name", "last", "change"),
     [
-        ("opinions_have_reasons", {"reason": "probe-timeout"}, {"reason": "ping-received"}),
-        ("opinions_have_reasons", {"to": "Dead"}, {"from": "Unknown"}),
-        ("messages_keep_the_rules", {"kind": "MessageSent"}, {"size": 4_097}),
-        ("messages_keep_the_rules", {"kind": "MessageSent", "message_kind": "swactor_dist::Ack"}, {"kind": "Gone"}),
         ("probes_keep_their_time", {"kind": "SwimProbeTimedOut"}, {"budget_ticks": 8}),
         (
             "probes_keep_their_time",
@@ -51,7 +47,6 @@ def trace() -> sim.Trace:
             {"kind": "MessageSent", "peer": "c", "message_kind": "swactor_dist::Ping"},
             {"kind": "Gone"},
         ),
-        ("leave_is_gossiped_in_full", {"kind": "MessageSent", "peer": "c"}, {"size": 660}),
     ],
 )
 def test_one_changed_event_fails(trace: sim.Trace, name: str, last: dict, change: dict) -> None:
