@@ -308,7 +308,8 @@ class SwimHost:
         else:
             model.follow(now_ns, given, sent, events)
         if model.broken is not None:
-            actions.append(RecordEvent({"kind": RULE_BROKEN, **model.broken}))
+            # First, because the other events of this step may fail other assertions, and the first failure is reported.
+            actions.insert(0, RecordEvent({"kind": RULE_BROKEN, **model.broken}))
             self._model = None  # it no longer knows the state of the node
         return actions
 

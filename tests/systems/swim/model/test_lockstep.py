@@ -53,6 +53,7 @@ def test_the_first_broken_rule_is_the_failure(monkeypatch: pytest.MonkeyPatch) -
 
     monkeypatch.setattr(lockstep, "GROUPS", (NoAcks,))
     run = sim.simulate(with_model(CLUSTER))
+    assert run.trace.of_kind("SwimRuleBroken")[0].number < run.trace.of_kind("SwimProbeAcked")[0].number
     (verdict,) = run.verdicts
     assert verdict.outcome == "Fail"
     for part in (
