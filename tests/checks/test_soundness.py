@@ -11,6 +11,7 @@ from simharness.model.execution import Termination
 from simharness.model.scenario import PeerDecl
 from simharness.properties.steps.rules_hold import RulesHold
 from simharness.systems.supervisor.assertions import SupervisorInvariantsHold, SupervisorSettlesWithin
+from simharness.systems.swim.assertions import SwimRulesHold
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from tests.checks.literal import Reading
 from tests.checks.registered import ASSERTION_TYPES
@@ -21,10 +22,10 @@ ENDS = st.sampled_from((("duration", LAST_NS + 10), ("duration", LAST_NS), ("abo
 
 
 def test_the_strategies_cover_the_catalogue() -> None:
-    """No kind of §10.1 is left out; those of training, of the supervisor and of rules have tests of their own."""
+    """No kind of §10.1 is left out; those of training, of the supervisor, of rules and of SWIM's model have tests of their own."""
     of_supervisor = (SupervisorInvariantsHold, SupervisorSettlesWithin)
     of_files = (RulesHold, StallsOccur, Applies)
-    assert {*OF_KIND, *TRAINING_INVARIANTS, *of_supervisor, *of_files} == set(ASSERTION_TYPES)
+    assert {*OF_KIND, *TRAINING_INVARIANTS, *of_supervisor, *of_files, SwimRulesHold} == set(ASSERTION_TYPES)
 
 
 @pytest.mark.spec("§10.5", "Per-kind soundness")

@@ -185,7 +185,7 @@ def test_properties_conclude(name: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_deployed_profile_flaps(tmp_path: Path) -> None:
+def test_the_deployed_profile_fails(tmp_path: Path) -> None:
     """P1: with the deployed profile `gossip_flap` fails; the text alone replays it, by the file and by the search."""
     test = tmp_path / "test_flap.py"
     test.write_text(Path(registry.LIBRARY, "swim", "test_flap.py").read_text().partition("class GossipFlapHealthy")[0])
@@ -203,7 +203,7 @@ def test_the_deployed_profile_flaps(tmp_path: Path) -> None:
     assert len(scenario.peers) == 4  # the fewest that the space draws
     assert scenario.mutations == ()
     failed = [verdict.kind for verdict in simulate(scenario, KINDS).verdicts if verdict.outcome == "Fail"]
-    assert "no_flap_while_probes_ok" in failed or "self_incarnation_bounded" in failed
+    assert failed == ["swim_rules_hold"]  # it breaks a rule before it flaps
 
 
 def test_the_attributes_of_a_machine_are_documented() -> None:
