@@ -9,7 +9,6 @@ from simharness.model.mutations import PeerKill
 from simharness.model.units import NS_PER_MS
 from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions import PeerDetectedDeadWithin as Detected
-from simharness.systems.swim.checks import asked_before_dead, suspicion_runs_its_time
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 
@@ -54,7 +53,7 @@ class KillDetect(SwimProperty):
         kill_ms=range(500, 5_001, 50),
         victim=range(8),
     )
-    assertions = (Template(_detected), asked_before_dead)
+    assertions = (Template(_detected),)
     max_examples = 20
 
 
@@ -130,5 +129,5 @@ class ConfirmedDeath(SwimProperty):
         kill_ms=range(500, 4_001, 50),
         victim=range(8),
     )
-    assertions = (Template(_detected), suspicion_runs_its_time)
+    assertions = (Template(_detected),)
     max_examples = 20

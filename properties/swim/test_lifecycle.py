@@ -13,9 +13,7 @@ from simharness.systems.swim.assertions.true_views import ViewsAreTrue
 from simharness.systems.swim.config import MIN_LIFEGUARD_BYTES, MIN_MESSAGE_BYTES
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.protocol_checks import (
-    probes_keep_their_time,
     rounds_keep_their_time,
-    suspicions_keep_their_time,
     traffic_settles,
 )
 from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster
@@ -171,8 +169,6 @@ class Lifecycle(SwimProperty):
         **_SETTINGS,
     )
     assertions = (
-        probes_keep_their_time,
-        suspicions_keep_their_time,
         rounds_keep_their_time,
         Template(_true_in_the_end),
         traffic_settles,

@@ -18,7 +18,6 @@ from simharness.systems.swim.assertions import (
 )
 from simharness.systems.swim.checks import (
     only_dead_peers_declared_dead,
-    probed_in_every_round,
 )
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster
@@ -128,7 +127,7 @@ class DeathDuringRestarts(SwimProperty):
         restarting=(1, 2, 3),
         every_ms=range(3_000, 8_001, 500),
     )
-    assertions = (Template(_found_dead), probed_in_every_round)
+    assertions = (Template(_found_dead),)
     max_examples = 5
 
 

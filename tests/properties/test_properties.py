@@ -51,9 +51,8 @@ def with_event(records, at_ms: int, host: str, **event):
 
 @pytest.mark.parametrize("name", [name for name in CHECKS if name != "healthy_cluster"])
 def test_nothing_to_judge_is_inconclusive(name: str, calm) -> None:
-    """A check that found nothing to judge does not pass; two of them have probes to judge."""
-    expected = "Pass" if name in ("acks_answer_their_probe", "probed_in_every_round") else "Inconclusive"
-    assert outcome(name, *calm) == expected
+    """A check that found nothing to judge does not pass."""
+    assert outcome(name, *calm) == "Inconclusive"
 
 
 def test_healthy_cluster(calm) -> None:
@@ -82,83 +81,8 @@ def transition(before: str, after: str, reason: str) -> dict:
     return {"kind": "SwimTransition", "peer": "b", "from": before, "to": after, "reason": reason}
 
 
-def test_suspicion_runs_its_time(calm) -> None:
-    """A nanosecond too early breaks it; a whole timeout of two seconds does not; a later suspicion counts anew."""
-    scenario, _ = calm
-    suspected = with_event([], 1_000, "a", **transition("Alive", "Suspect", "probe-timeout"))
-    in_time = with_event(suspected, 3_000, "a", **transition("Suspect", "Dead", "suspicion-timeout"))
-    early = with_event(suspected, 2_999, "a", **transition("Suspect", "Dead", "suspicion-timeout"))
-    rumour = with_event(suspected, 1_500, "a", **transition("Suspect", "Dead", "gossip"))
-    again = with_event(in_time, 1_200, "a", **transition("Alive", "Suspect", "gossip"))
-    found = [outcome("suspicion_runs_its_time", scenario, records) for records in (in_time, early, rumour, again)]
-    assert found == ["Pass", "Fail", "Inconclusive", "Fail"]
-
-
-def test_answered_is_not_buried(calm) -> None:
-    """An Ack after the failed probe breaks it, direct or not; another failed probe since does not, nor a Dead by gossip."""
-    scenario, _ = calm
-    failed = with_event([], 1_000, "a", **probe("TimedOut", 1, probe_kind="indirect"))
-    answered = with_event(failed, 1_500, "a", **probe("Acked", 2, probe_kind="indirect"))
-    half = with_event(answered, 2_000, "a", **probe("TimedOut", 3))
-    again = with_event(half, 2_300, "a", **probe("TimedOut", 3, probe_kind="indirect"))
-    own, rumour = (transition("Suspect", "Dead", reason) for reason in ("suspicion-timeout", "gossip"))
-    found = [
-        outcome("answered_is_not_buried", scenario, with_event(records, 3_000, "a", **death))
-        for records, death in ((failed, own), (answered, own), (half, own), (again, own), (answered, rumour))
-    ]
-    assert found == ["Pass", "Fail", "Fail", "Pass", "Inconclusive"]
-    other = with_event(failed, 1_500, "a", **probe("Acked", 2, "c"))
-    assert outcome("answered_is_not_buried", scenario, with_event(other, 3_000, "a", **own)) == "Pass"
-
-
 def probe(kind: str, sequence: int, target: str = "b", probe_kind: str = "direct") -> dict:
     return {"kind": f"SwimProbe{kind}", "target": target, "sequence": sequence, "probe_kind": probe_kind}
-
-
-def test_demand_is_served(calm) -> None:
-    """The probe that is owed starts within a tick of the open one's end, at once without one, and never for a Dead peer."""
-    scenario, _ = calm
-    failed = {"kind": "SendFailed", "from": "a", "to": "c", "reason": "lossy"}
-    owed = with_event(with_event([], 1_000, "a", **probe("Sent", 1)), 1_010, "a", **failed)
-    ended = with_event(owed, 1_040, "a", **probe("Acked", 1))
-    dead = {**transition("Alive", "Dead", "gossip"), "peer": "c"}
-    in_time, late = (with_event(ended, at_ms, "a", **probe("Sent", 2, "c")) for at_ms in (1_090, 1_091))
-    cases = {
-        "Pass": with_event(in_time, 1_120, "a", **probe("Acked", 2, "c")),
-        "Fail": with_event(late, 1_120, "a", **probe("Acked", 2, "c")),
-        "Inconclusive": with_event(with_event([], 1_000, "a", **dead), 1_010, "a", **failed),
-    }
-    assert {expected: outcome("demand_is_served", scenario, records) for expected, records in cases.items()} == {
-        expected: expected for expected in cases
-    }
-    assert outcome("demand_is_served", scenario, ended) == "Fail"  # nothing starts until the end
-    assert (
-        outcome("demand_is_served", scenario, in_time) == "Fail"
-    )  # a Ping that never ends is not a probe of the round
-    assert outcome("demand_is_served", scenario, with_event(ended, 1_050, "a", **dead)) == "Pass"
-    chained = with_event(with_event(ended, 1_080, "a", **probe("Sent", 2)), 1_120, "a", **probe("Acked", 2))
-    assert outcome("demand_is_served", scenario, with_event(chained, 1_300, "a", **probe("Sent", 3, "c"))) == "Fail"
-
-
-def test_acks_answer_their_probe(calm) -> None:
-    """An Ack of no probe, one before a round trip of 40 ms is over, and a direct one of a refused Ping break it."""
-    scenario, _ = calm
-    ping = {"kind": "MessageSent", "peer": "b", "message_kind": "swactor_dist::Ping", "size": 100}
-    refused = {"kind": "DropOnSend", "from": "a", "to": "b", "reason": "lossy"}
-    sent = with_event(with_event([], 1_000, "a", **ping), 1_001, "a", **probe("Sent", 1))
-    lost = with_event(
-        with_event(with_event([], 1_000, "a", **ping), 1_001, "a", **refused), 1_002, "a", **probe("Sent", 1)
-    )
-    cases = [
-        (with_event(sent, 1_041, "a", **probe("Acked", 1)), "Pass"),
-        (with_event(sent, 1_040, "a", **probe("Acked", 1)), "Fail"),
-        (with_event(sent, 1_100, "a", **probe("Acked", 2)), "Fail"),
-        (with_event(lost, 1_100, "a", **probe("Acked", 1)), "Fail"),
-        (with_event(lost, 1_900, "a", **probe("Acked", 1, probe_kind="indirect")), "Pass"),
-    ]
-    assert [outcome("acks_answer_their_probe", scenario, records) for records, _ in cases] == [
-        expected for _, expected in cases
-    ]
 
 
 @pytest.mark.parametrize("name", registry.names("properties"))

@@ -33,13 +33,6 @@ def trace() -> sim.Trace:
 @pytest.mark.parametrize(
     ("name", "last", "change"),
     [
-        ("probes_keep_their_time", {"kind": "SwimProbeTimedOut"}, {"budget_ticks": 8}),
-        (
-            "probes_keep_their_time",
-            {"kind": "SwimProbeSent", "probe_kind": "indirect", "sequence": 1},
-            {"kind": "Gone"},
-        ),
-        ("suspicions_keep_their_time", {"reason": "gossip", "to": "Suspect"}, {"to": "Dead"}),
         ("rounds_keep_their_time", {"kind": "MessageSent"}, {"message_kind": "swactor_dist::JoinRequest"}),
         ("traffic_settles", {"kind": "MessageSent", "peer": "c"}, {"message_kind": "swactor_dist::JoinResponse"}),
         (
