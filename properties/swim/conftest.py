@@ -6,6 +6,7 @@ from typing import Final
 import pytest
 
 _FIRST: Final = (
+    "ClusterOperation",
     "ConfirmedDeath",
     "NamesByGossip",
     "Lifecycle",

@@ -8,6 +8,8 @@ from typing import Any, Final
 from simharness import (
     NS_PER_MS,
     Action,
+    Answer,
+    Command,
     EngineAbort,
     HostMessage,
     PeerDecl,
@@ -32,12 +34,12 @@ from simharness.systems.swim.diagnostics import (
     ProbeTimedOut,
     Transition,
 )
-from simharness.systems.swim.host_codec import Malformed
+from simharness.systems.swim.host_codec import Malformed, SwimCodec
 from simharness.systems.swim.ids import Directory, NodeId, node_id
 from simharness.systems.swim.messages import IndirectAck, JoinResponse, Message
 from simharness.systems.swim.model.lockstep import Model
 from simharness.systems.swim.model.steps import FailedSend, Input, Sent, Start
-from simharness.systems.swim.operations import Farewell, Leave, Operation, Register, Unregister
+from simharness.systems.swim.operations import Farewell, Leave, Operation, Register, Unregister, operation_of
 from simharness.systems.swim.outbox import Outgoing
 from simharness.systems.swim.wire import TAGS, encode, encoded_size
 
@@ -254,6 +256,8 @@ class SwimHost:
             return self._checked(FailedSend(target, queue_full), now_ns, outputs, [])
         if isinstance(message, TimerFired):
             return self._served(message.token, now_ns)
+        if isinstance(message, Command):
+            return self._execute(message, now_ns)
         if isinstance(message, SlowedDown):
             self._backlog.slow(message.factor_x100)
             return _NOTHING
@@ -286,6 +290,19 @@ class SwimHost:
         """Return the node's tier-2 state with host names, registered names, and unverified claims (§9.3)."""
         self._catch_up()
         return self.node.snapshot()
+
+    def _execute(self, command: Command, now_ns: int) -> Sequence[Action]:
+        """Carry out an operation. Or, for `receive`, take the argument as the payload of a message with the key as its tag."""
+        try:
+            if command.call == "receive":
+                given = SwimCodec().decode(Wire(str(command.key), str(command.argument).encode()))
+            else:
+                given = operation_of(command.call, command.argument)
+        except ValueError as error:
+            detail = f"{command.call}: {error}"
+            raise EngineAbort(rule="unknown-command", detail=detail, host_id=self.id, at_ns=now_ns) from None
+        actions = self._receive(given, now_ns) if command.call == "receive" else self.operate(given, now_ns)
+        return [*actions, Answer(command.id)]
 
     def _catch_up(self) -> None:
         """Tell the node of the ticks that the engine has skipped."""

@@ -83,7 +83,7 @@ class SwimKind(Kind):
     initial_state = "alive"
     initial_states = ("alive", "joining")
     uses_wall_clock = True
-    accepts = (*Kind.accepts, "peer_slow")
+    accepts = (*Kind.accepts, "peer_slow", "command")
     event_kinds = EVENT_KINDS
 
     @cached_property

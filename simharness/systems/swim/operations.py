@@ -2,6 +2,8 @@
 
 import msgspec
 
+from simharness.systems.swim.config import MAX_TEXT_BYTES, json_text_bytes
+
 
 class Leave(msgspec.Struct, frozen=True, tag="leave", tag_field="kind"):
     """Push the withdrawals of the own names and announce the own death, as at `leave_at_ns`. The node keeps running."""
@@ -31,3 +33,18 @@ class SetMetadata(msgspec.Struct, frozen=True, tag="set_metadata", tag_field="ki
 
 
 Operation = Leave | Farewell | Register | Unregister | SetMetadata
+
+
+def operation_of(call: str, argument: object) -> Operation:
+    """Return the operation of a command. `call` is its tag, such as `register`, and `argument` has its fields, if it has any.
+
+    Raises:
+        ValueError: If there is no such operation, or if a field is wrong.
+    """
+    if not isinstance(argument, dict | None):
+        raise ValueError('the argument is a table of fields, such as { name = "db" }')  # noqa: TRY004  # one error for all input
+    operation: Operation = msgspec.convert({**(argument or {}), "kind": call}, Operation)
+    for text in msgspec.structs.astuple(operation):
+        if text is not None and not (text and json_text_bytes(text) <= MAX_TEXT_BYTES):
+            raise ValueError(f"a text is non-empty and at most {MAX_TEXT_BYTES} bytes as JSON text")
+    return operation

@@ -22,6 +22,7 @@ SYSTEM: Final = Plugin(
     },
     properties={
         "asymmetric_loss": f"{LIBRARY}/swim/test_battery.py:AsymmetricLoss",
+        "cluster_operation": f"{LIBRARY}/swim/test_cluster_operation.py:ClusterOperation",
         "confirmed_death": f"{LIBRARY}/swim/test_failure_detection.py:ConfirmedDeath",
         "gossip_budget": f"{LIBRARY}/swim/test_lifecycle.py:GossipBudget",
         "joins": f"{LIBRARY}/swim/test_lifecycle.py:Joins",
