@@ -9,7 +9,7 @@ from simharness.systems.swim.config import Fields
 from simharness.systems.swim.ids import ID_BYTES, Directory, NodeId
 from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.messages import MetadataEntry, NameEntry, Record
-from simharness.systems.swim.model.gossip import Claim, gossip_of
+from simharness.systems.swim.model.gossip import Claim, flaw_of, gossip_of
 from simharness.systems.swim.model.steps import Sent
 
 
@@ -48,9 +48,9 @@ def _entry(value: Claim | Record | NameEntry | MetadataEntry | Sent, directory: 
 def _fields(value: object, directory: Directory) -> list[str]:
     fields = {name: getattr(value, name) for name in get_annotations(type(value))}
     if "piggyback" in fields:
-        try:
-            fields["piggyback"], fields["names"], fields["metadata"] = gossip_of(value)
-        except ValueError:
+        if flaw_of(value):
             fields["piggyback"] = repr(fields["piggyback"])
+        else:
+            fields["piggyback"], fields["names"], fields["metadata"] = gossip_of(value)
     shown = {name: item for name, item in fields.items() if item is not False and item not in (None, "", ())}
     return [f"{name}={describe(item, directory)}" for name, item in shown.items()]

@@ -39,19 +39,27 @@ class Gossip(NamedTuple):
 def gossip_of(message: object) -> Gossip:
     """Return what a message carries; nothing for any other input. The members of a JoinResponse are not gossip.
 
-    Raises:
-        ValueError: If the piggyback is malformed. The rules never get a step with such a message.
+    A malformed piggyback carries nothing.
     """
     if isinstance(message, Ping | Ack):
-        inner = _piggyback(message.piggyback)
+        inner = Gossip() if flaw_of(message) else _piggyback(message.piggyback)
         if message.names or message.metadata:
             return Gossip(inner.claims, inner.names + message.names, inner.metadata + message.metadata)
         return inner
     if isinstance(message, PingReq | IndirectAck):
-        return _piggyback(message.piggyback)
+        return Gossip() if flaw_of(message) else _piggyback(message.piggyback)
     if isinstance(message, RegistryGossip):
         return Gossip(names=message.entries)
     return Gossip(metadata=message.entries) if isinstance(message, MetadataGossip) else Gossip()
+
+
+def flaw_of(message: object) -> str | None:
+    """Return why the piggyback of a message is malformed; None if it is not, or if there is none."""
+    try:
+        _piggyback(getattr(message, "piggyback", b""))
+    except ValueError as error:
+        return str(error)
+    return None
 
 
 @lru_cache(maxsize=4_096)

@@ -6,7 +6,7 @@ from typing import Any, Final
 from simharness.systems.swim.diagnostics import DiagnosticEvent, GossipReceived
 from simharness.systems.swim.model import membership_rules, name_rules, probe_rules
 from simharness.systems.swim.model.describe import describe
-from simharness.systems.swim.model.gossip import gossip_of
+from simharness.systems.swim.model.gossip import flaw_of
 from simharness.systems.swim.model.rules import Broken, Rule, Rules
 from simharness.systems.swim.model.steps import Input, Sent, Start, Step, Tick
 
@@ -23,10 +23,8 @@ class WireRules(Rules):
     def step(self, step: Step) -> None:
         """Decode each sent message."""
         for sent in step.sent:
-            try:
-                gossip_of(sent.message)
-            except ValueError as error:
-                raise Broken(WireRule.GOSSIP_IS_READABLE, "claims", f"{self.show(sent)}: {error}") from None
+            if flaw := flaw_of(sent.message):
+                raise Broken(WireRule.GOSSIP_IS_READABLE, "claims", f"{self.show(sent)}: {flaw}")
 
 
 GROUPS: Final[tuple[type[Rules], ...]] = (

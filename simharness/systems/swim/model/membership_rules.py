@@ -19,7 +19,7 @@ from simharness.systems.swim.diagnostics import (
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import STATE_NAMES, MemberState
 from simharness.systems.swim.messages import Ack, IndirectAck, JoinRequest, JoinResponse, Ping, PingReq, Record
-from simharness.systems.swim.model.gossip import Claim, gossip_of
+from simharness.systems.swim.model.gossip import Claim, flaw_of, gossip_of
 from simharness.systems.swim.model.gossip_rules import Carrier, PendingGossip, list_size, strength
 from simharness.systems.swim.model.probes import ProbeRule
 from simharness.systems.swim.model.rules import Broken, Rule, Rules
@@ -198,11 +198,10 @@ class MembershipRules(Rules):
                 self._take_listed(claim, message.members[-1].node)
 
     def _take_gossip(self, message: Carrier, source: NodeId) -> None:
-        try:
-            updates = gossip_of(message).claims
-        except ValueError:
+        if flaw_of(message):
             self._expect_refusal(source)
             return
+        updates = gossip_of(message).claims
         reports = [event for event in self._step.events if isinstance(event, GossipReceived)]
         due = [GossipReceived(source, len(message.piggyback), len(updates))] if message.piggyback else []
         if reports != due and not message.piggyback.startswith(b"{"):  # the deployed version wraps its gossip
