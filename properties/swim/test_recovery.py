@@ -33,7 +33,8 @@ def _cut(numbers: Numbers, **more: object) -> sim.Scenario:
     """Partition the last `away` peers until both sides hold each other Dead, then heal."""
     peers = numbers["peers"]
     ids, away = peer_ids(peers), min(numbers["away"], peers - 1)
-    heal_ms = _CUT_MS + dead_everywhere_ms(peers)
+    # The bound is for one dead peer. Here most probes of the smaller side fail, so it gets two more rounds.
+    heal_ms = _CUT_MS + dead_everywhere_ms(peers + 2)
     duration_ms = heal_ms + back_everywhere_ms(max(away, peers - away))
     cut = Partition(at_ns=_CUT_MS * NS_PER_MS, peers_a=ids[:-away], peers_b=ids[-away:])
     return swim_cluster(
