@@ -316,8 +316,14 @@ def test_a_library_property_with_rules_can_be_swept(capsys: pytest.CaptureFixtur
     assert "12 Pass" in capsys.readouterr().out
 
 
-def test_an_inconclusive_seed_is_named(capsys: pytest.CaptureFixture[str]) -> None:
-    assert sweep("rumours_settled", "--seeds", "0..30", "--jobs", "1") == 3
+def test_an_inconclusive_seed_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    echo_file(
+        tmp_path / "idle.toml", '[[assertions]]\nkind = "message_size_bounded"\nmessage_kind = "X"\nmax_bytes = 1\n'
+    )
+    assert sweep("idle.toml", "--seeds", "0..3", "--jobs", "1") == 3
     said = capsys.readouterr().out
-    assert said.startswith("inconclusive rumours_settled")
+    assert said.startswith("inconclusive idle.toml")
     assert "undecided    seed " in said
