@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 from inspect import get_annotations
+from typing import Final
 
 import msgspec
 
@@ -11,6 +12,9 @@ from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.messages import MetadataEntry, NameEntry, Record
 from simharness.systems.swim.model.gossip import Claim, flaw_of, gossip_of
 from simharness.systems.swim.model.steps import Sent
+
+_MAX_TEXT: Final = 40
+"""A longer name or URL is abbreviated. A few of them would hide the rest of a message."""
 
 
 def describe(value: object, directory: Directory) -> str:
@@ -26,7 +30,8 @@ def describe(value: object, directory: Directory) -> str:
     if isinstance(value, Collection) and not isinstance(value, str):
         items = [describe(item, directory) for item in (value.items() if isinstance(value, dict) else value)]
         return f"[{', '.join(sorted(items) if isinstance(value, set | frozenset) else items)}]"
-    return str(value)
+    text = str(value)
+    return text if len(text) <= _MAX_TEXT else f"{text[:12]}...{text[-4:]}({len(text)} characters)"
 
 
 def _entry(value: Claim | Record | NameEntry | MetadataEntry | Sent, directory: Directory) -> str:
@@ -36,11 +41,11 @@ def _entry(value: Claim | Record | NameEntry | MetadataEntry | Sent, directory: 
     if isinstance(value, NameEntry):
         word = "Tombstone" if value.tombstone else "Name"
         address = "" if value.actor_addr == value.node else f", address={directory.name(value.actor_addr)}"
-        return (
-            f"{word}({value.name}, owner={node}{address}, timestamp={value.timestamp}, generation={value.generation})"
-        )
+        name = describe(value.name, directory)
+        return f"{word}({name}, owner={node}{address}, timestamp={value.timestamp}, generation={value.generation})"
     if isinstance(value, MetadataEntry):
-        return f"Metadata({node}, {value.relay_url}, {value.node_name}, generation={value.generation})"
+        url, name = describe(value.relay_url, directory), describe(value.node_name, directory)
+        return f"Metadata({node}, {url}, {name}, generation={value.generation})"
     accuser = f", accuser={directory.name(value.accuser)}" if isinstance(value, Claim) and value.accuser else ""
     return f"{value.state.name.title()}({node}, {value.incarnation}{accuser})"
 

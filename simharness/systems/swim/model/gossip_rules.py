@@ -50,6 +50,7 @@ class _Queued:
     rule: GossipRule = GossipRule.UPDATE_IS_SENT_ITS_BUDGET
     """The rule that last set or changed the budget."""
     sent: int = 0
+    is_renewed: bool = False
 
 
 class PendingGossip:
@@ -75,6 +76,7 @@ class PendingGossip:
                 GossipRule.NEWER_UPDATE_RENEWS_BUDGET,
                 0,
             )
+            first.is_renewed = True
             self._queue = [entry for entry in self._queue if entry not in queued[1:]]
         elif not queued or (
             strength(update) == strength(queued[0].update)
@@ -119,6 +121,8 @@ class PendingGossip:
             if entry is None:
                 raise Broken(rule, carries, self._show(seen))
             count = f"{self._show(entry.update)} was sent {entry.sent} of {entry.budget} times before"
+            if entry.is_renewed and rule is not GossipRule.NEWER_UPDATE_RENEWS_BUDGET:  # either rule may be the cause
+                count += f", since it replaced an older update (see also {GossipRule.NEWER_UPDATE_RENEWS_BUDGET.name})"
             raise Broken(rule, f"{carries}; {count}", self._show(seen), [entry.cause])
         for entry in due:
             entry.sent += 1

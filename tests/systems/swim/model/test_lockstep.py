@@ -17,7 +17,7 @@ from simharness.systems.swim.system import SYSTEM
 from tests.systems.swim.model.lockstep import broken_rule
 
 CLUSTER = msgspec.structs.replace(
-    swim_cluster({"peers": 3, "latency_ms": 10}, duration_ms=2_000, own=lambda peer: {"names": [f"of-{peer}"]}),
+    swim_cluster({"peers": 3, "latency_ms": 10}, duration_ms=2_000, own=lambda peer: {"names": [f"of-{peer}" * 20]}),
     assertions=(SwimRulesHold(),),
 )
 
@@ -60,7 +60,8 @@ def test_the_first_broken_rule_is_the_failure(monkeypatch: pytest.MonkeyPatch) -
         "rule GOSSIP_IS_READABLE\nrule:     The piggyback",
         "expected: silence",
         "gets Ack(sender=",
-        "names=[Name(of-",
+        "...of-",
+        "(80 characters), owner=",
     ):
         assert part in str(verdict.note)
     assert len(run.trace.of_kind("SwimRuleBroken")) == 3
