@@ -418,6 +418,14 @@ def _stat_real(thread: Thread, path: str, address: int, *, follows: bool) -> Out
         gid=status.st_gid,
         size=_BLOCK_BYTES,
         blksize=_BLOCK_BYTES,
+        rdev=0,
+        blocks=0,
+        atime=0,
+        atime_nsec=0,
+        mtime=0,
+        mtime_nsec=0,
+        ctime=0,
+        ctime_nsec=0,
     ).write(thread, address)
     thread.finish(0)
     return DONE_FREE
