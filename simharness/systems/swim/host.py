@@ -228,7 +228,9 @@ class SwimHost:
         self._model: Model | None = None
         if config.get("check_model"):
             others = tuple([member for member in members if member[0] != own])
-            self._model = Model(Start(own, settings, others, tuple(seeds), incarnation, bool(instance), directory))
+            self._model = Model(
+                Start(own, settings, others, tuple(seeds), incarnation, bool(instance), directory, self.node.resolve)
+            )
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Tick the node."""

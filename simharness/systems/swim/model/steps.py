@@ -1,5 +1,6 @@
 """What the model sees of one process of a node: how it starts, and each input with what the node then did."""
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
@@ -23,6 +24,8 @@ class Start(NamedTuple):
     restarted: bool
     directory: Directory
     """`directory.name(node)` is the host name, for the text of a broken rule."""
+    resolve: Callable[[str], NodeId | None]
+    """Asks the node for the address of a name, as an application does. It changes nothing."""
 
 
 class Tick(msgspec.Struct, frozen=True):

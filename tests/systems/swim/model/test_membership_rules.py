@@ -30,7 +30,16 @@ def ping(*claims: tuple[Any, MemberState, int]) -> Ping:
 def first_broken(inputs: Sequence[Input], *bugs: Bug) -> str | None:
     """Give the inputs to node `a` of four, and return the name of the first rule that it breaks."""
     config = SwimConfig(tick_period_ns=1, probe_interval=50, probe_timeout=50, suspicion_timeout=3, gossip_lambda=1)
-    start = Start(A, config, ((B, 0), (C, 0), (D, 0)), (), 0, restarted=False, directory=Directory(tuple("abcd")))
+    start = Start(
+        A,
+        config,
+        ((B, 0), (C, 0), (D, 0)),
+        (),
+        0,
+        restarted=False,
+        directory=Directory(tuple("abcd")),
+        resolve=lambda _: None,
+    )
     node = node_class(frozenset(bugs))(directory=start.directory, self_id=A, config=config, members=start.members)
     rules, tick = MembershipRules(start), 0
     for given in inputs:
