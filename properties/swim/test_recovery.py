@@ -11,7 +11,6 @@ from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions import ConvergenceAfter
 from simharness.systems.swim.assertions import DeadPeerResurrectsWithin as Resurrects
 from simharness.systems.swim.assertions import NameResolvesWithin as Resolves
-from simharness.systems.swim.checks import pause_is_excused
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 
@@ -186,7 +185,6 @@ class PauseExcused(SwimProperty):
         victim=range(5),
         lost_ms=(0, *range(2_500, 3_901, 100)),
     )
-    assertions = (pause_is_excused,)
     max_examples = 40
 
 

@@ -37,7 +37,7 @@ def test_the_table(simharness: Terminal) -> None:
     head, supervisor, swim, last = said.out.splitlines()
     assert head.split() == ["system", "bug", "runs", "budget", "seconds", "without", "bug", "found", "by"]
     assert supervisor.split()[:4] == ["supervisor", "UNGATED_START", "1", "100"]
-    assert (swim.split()[1], swim.rpartition(":")[2]) == ("OWN_PAUSE_COUNTED", "pause_is_excused")
+    assert (swim.split()[1], swim.split()[-1]) == ("OWN_PAUSE_COUNTED", "swim_rules_hold")
     assert last == "found        2 of 2"
     assert sorted(path.name for path in Path("d").iterdir()) == ["OWN_PAUSE_COUNTED.toml", "UNGATED_START.toml"]
     assert simharness("run", "d/OWN_PAUSE_COUNTED.toml").code == 1

@@ -138,7 +138,7 @@ def test_a_scenario_runs_again_on_the_edited_code(project: Path, watching) -> No
 def test_a_property_runs_again_on_the_edited_code(project: Path, watching) -> None:
     """The same for a property: its verdicts are those of all examples together."""
     watcher = watching("test_pause.py::PauseExcused")
-    check = "simharness.systems.swim.checks:pause_is_excused"
+    check = "swim_rules_hold"
     assert watcher.turn()["verdicts"] == {check: "Pass", "pytest": "Pass"}
     node = project / "simharness" / "systems" / "swim" / "node.py"
     edit(node, "self._probe.excuse_pause(self._tick)", "pass")

@@ -245,12 +245,21 @@ def test_a_failure_of_a_check_is_written_and_shrunk(
 ) -> None:
     """A check is part of the scenario file: `sweep`, `shrink` and `run` judge it alike."""
     monkeypatch.chdir(tmp_path)
-    assert sweep("pause_excused", "--seeds", "0..8", "--jobs", "1", "--shrink", BROKEN) == 1
+    # Without the model, which would fail before the check.
+    Path("calm.py").write_text(
+        "from functools import partial\n"
+        "import simharness as sim\n"
+        "from simharness.systems.swim import checks, strategies\n"
+        "class Calm(sim.SimulationMachine):\n"
+        "    scenarios = sim.space(partial(strategies.swim_cluster, duration_ms=3_000), peers=[3], latency_ms=[20])\n"
+        "    assertions = (checks.healthy_cluster,)\n"
+    )
+    assert sweep("calm.py::Calm", "--seeds", "0..2", "--jobs", "1", "--shrink", "--bug=ACK_DISPATCHED_AS_PING") == 1
     out = capsys.readouterr().out
-    assert "pause_is_excused" in out
+    assert "healthy_cluster" in out
     (words,) = [line.split()[2:] for line in out.splitlines() if line.startswith("replay")]
     assert main(words) == 1
-    assert "pause_is_excused" in capsys.readouterr().out
+    assert "healthy_cluster" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
