@@ -130,8 +130,12 @@ class NameRules(Rules):
             if expected:
                 self._check_held(seen)
             if sorted(map(as_json, seen)) != sorted(map(as_json, expected)):
-                causes = self._causes([entry for entry in expected if entry not in seen][:1])
-                raise Broken(rule, f"{self.show(expected)} to {self.show(peer)}", self.show(seen), causes)
+                missing = [entry for entry in expected if entry not in seen]
+                surplus = [entry for entry in seen if seen.count(entry) > expected.count(entry)]
+                difference = f"{len(seen)}; missing {self.show(missing)}, surplus {self.show(surplus)}"
+                raise Broken(
+                    rule, f"{len(expected)} entries to {self.show(peer)}", difference, self._causes(missing[:1])
+                )
             for kind in (RegistryGossip, MetadataGossip):
                 self._exchange.check_packing(kind, [one.entries for one in messages if isinstance(one, kind)])
 
