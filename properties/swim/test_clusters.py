@@ -1,57 +1,10 @@
-"""Whole clusters: joining, message sizes, and a mesh under random faults."""
-
-from collections.abc import Iterator
+"""Whole clusters: message sizes, and a mesh under random faults."""
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
-from simharness.model.units import NS_PER_MS
 from simharness.properties.strategies import Numbers
 from simharness.systems.swim.assertions import ConvergenceAfter, NoDeadWhenProbesOk, NoFlapWhileProbesOk
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster, swim_meshes
-
-_JOINED_MS, _END_MS = 10_000, 25_000
-
-
-def _joining(numbers: Numbers) -> sim.Scenario:
-    spread_ms = numbers["spread_ms"]
-
-    def own(peer: str) -> dict[str, object]:
-        seed = "b" if peer == "a" else "a"
-        return {"seeds": [seed], "join_at_ns": (ord(peer) - ord("a")) * spread_ms * NS_PER_MS}
-
-    return swim_cluster(
-        numbers,
-        duration_ms=_END_MS,
-        joining=True,
-        own=own,
-        snapshots_ms=tuple(range(_JOINED_MS + 1_000, _END_MS + 1, 1_000)),
-    )
-
-
-def _everybody_in(facts: Facts) -> Iterator[Assertion]:
-    within_ns = (_END_MS - _JOINED_MS) * NS_PER_MS
-    yield ConvergenceAfter(after_ns=_JOINED_MS * NS_PER_MS, within_ns=within_ns, peers=facts.peers("swim"))
-
-
-class Convergence(SwimProperty):
-    """Nodes that know only one seed node, and join at different times under loss, eventually all hold each other Alive.
-
-    One snapshot within fifteen seconds must show agreement. Not every snapshot can, because loss may cause a suspicion at any time.
-    A lost JoinRequest is repeated. Members that are missing in the seed's answer become known by gossip.
-    """
-
-    scenarios = sim.space(
-        _joining,
-        peers=range(2, 8),
-        latency_ms=range(5, 101, 5),
-        loss_ppm=range(0, 20_001, 5_000),
-        spread_ms=range(0, 501, 50),
-    )
-    assertions = (Template(_everybody_in),)
-    max_examples = 12
-
 
 MAX_BYTES = 4_096
 _TEXT_BYTES = 120

@@ -1,4 +1,4 @@
-"""The life of a cluster, with its settings drawn too: members join, publish names, suffer faults, leave and die."""
+"""How soon a newcomer knows the cluster, and how soon gossip spreads names."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -6,7 +6,7 @@ from typing import Any, Final
 import simharness as sim
 from simharness.checks.templates import Facts, Template
 from simharness.model.assertions import Assertion
-from simharness.model.mutations import LossBurst, Mutation, PeerKill
+from simharness.model.mutations import Mutation, PeerKill
 from simharness.model.units import NS_PER_MS
 from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions.true_views import ViewsAreTrue
@@ -16,7 +16,7 @@ from simharness.systems.swim.protocol_checks import (
     rounds_keep_their_time,
     traffic_settles,
 )
-from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster
+from simharness.systems.swim.strategies import swim_cluster
 
 _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 500, 200, 2_000
 _SUSPICION_FACTOR: Final = 3
@@ -123,59 +123,6 @@ class Joins(SwimProperty):
     max_examples = 16
 
 
-_FAULT_MS: Final = 2_000
-_RECOVERY_MS: Final = 25_000
-
-
-def _eventful(numbers: Numbers) -> sim.Scenario:
-    """Hit some peers with one fault, during a time of loss on all links. Meanwhile the last peer dies or leaves."""
-    ids = peer_ids(numbers["peers"])
-    *staying, last = ids
-    victims = tuple(staying[: min(numbers["victims"], len(staying) - 1) or 1])
-    others = tuple(peer for peer in ids if peer not in victims)
-    script = short_fault(FAULT_KINDS[numbers["fault"]], _FAULT_MS, numbers["length_ms"], victims, others)
-    end_ms = _FAULT_MS + numbers["length_ms"]
-    if numbers["burst_ppm"]:
-        links = tuple(
-            sim.LinkRef(source=source, target=target) for source in others for target in others if source != target
-        )
-        script += (
-            [LossBurst(at_ns=0, links=links, prob_ppm=numbers["burst_ppm"], duration_ns=end_ms * NS_PER_MS)]
-            if links
-            else []
-        )
-    gone_ns = numbers["gone_ms"] * NS_PER_MS
-    own: dict[str, dict[str, Any]] = {last: {"leave_at_ns": gone_ns}} if numbers["leaves"] else {}
-    script += [] if numbers["leaves"] else [PeerKill(at_ns=gone_ns, peer=last)]
-    return _cluster(numbers, own, script, (max(end_ms, numbers["gone_ms"]) + _RECOVERY_MS,), joining=False)
-
-
-class Lifecycle(SwimProperty):
-    """Each node keeps the rules of the protocol at every step, with any settings. After the faults each view is true.
-
-    Some peers are cut off in one direction or both, paused or restarted, for less or more than a suspicion timeout. The others lose
-    messages meanwhile, and one of them dies or leaves. Half of the examples use Lifeguard.
-    """
-
-    scenarios = sim.space(
-        _eventful,
-        peers=range(3, 9),
-        fault=range(len(FAULT_KINDS)),
-        victims=(1, 2),
-        length_ms=range(200, 10_001, 50),
-        burst_ppm=(0, 100_000, 300_000),
-        gone_ms=range(500, 8_001, 50),
-        leaves=(0, 1),
-        **_SETTINGS,
-    )
-    assertions = (
-        rounds_keep_their_time,
-        Template(_true_in_the_end),
-        traffic_settles,
-    )
-    max_examples = 50
-
-
 _PLAIN: Final = {"lifeguard": 0, "names": 0, "message_bytes": 4_096, "fanout": 3, "updates": 6}
 _SPREAD_MS: Final = 4_000
 """The first round of anti-entropy comes later."""
@@ -205,35 +152,4 @@ class NamesByGossip(SwimProperty):
 
     scenarios = sim.space(_publishing, peers=range(3, 9), latency_ms=_SETTINGS["latency_ms"])
     assertions = (Template(_known_by_gossip), traffic_settles)
-    max_examples = 10
-
-
-_LEAVE_MS: Final = 12_000
-
-
-def _shrinking(numbers: Numbers) -> sim.Scenario:
-    """Let the first peer die. Later the second leaves, while the link between the last two may be down in one direction."""
-    ids = peer_ids(numbers["peers"])
-    script: list[Mutation] = [PeerKill(at_ns=NS_PER_MS, peer=ids[0])]
-    if numbers["link_down"]:
-        script += short_fault("outbound", _LEAVE_MS, 4_000, ids[-2:-1], ids[-1:])
-    own: dict[str, dict[str, Any]] = {peer: {"gossip_lambda": numbers["gossip_lambda"]} for peer in ids}
-    own[ids[1]]["leave_at_ns"] = _LEAVE_MS * NS_PER_MS
-    return _cluster({**_PLAIN, **numbers}, own, script, (_LEAVE_MS + 10_000,), joining=False)
-
-
-class GossipBudget(SwimProperty):
-    """Each member sends an update exactly as often as its settings say, and then no more.
-
-    The number depends on how many members live, so one peer has died before. A send that fails does not count.
-    """
-
-    scenarios = sim.space(
-        _shrinking,
-        peers=range(6, 12),
-        latency_ms=_SETTINGS["latency_ms"],
-        updates=_SETTINGS["updates"],
-        gossip_lambda=(3, 1, 2, 4),
-        link_down=(0, 1),
-    )
     max_examples = 10

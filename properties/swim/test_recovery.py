@@ -10,7 +10,6 @@ from simharness.model.units import NS_PER_MS
 from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions import ConvergenceAfter
 from simharness.systems.swim.assertions import DeadPeerResurrectsWithin as Resurrects
-from simharness.systems.swim.assertions import NameResolvesWithin as Resolves
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster
 
@@ -69,40 +68,6 @@ class PartitionHeal(SwimProperty):
     )
     assertions = (Template(_after_heal),)
     max_examples = 12
-
-
-def _cut_with_names(numbers: Numbers) -> sim.Scenario:
-    return _cut(numbers, own=lambda peer: {"names": [f"service-{peer}"]})
-
-
-def _names_resolve(facts: Facts) -> Iterator[Assertion]:
-    """Require that every name resolves on every peer. Before the heal it resolves only at its owner."""
-    peers = facts.peers("swim")
-    last_ns = max((snapshot.at_ns for snapshot in facts.scenario.snapshots), default=0)
-    for mutation in facts.mutations:
-        if isinstance(mutation, Heal) and last_ns <= facts.end_ns:
-            for peer in peers:
-                yield Resolves(
-                    name=f"service-{peer}", observers=peers, from_ns=last_ns, within_ns=facts.end_ns - last_ns
-                )
-
-
-class NamesSurvive(SwimProperty):
-    """A name resolves on every peer again, once its owner, which was falsely declared Dead, is known to be alive.
-
-    The last snapshot is judged, so the name must also remain. Exists for FALSE_DEATH_ERASES_NAMES: the tombstone has priority over
-    the owner's registration, and the owner never registers again.
-    """
-
-    scenarios = sim.space(
-        _cut_with_names,
-        peers=range(3, 7),
-        latency_ms=range(5, 101, 5),
-        loss_ppm=range(0, 50_001, 10_000),
-        away=range(1, 3),
-    )
-    assertions = (Template(_names_resolve),)
-    max_examples = 10
 
 
 _KILL_MS = 1_000
@@ -186,36 +151,3 @@ class PauseExcused(SwimProperty):
         lost_ms=(0, *range(2_500, 3_901, 100)),
     )
     max_examples = 40
-
-
-def _whispering(numbers: Numbers) -> sim.Scenario:
-    """Isolate the last peer until it suspects the others, let it send gossip for a moment, and isolate it again."""
-    ids = peer_ids(numbers["peers"])
-    heal_ms = _CUT_MS + numbers["cut_ms"]
-    again_ms = heal_ms + numbers["open_ms"]
-    cuts = [Partition(at_ns=at_ms * NS_PER_MS, peers_a=ids[:-1], peers_b=ids[-1:]) for at_ms in (_CUT_MS, again_ms)]
-    return swim_cluster(
-        numbers,
-        duration_ms=again_ms + 2_000,
-        timeout_ms=400,
-        suspicion_ms=6_000,
-        script=(cuts[0], Heal(at_ns=heal_ms * NS_PER_MS), cuts[1]),
-    )
-
-
-class RumoursSettled(SwimProperty):
-    """When a peer answers a probe, the prober drops all older suspicions about it and never spreads them.
-
-    The third of three peers is isolated, too briefly for a death, and suspects the others. It sends this suspicion to one of them
-    while that peer has an open probe of the other. Exists for CLAIM_SURVIVES_ACK: with this bug the suspicion survives the Ack
-    and goes out with the next Ping. It is believed if the answer to that Ping is late.
-    """
-
-    scenarios = sim.space(
-        _whispering,
-        peers=(3,),
-        latency_ms=range(100, 191, 10),
-        cut_ms=range(2_000, 4_001, 20),
-        open_ms=range(200, 901, 25),
-    )
-    max_examples = 60

@@ -8,7 +8,7 @@ from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.systems.swim.node import SwimNode
 
-NAMES = ("mesh_under_faults", "pause_excused", "restart_rejoin", "names_survive", "rumours_settled")
+NAMES = ("mesh_under_faults", "pause_excused", "restart_rejoin", "names_in_operation", "cluster_operation")
 CASES = [
     pytest.param(name, seed, marks=[pytest.mark.slow] if seed or name != "pause_excused" else [])
     for name in NAMES
