@@ -1,21 +1,20 @@
-"""The order of SWIM's properties: those that find most bugs for their cost run first."""
+"""The order of SWIM's properties: the broadest runs first, then the cheap ones. So `-x` stops early."""
 
 from pathlib import Path
 from typing import Final
 
 import pytest
 
-_FIRST: Final = (
+_ORDER: Final = (
     "ClusterOperation",
-    "ConfirmedDeath",
-    "NamesByGossip",
-    "Lifecycle",
-    "Joins",
-    "GossipBudget",
-    "PauseExcused",
-    "OutageAfterLoss",
+    *("JoinCost", "SlowNetwork", "ReturningPeer", "SlowHost", "MessageSize", "SmallRelayQueue"),
+    *("HealthyCluster", "RelayHol", "ConfirmedDeath", "MeshUnderShortFaults", "NamesByGossip", "StageDeath"),
+    *("GossipEnds", "GossipFlapHealthy", "GossipFlap", "DemandServed", "OutageSettles", "PauseExcused"),
+    *("DeathDuringPauses", "AsymmetricLoss", "NamesInOperation", "RelayConnDrop", "RestartRejoin", "OutageOfOne"),
+    *("PartitionHeal", "ShortFaults", "KillDetect", "LastingFault", "MeshUnderFaults", "RollingUpgrade"),
+    *("DeathDuringRestarts", "DetectionTime", "Joins"),
 )
-"""Chosen with `tests/benchmarks/swim_mutants.py`, which names the property that kills each mutant."""
+"""The state machine finds most bugs within its first examples. The others are sorted by processor time. Unlisted tests are last."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -27,4 +26,4 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 def _rank(item: pytest.Item) -> int:
     name = item.nodeid.split("::")[1]
-    return _FIRST.index(name) if name in _FIRST else len(_FIRST)
+    return _ORDER.index(name) if name in _ORDER else len(_ORDER)
