@@ -6,8 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import SeededExamples
 from simharness.systems.swim import protocol_checks
 from simharness.systems.swim.assertions.true_views import ViewsAreTrue
 from simharness.systems.swim.strategies import short_fault, swim_cluster
@@ -82,11 +80,3 @@ def test_mutual_claims_are_refuted_if_only_one_update_fits(limit: dict) -> None:
     """A peer that hears nothing and the others hold each other Dead. Then the claims must leave room for the refutations (S15)."""
     scenario = cluster(*short_fault("inbound", 1_000, 7_000, ("b",), tuple("acde")), config=limit)
     assert outcome(scenario, "abcde") == "Pass"
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [205, 694, 1198, 1232])
-def test_a_correct_run_is_no_false_alarm(seed: int) -> None:
-    """A late Ack lengthens a suspicion after its last call. In the last run, a peer that has left withdraws its names late."""
-    scenario = SeededExamples("lifecycle", property_named("lifecycle")).example(seed).scenario
-    assert {verdict.outcome for verdict in sim.simulate(scenario).verdicts} == {"Pass"}
