@@ -13,7 +13,7 @@ _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
     "HEARSAY_OVER_EVIDENCE": ("gossip_flap", "no_flap_while_probes_ok", 0, 4),
     "TIMER_SURVIVES_REFUTATION": ("cluster_operation", "swim_rules_hold", 4, 4),
     "ONE_STEP_REFUTE": ("restart_rejoin", "dead_peer_resurrects_within", 2, 4),
-    "FALSE_DEATH_ERASES_NAMES": ("cluster_operation", "swim_rules_hold", 4, 4),
+    "FALSE_DEATH_ERASES_NAMES": ("cluster_operation", "ViewsAreTrue", 4, 4),
     "DEMAND_QUEUE_STUCK": ("demand_served", "swim_rules_hold", 0, 4),
     "PROBE_KEY_SHARED": ("cluster_operation", "swim_rules_hold", 4, 4),
     "COMBINED_PIGGYBACK": ("message_size", "message_size_bounded", 0, 4),
