@@ -48,7 +48,7 @@ PACKAGE = "simharness.systems.swim"
 FOLDER = Path(import_module(PACKAGE).__path__[0])
 NOT_ALGORITHM = (
     *("__init__", "bugs", "cache", "checks", "config", "diagnostics", "host", "host_codec", "ids", "introspector"),
-    *("kind", "messages", "strategies", "system", "wire", "wire_schema"),
+    *("kind", "messages", "operations", "properties", "strategies", "system", "wire", "wire_schema"),
 )
 """How the names of these modules end: the adapter, the codec, the data types and the means of testing."""
 KILLED = ("failed", "aborted", "hung")

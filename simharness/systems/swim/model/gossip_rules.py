@@ -162,7 +162,9 @@ class PendingGossip:
             return GossipRule.CONGESTION_STOPS_GOSSIP if is_congested else GossipRule.GOSSIP_FILLS_ITS_LIMITS, None
         if not missing or (len(seen) == len(due) and missing[0].rule is GossipRule.UPDATE_IS_SENT_ITS_BUDGET):
             return GossipRule.URGENT_GOSSIP_GOES_FIRST, missing[0] if missing else None
-        return GossipRule.CONGESTION_STOPS_GOSSIP if is_congested else missing[0].rule, missing[0]
+        if is_congested and len(seen) != len(due):  # a congestion explains how many updates are sent, not which
+            return GossipRule.CONGESTION_STOPS_GOSSIP, missing[0]
+        return missing[0].rule, missing[0]
 
 
 def strength(claim: Record | Claim) -> tuple[int, MemberState]:
