@@ -8,7 +8,15 @@ import pytest
 _ORDER: Final = (
     "ClusterOperation",
     *("JoinCost", "SlowNetwork", "ReturningPeer", "SlowHost", "MessageSize", "SmallRelayQueue"),
-    *("HealthyCluster", "RelayHol", "ConfirmedDeath", "MeshUnderShortFaults", "NamesByGossip", "StageDeath"),
+    *(
+        "HealthyCluster",
+        "RelayHol",
+        "ConfirmedDeath",
+        "MeshUnderShortFaults",
+        "NamesByGossip",
+        "OutageAfterLoss",
+        "StageDeath",
+    ),
     *("GossipEnds", "GossipFlapHealthy", "GossipFlap", "DemandServed", "OutageSettles", "PauseExcused"),
     *("DeathDuringPauses", "AsymmetricLoss", "NamesInOperation", "RelayConnDrop", "RestartRejoin", "OutageOfOne"),
     *("PartitionHeal", "ShortFaults", "KillDetect", "LastingFault", "MeshUnderFaults", "RollingUpgrade"),

@@ -224,6 +224,39 @@ class ShortFaults(SwimProperty):
     max_examples = 6
 
 
+def _lost_then_cut_off(numbers: Numbers) -> sim.Scenario:
+    """Lose one probe of the second peer. Cut that peer off soon after its own next Ping, for nearly a suspicion timeout."""
+    observer, victim = ((peer,) for peer in peer_ids(numbers["peers"]))
+    probe_ms = numbers["probe"] * _INTERVAL_MS
+    outage_ms = probe_ms + numbers["shift_ms"] + numbers["gap_ms"]
+    script = [
+        *short_fault("pause", 100, numbers["shift_ms"], victim, observer),  # its probes then come so much later
+        *short_fault("inbound", probe_ms - 100, 100, victim, observer),
+        *short_fault("outage", outage_ms, _SUSPICION_MS - numbers["shorter_ms"], victim, observer),
+    ]
+    return _cluster(numbers, outage_ms + _SUSPICION_MS + _SETTLED_MS, script)
+
+
+class OutageAfterLoss(SwimProperty):
+    """An outage that is shorter than a suspicion timeout makes no peer Dead, even if a probe was lost just before it.
+
+    The peer is heard in between, so the suspicion must count from then. With two peers no relay saves the probe. Exists for
+    SIGN_OF_LIFE_IGNORED.
+    """
+
+    scenarios = sim.space(
+        _lost_then_cut_off,
+        peers=(2,),
+        latency_ms=range(5, 41, 5),
+        probe=range(3, 7),
+        shift_ms=range(150, 351, 50),
+        gap_ms=range(40, 101, 10),
+        shorter_ms=range(10, 201, 10),
+    )
+    assertions = (only_dead_peers_declared_dead,)
+    max_examples = 40
+
+
 _TRANSMITS: Final = 3
 
 

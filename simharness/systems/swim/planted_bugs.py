@@ -33,7 +33,7 @@ _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
     "NAME_DIES_WITH_ONE_OWNER": ("names_in_operation", "name_resolves_within", 3, 6),
     "RESTART_LEAVES_AGAIN": ("rolling_upgrade", "all_alive_at", 6, 4),
     "CLAIM_SURVIVES_ACK": ("cluster_operation", "swim_rules_hold", 4, 4),
-    "SIGN_OF_LIFE_IGNORED": ("cluster_operation", "swim_rules_hold", 4, 4),
+    "SIGN_OF_LIFE_IGNORED": ("outage_after_loss", "only_dead_peers_declared_dead", 3, 2),
     "STATE_NEVER_COMPARED": ("lasting_fault", "KnowEachOther", 5, 5),
     "SEEDS_FORGOTTEN": ("lasting_fault", "KnowEachOther", 5, 5),
     "OLD_METADATA_WINS": ("lasting_fault", "KnowEachOther", 5, 5),

@@ -41,6 +41,7 @@ SYSTEM: Final = Plugin(
         "mesh_under_short_faults": f"{LIBRARY}/swim/test_clusters.py:MeshUnderShortFaults",
         "message_size": f"{LIBRARY}/swim/test_clusters.py:MessageSize",
         "names_in_operation": f"{LIBRARY}/swim/test_operations.py:NamesInOperation",
+        "outage_after_loss": f"{LIBRARY}/swim/test_operations.py:OutageAfterLoss",
         "outage_of_one": f"{LIBRARY}/swim/test_operations.py:OutageOfOne",
         "outage_settles": f"{LIBRARY}/swim/test_operations.py:OutageSettles",
         "short_faults": f"{LIBRARY}/swim/test_operations.py:ShortFaults",
