@@ -23,9 +23,10 @@ from simharness.systems.swim.assertions import (
     NameResolvesWithin,
     NoDeadWhenProbesOk,
     NoFlapWhileProbesOk,
+    SwimRulesHold,
 )
 from simharness.systems.swim.properties import SwimProperty
-from simharness.systems.swim.strategies import OWN_RELAY, RELAY, behind, swim_cluster
+from simharness.systems.swim.strategies import OWN_RELAY, RELAY, behind, swim_cluster, with_model
 
 # --- battery A ----------------------------------------------------------------------------------------------------------
 
@@ -225,3 +226,6 @@ def test_two_faults_violate_no_more_than_each_alone(times: Times, seed: int) -> 
     """Family F over overlap, order and length: what the compound violates is within the union of its parts."""
     both = scenario_of(times, (*partition(times), *conn_down(times)), seed)
     assert excess(times, seed) == set(), emit(both)
+    checked = msgspec.structs.replace(with_model(both), assertions=(SwimRulesHold(),))
+    (verdict,) = simulate(checked, KINDS).verdicts
+    assert verdict.outcome == "Pass", f"{verdict.note}\n{emit(checked)}"

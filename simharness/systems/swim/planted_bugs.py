@@ -43,14 +43,17 @@ _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
     "NO_BACKOFF": ("slow_network", "all_alive_throughout", 1, 4),
     "GOSSIP_FILLS_QUEUE": ("small_relay_queue", "only_dead_peers_declared_dead", 1, 4),
 }
-"""Bug -> the property, its assertion that must fail, and the most mutations and peers of the shrunk scenario."""
+"""Bug -> the property, an assertion that it fails, and the most mutations and peers of the shrunk scenario.
+
+Most bugs break a rule of the model before that assertion fails, so `swim_rules_hold` counts too.
+"""
 
 BUGS: Final = tuple(
     PlantedBug(
         name=bug.value,
         breaks=description(bug),
         searched_with=searched_with,
-        found_by=(assertion, "swim_rules_hold"),
+        found_by=tuple(dict.fromkeys((assertion, "swim_rules_hold"))),
         budget=property_named(searched_with).max_examples,
         max_faults=max_faults,
         max_peers=max_peers,
