@@ -17,7 +17,7 @@ _ORDER: Final = (
         "OutageAfterLoss",
         "StageDeath",
     ),
-    *("GossipEnds", "GossipFlapHealthy", "GossipFlap", "DemandServed", "OutageSettles", "PauseExcused"),
+    *("GossipEnds", "GossipFlap", "GossipFlapHealthy", "DemandServed", "OutageSettles", "PauseExcused"),
     *("DeathDuringPauses", "AsymmetricLoss", "NamesInOperation", "RelayConnDrop", "RestartRejoin", "OutageOfOne"),
     *("PartitionHeal", "ShortFaults", "KillDetect", "LastingFault", "MeshUnderFaults", "RollingUpgrade"),
     *("DeathDuringRestarts", "DetectionTime", "Joins"),
