@@ -70,7 +70,8 @@ class Model:
             for group in self._groups:
                 group.step(step)
         except Broken as broken:
-            steps = {id(step): step for step in (*broken.earlier, step)}.values()
+            named = (*broken.earlier, step)
+            steps = [one for place, one in enumerate(named) if all(one is not other for other in named[:place])]
             in_order = sorted(steps, key=lambda step: (step.now_ns, step.tick))
             self.broken = {
                 "rule": broken.rule.name,
