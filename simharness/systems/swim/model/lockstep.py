@@ -1,4 +1,4 @@
-"""Runs all groups of rules beside one process of a node, until the first rule is broken."""
+"""Runs all groups of rules beside one process of a node, until the first rule is broken (ruling S27)."""
 
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
