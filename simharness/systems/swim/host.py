@@ -225,6 +225,7 @@ class SwimHost:
             incarnation=incarnation,
             restarted=bool(instance),
         )
+        self._interval_ns: int = config["probe_interval_ns"]
         self._model: Model | None = None
         if config.get("check_model"):
             others = tuple([member for member in members if member[0] != own])
@@ -236,7 +237,7 @@ class SwimHost:
         """Tick the node."""
         self._catch_up()
         outputs = self.node.tick(now_ns)
-        self.idle_ticks.until_ns = self.node.idle_until_ns()
+        self._sleep(now_ns)
         if self._model is not None:
             return self._checked(None, now_ns, outputs, [])
         return self._actions(outputs, []) if outputs else _NOTHING
@@ -285,7 +286,7 @@ class SwimHost:
             self.node.unregister(operation.name)
         else:
             self.node.set_metadata(operation.relay_url, operation.node_name)
-        self.idle_ticks.until_ns = self.node.idle_until_ns()
+        self._sleep(now_ns)
         return self._checked(operation, now_ns, outputs, [])
 
     def snapshot(self) -> bytes:
@@ -305,6 +306,11 @@ class SwimHost:
             raise EngineAbort(rule="unknown-command", detail=detail, host_id=self.id, at_ns=now_ns) from None
         actions = self._receive(given, now_ns) if command.call == "receive" else self.operate(given, now_ns)
         return [*actions, Answer(command.id)]
+
+    def _sleep(self, now_ns: int) -> None:
+        """Let the engine skip idle ticks. The model judges them at the next call, so that must come, even if the node is wrong."""
+        until_ns = self.node.idle_until_ns()
+        self.idle_ticks.until_ns = until_ns if self._model is None else min(until_ns, now_ns + self._interval_ns)
 
     def _catch_up(self) -> None:
         """Tell the node of the ticks that the engine has skipped."""
@@ -348,7 +354,7 @@ class SwimHost:
             return self._actions([InputRefused("codec", text, None)], [])
         receipts: list[Action] = [self._receipt(message)] if self._records_receipts else []
         outputs = self.node.handle(message, now_ns)
-        self.idle_ticks.until_ns = self.node.idle_until_ns()
+        self._sleep(now_ns)
         return self._checked(message, now_ns, outputs, receipts)
 
     def _receipt(self, message: Any) -> RecordEvent:

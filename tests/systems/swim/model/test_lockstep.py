@@ -11,6 +11,7 @@ from simharness.systems.swim.messages import Ack
 from simharness.systems.swim.model import lockstep
 from simharness.systems.swim.model.rules import Broken, Rules
 from simharness.systems.swim.model.steps import Step, Tick
+from simharness.systems.swim.node import SwimNode
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster, with_model
 from simharness.systems.swim.system import SYSTEM
@@ -26,6 +27,15 @@ def test_a_pass_needs_the_model() -> None:
     """Without it nothing was checked."""
     assert sim.simulate(with_model(CLUSTER)).verdicts[0].outcome == "Pass"
     assert sim.simulate(CLUSTER).verdicts[0].outcome == "Inconclusive"
+    kills = tuple(sim.mutations.PeerKill(at_ns=0, peer=peer.id) for peer in CLUSTER.peers)
+    nobody_runs = msgspec.structs.replace(with_model(CLUSTER), mutations=kills)
+    assert sim.simulate(nobody_runs).verdicts[0].outcome == "Inconclusive"
+
+
+def test_a_node_that_skips_all_ticks_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It causes no further step, so the host must wake the model."""
+    monkeypatch.setattr(SwimNode, "idle_until_ns", lambda _: 10**15)
+    assert sim.simulate(with_model(CLUSTER)).verdicts[0].outcome == "Fail"
 
 
 def test_skipped_ticks_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
