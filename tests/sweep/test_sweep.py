@@ -28,7 +28,7 @@ from tests.cli.support import BREAKS, HOLDS, Terminal
 from tests.documents import ROOT
 from tests.shrink.test_shrinker import noisy
 
-SPACE = "demand_served"
+SPACE = "healthy_cluster"
 """A quick one."""
 
 BROKEN = "--bug=OWN_PAUSE_COUNTED"
@@ -55,6 +55,7 @@ def echo_file(path: Path, assertion: str, **changes: Any) -> Path:
 
 @pytest.mark.parametrize("name", [name for name in registry.names("properties") if "_under_" not in name])
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_a_space_is_a_function_of_the_seed(name: str) -> None:
     """Every space: the same scenario each time, another for another seed, a file that loads."""
     examples = SeededExamples(name, property_named(name))
@@ -157,7 +158,7 @@ def test_killed_and_taken_up(tmp_path: Path) -> None:
         time.sleep(0.01)
     os.killpg(process.pid, signal.SIGKILL)
     process.wait()
-    hard.write_bytes(hard.read_bytes() + b'{"space":"dem')
+    hard.write_bytes(hard.read_bytes() + b'{"space":"hea')
     for file in (calm, hard):
         assert subprocess.run([*words[:-3], "1", "--out", str(file)], cwd=ROOT, check=False).returncode in (0, 3)
     assert hard.read_bytes() == calm.read_bytes()
