@@ -96,6 +96,7 @@ def test_every_property_makes_a_claim(name: str) -> None:
 
 @pytest.mark.parametrize("name", [name for name in registry.names("properties") if name != "gossip_flap"])
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_properties_conclude(name: str) -> None:
     """A handful of examples of each: all Pass but for a tenth that says nothing."""
     machine = property_named(name)

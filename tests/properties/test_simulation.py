@@ -150,6 +150,7 @@ def test_a_disagreement_is_seen():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", registry.names("properties"))
+@pytest.mark.nightly
 def test_stream_and_bundle_agree_on_the_examples_of_the_library(name):
     """The machine stops at a Fail of the stream, and reports that of the bundle."""
     drawn = SeededExamples(name, property_named(name)).example(1).scenario

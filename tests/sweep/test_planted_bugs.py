@@ -32,7 +32,10 @@ def test_exemptions_are_few_and_have_a_reason(system: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["COMBINED_PIGGYBACK", "TIMER_SURVIVES_PAUSE", "CLAIM_SURVIVES_ACK"])
+@pytest.mark.parametrize(
+    "name",
+    ["COMBINED_PIGGYBACK", "TIMER_SURVIVES_PAUSE", pytest.param("CLAIM_SURVIVES_ACK", marks=pytest.mark.nightly)],
+)
 def test_a_bug_is_found_twice_in_the_same_way(name: str) -> None:
     """Within the budget, by the named assertion, shrunk, with a file that replays."""
     bug = SWIM[name]

@@ -76,6 +76,7 @@ def shown(bug: PlantedTrainingBug) -> Any:
 
 @pytest.mark.parametrize("bug", [shown(bug) for bug in SWEPT_BUGS if not bug.guards])
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_it_broke_when_a_fold_turned(bug: PlantedTrainingBug) -> None:
     """For every planted bug: a verdict's record is the one with which its fold turned to Fail, the headline's the earliest."""
     played, verdicts = failing(bug)
