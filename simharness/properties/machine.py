@@ -140,7 +140,10 @@ class SimulationMachine(RuleBasedStateMachine):
     max_pending: ClassVar[int] = EXAMPLE_PENDING
     """The maximum number of queued entries in one example. An example with more fails."""
     requires: ClassVar[tuple[str, ...] | None] = None
-    """Counters that must be non-zero with `--sim-coverage`. None means the named faults and events, and planned faults."""
+    """Counters that must be non-zero with `--sim-coverage`. None means the named events.
+
+    If no fault is among them, each named or planned fault is required too.
+    """
     name: ClassVar[str] = ""
     """The property's name in reports; made from the class name if empty."""
 

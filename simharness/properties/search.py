@@ -18,6 +18,7 @@ from simharness.properties import _hypothesis, session_options
 from simharness.properties.distinct_failures import deciding_failure, goes_on_after
 from simharness.properties.failures import Failure, PropertyFailedError, failure_error
 from simharness.properties.faults.allowed import ENDS, Faults
+from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.judge import Judge
 from simharness.properties.judge_run import Example
 from simharness.properties.session_options import PropertyStats
@@ -83,16 +84,16 @@ class Searchable:
     def required(self, injected: Iterable[str]) -> tuple[str, ...]:
         """Return the counters that must not stay zero, given the kinds of faults that were injected.
 
-        `--sim-coverage` and sweeps share this rule. Without a list in `requires`, these are the named events and faults, and
-        the faults that the scenarios plan.
+        `--sim-coverage` and sweeps share this rule. They are those of `requires`, by default the named events. If no fault is
+        among them, the named and the planned faults are added. So a list of events cannot exempt the faults.
         """
-        if self.requires is not None:
-            return self.requires
-        aimed = [f"event:{name}" for name in self.faults.events or ()]
-        if self.faults.is_default:  # they include disk crashes, and correct code need not use its disk
-            return tuple(aimed)
+        aimed = tuple([f"event:{name}" for name in self.faults.events or ()])
+        listed = aimed if self.requires is None else self.requires
+        # The default faults include disk crashes, and correct code need not use its disk.
+        if self.faults.is_default or any(name in FAULTS for name in listed):
+            return listed
         planned = [kind for kind in injected if kind not in ENDS]  # the quiet phase adds ends to any scenario
-        return tuple(dict.fromkeys((*self.faults.kinds, *planned, *aimed)))
+        return tuple(dict.fromkeys((*self.faults.kinds, *planned, *listed)))
 
 
 def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin], *, twice: bool) -> None:

@@ -292,12 +292,14 @@ def test_only_a_named_fault_must_have_an_effect(simharness: Terminal, is_default
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("requires", "codes"), [(None, (3, 1)), (("peer_kill",), (0, 0))])
+@pytest.mark.parametrize(
+    ("requires", "codes"), [(None, (3, 1)), (("event:EchoReceived",), (3, 1)), (("peer_kill",), (0, 0))]
+)
 def test_pytest_and_a_sweep_require_the_same_faults(
     simharness: Terminal, requires: tuple[str, ...] | None, codes: tuple[int, int]
 ) -> None:
-    """A planned fault must have an effect, unless `requires` leaves it out. It counts in the summary if it has one."""
-    name = f"test_planned_{codes[0]}"
+    """A planned fault must have an effect, unless `requires` lists other faults. It counts in the summary if it has one."""
+    name = f"test_planned_{codes[0]}_{len(requires or ())}"
     project(simharness.directory, **{name: _PLANNED.format(requires=requires)})
     said = simharness("sweep", f"{name}.py::Planned", "--seeds", "0..1", "--jobs", "1")
     done = run_pytest(simharness.directory, "-q", "--sim-coverage", "--sim-examples=1")
