@@ -46,11 +46,11 @@ _LINK: Final = ("latency_ns", "jitter_stddev_ns", "loss_prob_ppm", "reorder_prob
 """The settings of links that a report shows."""
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped early. To go on: simharness shrink {}"
 _SHRINK_SECONDS: Final = (
-    "          Only a search shrinks drawn values. To give it more than {} s, remove its file in {}/known, "
-    "and run pytest with --sim-shrink-seconds"
+    "          Only pytest shrinks drawn values too. To give it more than {} s, {}raise --sim-shrink-seconds"
 )
 _KNOWN: Final = (
     "known:    found earlier; this is the saved file, with the settings, arguments, faults and assertions of that time.\n"
+    "          The seed below is that of the search that found it.\n"
     "          It runs first until it passes, even if the test no longer allows them. To forget it, remove {}"
 )
 SHARED_STATE: Final = "shared_state"
@@ -186,7 +186,8 @@ def describe(failure: Failure, session: Session, history: Sequence[str] = (), *,
 
 def _how_to_shrink_more(file: str, session: Session) -> list[str]:
     seconds = session.options.shrink_seconds
-    more_time = [_SHRINK_SECONDS.format(seconds, session.options.artefacts)] if seconds else []
+    forget = f"remove {session.known_file} and " if session.known_file else ""  # a known failure is not shrunk again
+    more_time = [_SHRINK_SECONDS.format(seconds, forget)] if seconds else []
     return [_CAN_SHRINK_MORE.format(shlex.quote(file)), *more_time]
 
 
@@ -211,7 +212,8 @@ def _as_python(failure: Failure, replayed: Replayed | None, file: str) -> list[s
         ]
     groups: dict[str, list[str]] = {}
     for peer in scenario.peers:
-        groups.setdefault(" ".join(filter(None, (peer.kind, _config_text(scenario, peer)))), []).append(peer.id)
+        # Peers that differ only in settings that are cut off share a line.
+        groups.setdefault(shorten(f"{peer.kind} {_config_text(scenario, peer)}", _MAX_COMMENT), []).append(peer.id)
     link = ", ".join(
         f"{name}={value}" for name, value in as_table(scenario.default_link).items() if value and name in _LINK
     )

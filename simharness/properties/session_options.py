@@ -216,6 +216,8 @@ class Session:
     def __init__(self, options: Options) -> None:
         self.options = options
         self.kinds = KINDS
+        self.known_file = ""
+        """The file in which the running search remembers its failure, as a report names it; empty if it has none."""
         self.observer = Observer()
         self.around_search: Callable[[Any], AbstractContextManager[object]] = nullcontext
         """Encloses each search. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""

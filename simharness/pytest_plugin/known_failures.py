@@ -99,6 +99,7 @@ class KnownFailures:
         identity = " ".join((f"{key}::{name}", *options.overrides.words("--sim-option")))
         self._path = _folder(options, root).joinpath(f"{file_name(identity, name)}.json")
         self._shown_path = os.path.relpath(self._path, options.directory)
+        session.known_file = self._shown_path if self._remembers else ""
         self._records = _read(self._path, options) if self._remembers else []
         self._stats = session.stats(name)
         self._repeated: list[Options] = []

@@ -163,7 +163,7 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     influences += [Influence(message) for message in nearest if message not in shown]
     rows |= {
         *(_row(timeline, influence) for influence in influences if influence.record not in cited),
-        *(_evidence_row(event) for event in cited),
+        *(_evidence_row(event, failure) for event in cited),
         *_last_packet_rows(timeline, cited),
         *_lost_rows(timeline, failure, failed_ns),
         *_fault_rows(run, failed_ns),
@@ -196,8 +196,8 @@ def _is_counted(event: Event) -> bool:
     return is_own and event.host is not None
 
 
-def _evidence_row(event: Event) -> HistoryRow:
-    where, text = event.host or "network", describe_event(event)
+def _evidence_row(event: Event, failure: FailedCheck) -> HistoryRow:
+    where, text = event.host or "network", failure.claim if failure.is_explained else describe_event(event)
     return HistoryRow(event.at_ns, _order_of(event), where, text, "broken", int(_is_counted(event)))
 
 
