@@ -89,6 +89,21 @@ def test_a_late_ack_doubles_the_timeout_and_a_timely_one_restores_it() -> None:
     assert budgets == [3, 6, 3]
 
 
+def test_a_fast_ack_after_a_failed_send_does_not_cancel_a_later_backoff() -> None:
+    """That Ack comes before the tick from which its probe counts. The factor of the peer's timeout must still not fall below 1."""
+    node = alone()
+    [ping] = sent(node.report_send_failure(B, 0))
+    node.handle(ack_of(ping), 0)
+    now, budgets = 0, []
+    # The timely Ack of C ends the backoff of the whole node, so only that of B is left.
+    for peer, wait in ((B, 4), (C, 0), (B, 7)):
+        [ping] = sent(node.report_send_failure(peer, now * TICK))
+        budgets += [event.budget_ticks for event in events(run_ticks(node, wait, now), ProbeTimedOut)]
+        now += wait
+        node.handle(ack_of(ping), now * TICK)
+    assert budgets == [3, 6]
+
+
 @pytest.mark.parametrize("queue_full", [False, True])
 def test_a_full_queue_stops_the_gossip_until_a_probe_is_answered(queue_full: bool) -> None:
     node = alone()
