@@ -7,7 +7,11 @@ from typing import Any
 import pytest
 
 import simharness as sim
+from simharness.systems.swim.diagnostics import ProbeSent
+from simharness.systems.swim.messages import Ack
+from simharness.systems.swim.outbox import Outgoing
 from simharness.systems.swim.strategies import short_fault, swim_cluster
+from tests.systems.swim.driver import events
 from tests.systems.swim.model.lockstep import broken_rule
 
 MS = sim.NS_PER_MS
@@ -32,48 +36,60 @@ def test_the_node_keeps_the_rules(*, lifeguard: bool) -> None:
     assert broken_rule(cluster(lifeguard=lifeguard)) is None
 
 
-@pytest.mark.parametrize(
-    ("bug", "rule"),
-    [
-        ("PROBE_KEY_SHARED", "PING_HAS_NEXT_SEQUENCE"),
-        ("CHANGE_RESTARTS_ROUND", "PROBES_GO_ROUND"),
-        ("DEMAND_QUEUE_STUCK", "DOUBT_DEMANDS_A_PROBE"),
-        ("OWN_PAUSE_COUNTED", "PAUSE_REPEATS_THE_PROBE"),
-        ("NO_BACKOFF", "SUSPECT_IS_PINGED"),
-    ],
-)
+PLANTED_BUGS = [
+    ("PROBE_KEY_SHARED", "PING_HAS_NEXT_SEQUENCE"),
+    ("CHANGE_RESTARTS_ROUND", "PROBES_GO_ROUND"),
+    ("DEMAND_QUEUE_STUCK", "DOUBT_DEMANDS_A_PROBE"),
+    ("OWN_PAUSE_COUNTED", "PAUSE_REPEATS_THE_PROBE"),
+    ("NO_BACKOFF", "SUSPECT_IS_PINGED"),
+]
+
+
+@pytest.mark.parametrize(("bug", "rule"), PLANTED_BUGS)
 def test_a_planted_bug_breaks_its_rule(bug: str, rule: str) -> None:
     """The first broken rule names the cause."""
     assert broken_rule(cluster(), bugs=[bug]) == rule
 
 
-@pytest.mark.parametrize(
-    ("function", "fault", "rule"),
-    [
-        (
-            "outbox.Outbox.ack",
-            lambda real, box, to, sequence, out: real(box, to, sequence + 1, out),
-            "PING_GETS_ONE_ACK",
-        ),
-        (
-            "outbox.Outbox.forward_ack",
-            lambda real, box, to, target, sequence, out: real(box, to, target, sequence + 1, out),
-            "RELAY_FORWARDS_THE_ACK",
-        ),
-        ("node.nack_after", lambda real, timeout: real(timeout) + 1, "RELAY_REPORTS_SILENCE"),
-        ("probe.ProbeCycle._matches", lambda *_: False, "ACK_ANSWERS_ITS_PROBE"),
-        ("probe.ProbeCycle._budget", lambda real, cycle: real(cycle) + 1, "PROBE_TIMES_OUT_ON_TIME"),
-        ("probe.ProbeCycle._relays_to", lambda real, *given: real(*given)[1:], "RELAYS_ARE_ASKED"),
-        ("probe.ProbeCycle._is_outdated", lambda *_: True, "FAILED_PROBE_SUSPECTS"),
-        ("probe.ProbeCycle._reprobe", lambda *_: None, "DEAD_ARE_REPROBED"),
-        ("probe.ProbeCycle._last_call_at", lambda real, *given: real(*given) - 1, "SUSPECT_IS_PINGED"),
-        (
-            "probe.ProbeCycle._next_event",
-            lambda real, cycle, peer, suspicion: real(cycle, peer, suspicion) + (suspicion.last_calls == 2),
-            "SUSPICION_ENDS_ON_TIME",
-        ),
-    ],
-)
+CHANGED_FUNCTIONS: list[tuple[str, Callable[..., Any], str]] = [
+    (
+        "outbox.Outbox.ack",
+        lambda real, box, to, sequence, out: real(box, to, sequence + 1, out),
+        "PING_GETS_ONE_ACK",
+    ),
+    (
+        "outbox.Outbox.forward_ack",
+        lambda real, box, to, target, sequence, out: real(box, to, target, sequence + 1, out),
+        "RELAY_FORWARDS_THE_ACK",
+    ),
+    ("outbox.pack_updates", lambda real, texts: real(texts)[:-1], "GOSSIP_IS_READABLE"),
+    (
+        "outbox.Outbox.ping",
+        lambda real, *given: real(*given) if events(given[-1], ProbeSent) else None,
+        "REQUEST_IS_RELAYED",
+    ),
+    (
+        "outbox.Outbox.ack",
+        lambda _real, _box, to, sequence, out: out.append(Outgoing(to, Ack(sender=to, sequence=sequence))),
+        "PROBE_NAMES_ITS_SENDER",
+    ),
+    ("node.ProbeSent", lambda real, to, sequence, kind: real(to, sequence + 1, kind), "PROBES_ARE_REPORTED"),
+    ("node.nack_after", lambda real, timeout: real(timeout) + 1, "RELAY_REPORTS_SILENCE"),
+    ("probe.ProbeCycle._matches", lambda *_: False, "ACK_ANSWERS_ITS_PROBE"),
+    ("probe.ProbeCycle._budget", lambda real, cycle: real(cycle) + 1, "PROBE_TIMES_OUT_ON_TIME"),
+    ("probe.ProbeCycle._relays_to", lambda real, *given: real(*given)[1:], "RELAYS_ARE_ASKED"),
+    ("probe.ProbeCycle._is_outdated", lambda *_: True, "FAILED_PROBE_SUSPECTS"),
+    ("probe.ProbeCycle._reprobe", lambda *_: None, "DEAD_ARE_REPROBED"),
+    ("probe.ProbeCycle._last_call_at", lambda real, *given: real(*given) - 1, "SUSPECT_IS_PINGED"),
+    (
+        "probe.ProbeCycle._next_event",
+        lambda real, cycle, peer, suspicion: real(cycle, peer, suspicion) + (suspicion.last_calls == 2),
+        "SUSPICION_ENDS_ON_TIME",
+    ),
+]
+
+
+@pytest.mark.parametrize(("function", "fault", "rule"), CHANGED_FUNCTIONS)
 def test_a_changed_function_breaks_its_rule(
     monkeypatch: pytest.MonkeyPatch, function: str, fault: Callable[..., Any], rule: str
 ) -> None:

@@ -1,14 +1,16 @@
-"""The table of rules in the documentation is that of the code."""
+"""The table of rules in the documentation is that of the code, and each rule can fail."""
 
 from simharness.systems.swim.model import lockstep
 from simharness.systems.swim.model.rules import Rule
 from tests.documents import ROOT
+from tests.systems.swim.model import test_membership_rules, test_name_rules, test_probe_rules
+
+GROUPS = [group for group in Rule.__subclasses__() if group.__module__.startswith(str(lockstep.__package__))]
 
 
 def rows() -> list[str]:
     """Return a row for each rule, group by group."""
-    groups = [group for group in Rule.__subclasses__() if group.__module__.startswith(str(lockstep.__package__))]
-    groups.sort(key=lambda group: group.__name__)
+    groups = sorted(GROUPS, key=lambda group: group.__name__)
     return [f"| `{name}` | {rule.value} |" for group in groups for name, rule in group.__members__.items()]
 
 
@@ -18,3 +20,13 @@ def test_the_page_lists_each_rule() -> None:
         ROOT.joinpath("docs/systems/swim.md").read_text("utf-8").partition("## The model")[2].partition("\n## ")[0]
     )
     assert [line for line in section.splitlines() if line.startswith("| `")] == rows(), "\n".join(rows())
+
+
+def test_each_rule_is_broken_by_a_case() -> None:
+    """The tests of these tables run each case, and require its rule as the first broken one."""
+    broken = {
+        *[rule for rule, _, _ in (*test_membership_rules.PLANTED_BUGS, *test_membership_rules.FAULTY_PARTS)],
+        *[case[-1] for case in (*test_probe_rules.PLANTED_BUGS, *test_probe_rules.CHANGED_FUNCTIONS)],
+        *[rule.name for rule in test_name_rules.WRONG_LINES],
+    }
+    assert sorted(broken) == sorted(name for group in GROUPS for name in group.__members__)
