@@ -11,11 +11,11 @@ from simharness.systems.swim.config import Bug
 _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
     "REFUTE_STALE_CLAIM": ("gossip_flap", "self_incarnation_bounded", 0, 4),
     "HEARSAY_OVER_EVIDENCE": ("gossip_flap", "no_flap_while_probes_ok", 0, 4),
-    "TIMER_SURVIVES_REFUTATION": ("cluster_operation", "swim_rules_hold", 4, 4),
+    "TIMER_SURVIVES_REFUTATION": ("cluster_operation", "swim_rules_hold", 1, 4),
     "ONE_STEP_REFUTE": ("restart_rejoin", "dead_peer_resurrects_within", 2, 4),
-    "FALSE_DEATH_ERASES_NAMES": ("cluster_operation", "ViewsAreTrue", 4, 4),
+    "FALSE_DEATH_ERASES_NAMES": ("returning_peer", "KnowEachOther", 2, 4),
     "DEMAND_QUEUE_STUCK": ("demand_served", "swim_rules_hold", 0, 4),
-    "PROBE_KEY_SHARED": ("cluster_operation", "swim_rules_hold", 4, 4),
+    "PROBE_KEY_SHARED": ("demand_served", "swim_rules_hold", 0, 4),
     "COMBINED_PIGGYBACK": ("message_size", "message_size_bounded", 0, 4),
     "ACK_DISPATCHED_AS_PING": ("healthy_cluster", "healthy_cluster", 0, 4),
     "UNORDERED_MEMBERS": ("mesh_under_faults", "nondeterminism", 0, 4),
@@ -43,9 +43,10 @@ _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
     "NO_BACKOFF": ("slow_network", "all_alive_throughout", 1, 4),
     "GOSSIP_FILLS_QUEUE": ("small_relay_queue", "only_dead_peers_declared_dead", 1, 4),
 }
-"""Bug -> the property, an assertion that it fails, and the most mutations and peers of the shrunk scenario.
+"""Bug -> the property, its assertion that must fail, and the most mutations and peers of the shrunk scenario.
 
-Most bugs break a rule of the model before that assertion fails, so `swim_rules_hold` counts too.
+Most bugs break a rule of the model first. That counts only in the rows that name `swim_rules_hold`, so the other rows show that
+their own assertions can fail.
 """
 
 BUGS: Final = tuple(
@@ -53,7 +54,7 @@ BUGS: Final = tuple(
         name=bug.value,
         breaks=description(bug),
         searched_with=searched_with,
-        found_by=tuple(dict.fromkeys((assertion, "swim_rules_hold"))),
+        found_by=(assertion,),
         budget=property_named(searched_with).max_examples,
         max_faults=max_faults,
         max_peers=max_peers,
