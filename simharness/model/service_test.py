@@ -86,6 +86,8 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """The seed of the example. It takes effect when the test function begins; until then only that of the scenario counts."""
     latency_ns: int = 0
     """The latency of all direct links from then on. With 0 they keep theirs."""
+    max_stall_ns: int | None = None
+    """If set, a search only stalls the peer of the test, each time for at most so long. No other peer gets a fault."""
     services: dict[str, ServiceDecl] = {}
 
     def service_by_peer(self) -> dict[str, str]:
