@@ -16,6 +16,8 @@ REPORTED: Final = "_simharness"
 
 
 SENT_SEED: Final = "simharness_seed"
+SERVICES: Final = "simharness_services"
+"""The configuration option that names the servers of existing tests."""
 SHRINK_SECONDS: Final = 60
 """The default limit. A small protocol shrinks in seconds; with real servers the limit of runs alone allows many minutes."""
 _MAX_DIGITS: Final = 12

@@ -128,6 +128,8 @@ def _resolve(test: ServiceTest) -> _Resolved:
         for peer in system.peers(name)
     }
     own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), env, file.parent, root)
+    if published := {peer: list(service.ports) for peer, service in system.by_peer.items() if service.ports}:
+        own["forwarded_ports"] = published
     configs[TEST_PEER] = own | {
         # The runner does not read the name of the module. It tells the template which packages to import ahead.
         "command": ["python", "-m", RUNNER, module],
