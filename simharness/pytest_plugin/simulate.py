@@ -16,8 +16,9 @@ from simharness.model.units import NS_PER_MS
 from simharness.properties.machine import SimulationMachine
 from simharness.pytest_plugin.collect import ScenarioItem
 from simharness.pytest_plugin.inner_options import inner_arguments, run_once
+from simharness.pytest_plugin.local_servers import services_of_config
 from simharness.pytest_plugin.session_state import ENV, option, service_test_of
-from simharness.services.definitions import ServiceSystem, system
+from simharness.services.definitions import system
 from simharness.services.existing_tests import CannotSimulate, ExistingTest, search_existing
 
 NOT_SIMULATED: Final = "not simulated"
@@ -57,14 +58,10 @@ class Simulate:
 
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
-        self._env = _variables(config)
+        self._system = system(test={"env": _variables(config)}, **services_of_config(config))  # type: ignore[arg-type]  # all are services
         self._directory = config.invocation_params.dir
         # Collection adds more folders, which the inner session adds too.
         self._imports_from_directory = any(Path(entry).resolve() == self._directory for entry in sys.path)
-
-    @cached_property
-    def _system(self) -> ServiceSystem:
-        return system(test={"env": self._env})
 
     @cached_property
     def _arguments(self) -> tuple[str, ...]:

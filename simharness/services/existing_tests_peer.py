@@ -34,6 +34,7 @@ from simharness.processes.python.failures import Failures
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.pytest_plugin import plugin
 from simharness.pytest_plugin.inner_options import reset_outer_options, run_once
+from simharness.pytest_plugin.local_servers import services_of_config
 from simharness.services.definitions import system
 from simharness.services.world import World, call, record
 
@@ -66,9 +67,10 @@ def run_session(declared: PytestDecl, begin_example: Callable[[], None]) -> NoRe
 class _Session:
     """The plugin that runs one test, in place of all."""
 
+    _world: World
+
     def __init__(self, begin_example: Callable[[], None]) -> None:
         self._begin_example, self._process = begin_example, os.getpid()
-        self._world = World(system())
         self._reports: list[pytest.TestReport] = []
         self.error = ""
         """Why the session has not collected the test, or has ended early."""
@@ -77,6 +79,7 @@ class _Session:
     def pytest_load_initial_conftests(self, early_config: pytest.Config) -> Generator[None, None, None]:
         """Start the services before a conftest.py can use them. pytest-cov would begin to measure here."""
         reset_outer_options(early_config, early_config.known_args_namespace)
+        self._world = World(system(**services_of_config(early_config)))  # type: ignore[arg-type]  # all are services
         self._world._start_all()  # noqa: SLF001  # no API for users
         try:
             return (yield)
