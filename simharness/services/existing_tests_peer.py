@@ -5,6 +5,7 @@ ends with the test. So the session never ends, and no plugin writes its report.
 """
 
 import ast
+import io
 import os
 import sys
 from collections.abc import Callable, Generator, Iterator
@@ -93,6 +94,12 @@ class _Session:
         reset_outer_options(config, config.option)
         config.pluginmanager.unregister(plugin)  # only its options are needed
         return (yield)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_sessionstart(self, session: pytest.Session) -> None:
+        """Discard what pytest prints. The report of a failure would show it as output of the test."""
+        if session.config.pluginmanager.has_plugin("terminalreporter"):
+            session.config.get_terminal_writer()._file = io.StringIO()  # noqa: SLF001  # pytest has no public way
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection(self, session: pytest.Session) -> None:
