@@ -1,4 +1,4 @@
-"""`pytest --simulate`: replaces each selected test by one that runs it in a peer, under many schedules (ruling SV20)."""
+"""`pytest --simulate`: replaces each selected test by one that runs it in a peer, under many schedules (ruling SV18)."""
 
 import os
 import sys
@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import pytest
 
-from simharness.model.errors import RefusedError
+from simharness.model.errors import RefusedError, UnavailableError
 from simharness.model.safe_repr import without_controls
 from simharness.model.service_test import DEFAULT_STALL_MS, PytestDecl
 from simharness.model.units import NS_PER_MS
@@ -112,7 +112,7 @@ class Simulate:
         report = yield
         if not isinstance(item, SimulatedItem) or call.when != "call":
             return report
-        if call.excinfo is not None and isinstance(call.excinfo.value, CannotSimulate):
+        if call.excinfo is not None and isinstance(call.excinfo.value, CannotSimulate | UnavailableError):
             report.outcome, report.longrepr = "failed", without_controls(f"{NOT_SIMULATED}: {call.excinfo.value}")
             setattr(report, _IS_NOT_SIMULATED, True)
         elif report.passed and item.unexpected_pass is not None:

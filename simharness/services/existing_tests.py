@@ -1,6 +1,6 @@
-"""Turns an existing test of pytest into a service test without a `World` (ruling SV20). Its peer runs pytest."""
+"""Turns an existing test of pytest into a service test without a `World` (ruling SV18). Its peer runs pytest."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import cache
 from typing import Final
@@ -12,6 +12,7 @@ from msgspec import structs
 from simharness.model.errors import UnavailableError
 from simharness.model.links import LinkPolicy
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_FAILED, PROGRAM_KIND, is_verdict, program_output
+from simharness.model.records import EventRecord
 from simharness.model.scenario import MeshDecl, Scenario
 from simharness.model.service_test import (
     TEST_ARGUMENT,
@@ -63,7 +64,7 @@ def search_existing(test: ExistingTest, on_unexpected_pass: Callable[[str], obje
     __tracebackhide__ = True
 
     def check(run: Run, events: Events) -> None:
-        if not (run.scenario.mutations or run.scenario.triggered) and (reason := _why_no_verdict(run, events)):
+        if not (run.scenario.mutations or run.scenario.triggered) and (reason := _why_no_verdict(run)):
             raise CannotSimulate(reason)
         for event in events[TEST_REJECTED]:
             if Rejection(event["cause"]) is Rejection.NOT_RUN:
@@ -75,14 +76,13 @@ def search_existing(test: ExistingTest, on_unexpected_pass: Callable[[str], obje
     search(_searchable(test, check))
 
 
-def _why_no_verdict(run: Run, events: Events) -> str:
+def _why_no_verdict(run: Run) -> str:
     """Return why the peer has given no verdict: the run was aborted, the test hangs or has exited, or a service has failed."""
     if run.abort is not None:
         return str(run.abort)
-    if events[TEST_RETURNED] or events[TEST_REJECTED] or any(map(is_verdict, events[PROGRAM_FAILED])):
-        return ""
-    failures = (getattr(record, "event", {}) for record in run.records)
-    return next(program_output(event) or "" for event in failures if event.get("kind") == PROGRAM_FAILED)
+    events = (record.event for record in run.records if isinstance(record, EventRecord))
+    first = next((event for event in events if event["kind"] == PROGRAM_FAILED), None)
+    return "" if first is None or is_verdict(first) else program_output(first) or ""
 
 
 @cache
@@ -94,9 +94,7 @@ def _runtime() -> Runtime:
     return Runtime(EXECUTABLE_KIND, "an existing test may start processes")
 
 
-def _searchable(
-    test: ExistingTest, check: Callable[[Run, Mapping[str, list[Mapping[str, object]]]], None]
-) -> Searchable:
+def _searchable(test: ExistingTest, check: Callable[[Run, Events], None]) -> Searchable:
     runtime, name = _runtime(), test.name.partition("[")[0].rpartition("::")[2]
     name = "".join(char if char.isascii() and char.isalnum() else "_" for char in name) or "test"
     declared = ServiceTestDecl(

@@ -1,4 +1,4 @@
-"""Runs an existing test in the peer `test`, in a real session of pytest (ruling SV20).
+"""Runs an existing test in the peer `test`, in a real session of pytest (ruling SV18).
 
 The session starts and collects the file of the test. Only then does it learn which test to run, so all share that start. The run
 ends with the test. So the session never ends, and no plugin writes its report.
@@ -164,6 +164,9 @@ class _Session:
     def _end_if_failed(self, report: pytest.TestReport, error: BaseException | None) -> None:
         if report.passed or report.skipped:
             return
+        refusals = sys.modules.get("simharness.processes.patched.refusals")  # only a program has it
+        if refusals is not None and isinstance(error, refusals.NotSimulatedError):
+            self.reject(Rejection.NOT_RUN, str(error))
         self._close_gate()
         crash = getattr(report.longrepr, "reprcrash", None)
         summary = report.longreprtext if crash is None else crash.message
