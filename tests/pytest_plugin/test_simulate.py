@@ -1,5 +1,6 @@
 """`pytest --simulate` runs existing tests in a peer (ruling SV18). A session is slow, so each has many cases."""
 
+import os
 import re
 import shlex
 import subprocess
@@ -143,9 +144,10 @@ def test_a_failure_names_its_line_and_its_pause_and_replays_in_a_debugger(tmp_pa
     assert str(tmp_path) not in scenario.read_text()
     (replay,) = re.findall(r"replay: +pytest (.*)", report)
     command = pytest_command(*shlex.split(replay), "--pdb")
-    again = subprocess.run(
-        command, cwd=tmp_path, input="p 'results', results\nc\n", capture_output=True, text=True, check=False
-    )
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:  # noqa: PTH123  # descriptors
+        keys.write(b"p 'results', results\nc\n")
+        again = subprocess.run(command, cwd=tmp_path, stdin=stdin, capture_output=True, text=True, check=False)
     assert "known:    found earlier" in again.stdout
     assert "('results', [])" in again.stdout
 
