@@ -121,7 +121,9 @@ def test_each_test_has_the_outcome_of_its_peer_or_is_not_simulated(tmp_path):
     command = [word for word in pytest_command(*words) if word not in ("-p", "no:cacheprovider")]
     env = {"PASSED_ON": "2", "LEFT_OUT": "3", "PYTHONDONTWRITEBYTECODE": "1"}
     done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
-    found = dict(re.findall(r"^test_cases.py::\S*?test_(?:cases\.)?(\w+).*? ([A-Z][A-Z ]*[A-Z])\b", done.stdout, re.MULTILINE))
+    found = dict(
+        re.findall(r"^test_cases.py::\S*?test_(?:cases\.)?(\w+).*? ([A-Z][A-Z ]*[A-Z])\b", done.stdout, re.MULTILINE)
+    )
     names = re.findall(r"def (?:test_)?((?:passed|failed|skipped|xfail|xpass|not)\w*)", CASES)
     assert found == {name: OUTCOMES.get(name.partition("_")[0], "NOT SIMULATED") for name in names}, done.stdout
     assert done.returncode == 1
