@@ -127,24 +127,18 @@ class StreamSocket(InternetSocket):
         self.is_connect_pending = False
         """Whether no call of `connect` has yet told how the last attempt ended. Reading SO_ERROR does not count."""
         self._reads_no_more = False
-        self._forwarded_from: str | None = None
-        """The address of this machine that the program has connected to, if the connection goes to another machine."""
 
     @property
     def local(self) -> Endpoint:
         """The socket's own address."""
-        return super().local if self.connection is None else self._shown(self.connection.local)
+        return super().local if self.connection is None else self.connection.local
 
     @property
     def remote(self) -> Endpoint:
         """The address of the other side."""
         if self.connection is None or self.connection.state is not TcpState.OPEN:
             raise failure(errno.ENOTCONN)
-        return self._shown(self.connection.remote)
-
-    def _shown(self, end: Endpoint) -> Endpoint:
-        """Return an end of the connection as the program sees it."""
-        return end if self._forwarded_from is None else Endpoint(self._forwarded_from, end.port)
+        return self.connection.remote
 
     def bind(self, local: Endpoint) -> None:
         """Bind to a port. One that an earlier connection still has needs SO_REUSEADDR."""
@@ -229,9 +223,7 @@ class StreamSocket(InternetSocket):
             return
         if self.listener is not None or self.connection is not None:
             raise failure(errno.EISCONN)
-        remote = _destination(remote)
-        self.connection = self.stack.connect(self._bound(), remote)
-        self._forwarded_from = None if self.connection.remote == remote else remote.address
+        self.connection = self.stack.connect(self._bound(), _destination(remote))
         self.is_connect_pending = True
         self.apply_options()
         self.stack.on_change()
