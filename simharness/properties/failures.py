@@ -57,7 +57,7 @@ SHARED_STATE: Final = "shared_state"
 """The failure kind of hosts that keep state outside their instances."""
 SNAPSHOT_DIFFERS: Final = "snapshot_differs"
 """The failure kind of a run that began from a snapshot and differs from the cold run."""
-_NOT_IN_A_RUN: Final = ("nondeterminism", SHARED_STATE, SNAPSHOT_DIFFERS)
+NOT_IN_A_RUN: Final = ("nondeterminism", SHARED_STATE, SNAPSHOT_DIFFERS)
 """Failure kinds that a single run of the scenario file cannot show."""
 
 
@@ -117,7 +117,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def shown_by_file(self) -> bool:
         """Whether one run of the scenario file shows the failure. A difference between two runs needs two runs."""
-        return self.kind not in _NOT_IN_A_RUN
+        return self.kind not in NOT_IN_A_RUN
 
     def toml(self) -> str:
         """Return the scenario file: the comment header and the complete scenario."""

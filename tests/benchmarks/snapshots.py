@@ -28,6 +28,7 @@ from typing import Any, Final
 
 from pytest import ExitCode  # noqa: PT013
 
+from simharness.properties.failures import NOT_IN_A_RUN
 from tests.benchmarks.shop import SHOP, say
 
 _HERE: Final = Path(__file__).parent
@@ -129,8 +130,9 @@ def digests(system: str, _pythons: dict[str, str], examples: int) -> None:
         result = search(
             project, sys.executable, examples, "--sim-keep-going", "--sim-check-determinism", cores=os.cpu_count() or 1
         )
-    say(f"{result['output']}\n{system}: {len(result['examples'])} examples, as user {os.getuid()}")
-    if len(result["examples"]) < examples:  # unlike other failures, a difference ends the search
+    count = len(result["examples"]) + len({number for number, _ in result["failures"]})
+    say(f"{result['output']}\n{system}: {count} examples, as user {os.getuid()}")
+    if count < examples or any(kind in NOT_IN_A_RUN for _, kind in result["failures"]):
         sys.exit(1)
 
 

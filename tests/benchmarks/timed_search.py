@@ -49,6 +49,9 @@ class Timing:
     def __init__(self) -> None:
         self.clock, self.began = family_clock(), time.monotonic()
         self.examples: list[dict[str, float]] = []
+        """Those without a new failure."""
+        self.failures: list[tuple[int, str]] = []
+        """The number of the example and the kind of each new failure."""
 
     def now(self) -> dict[str, float]:
         return {"processor_s": self.clock(), "real_s": time.monotonic() - self.began}
@@ -57,13 +60,17 @@ class Timing:
         from simharness.properties import session_options
 
         observer = session_options.current().observer
-        show = observer.searching
+        show, report = observer.searching, observer.failed
 
         def searching(*arguments) -> None:
             show(*arguments)
             self.examples.append(self.now() | (resources() if len(self.examples) % 50 == 49 else {}))
 
-        observer.searching = searching
+        def failed(failure) -> None:
+            report(failure)
+            self.failures.append((failure.examples, failure.kind))
+
+        observer.searching, observer.failed = searching, failed
 
 
 if __name__ == "__main__":
@@ -72,4 +79,5 @@ if __name__ == "__main__":
     import pytest
 
     status = pytest.main(["-q", "-p", "no:cacheprovider", *sys.argv[2:]], plugins=[timing])
-    Path(sys.argv[1]).write_text(json.dumps({"status": status, "examples": timing.examples, **timing.now()}))
+    result = {"status": status, "examples": timing.examples, "failures": timing.failures, **timing.now()}
+    Path(sys.argv[1]).write_text(json.dumps(result))
