@@ -76,7 +76,8 @@ def training_jobs(
 ) -> Scenario:
     """Base scenarios of training jobs with shards of uneven sizes, shrinking to one worker with a linear model.
 
-    Batches hold one to five samples, by worker; `config` holds further fields of the table, the model too if it is not to be drawn.
+    Each worker has another batch size, because equal batches hide a wrong weighting. The sweep `training` also has equal ones.
+    `config` holds further fields of the table, the model too if it is not to be drawn.
     A server may do without one worker of several in every second job.
     """
     count, fixed = value_of(draw, workers), config or {}
@@ -84,7 +85,7 @@ def training_jobs(
         "strategy": strategy,
         "data_policy": draw(st.sampled_from(POLICIES)),
         "checkpoint_every": draw(st.sampled_from((1, 2, 5))),
-        "batch_size": [draw(ints(1, 5)) for _ in range(count)],
+        "batch_size": draw(st.permutations(range(1, max(5, count) + 1)))[:count],
         "pace_ns": 20 * NS_PER_MS,
         "allow_even": True,
         **({} if "model" in fixed else draw(st.sampled_from(MODELS))),
