@@ -12,6 +12,11 @@ TEST_PEER: Final = "test"
 RUNNER: Final = "simharness.services.runner"
 """The module that this peer runs. It asks the orchestrator for the table `[test]`."""
 
+TEST_ARGUMENT: Final = "test"
+"""The only argument of an existing test: its node id, after the name of its file."""
+DEFAULT_STALL_MS: Final = 20
+"""The longest stall of an existing test. Longer ones mostly make sound tests miss their timeouts."""
+
 TEST_IMPORTED: Final = "TestImported"
 """The event with the `system` that the peer finds in the module of the test. See `ServiceSystem.outline`."""
 TEST_BEGAN: Final = "TestBegan"
@@ -48,6 +53,8 @@ class Rejection(StrEnum):
     """The system in the code has other peers than the scenario, as when a saved file is older than the code."""
     OTHER_PARAMETERS = "other parameters"
     """The function does not take the arguments of the scenario."""
+    NOT_RUN = "not run"
+    """pytest has not collected an existing test in the peer, or has ended before that test."""
 
 
 def is_test_event(kind: str) -> bool:
@@ -75,6 +82,19 @@ class ServiceDecl(msgspec.Struct, frozen=True, kw_only=True):
     restart: RestartPolicy = "on-failure"
 
 
+class PytestDecl(msgspec.Struct, frozen=True, kw_only=True):
+    """The table `[test.pytest]`: the session of pytest that runs an existing test in the peer."""
+
+    file: str
+    """The file that it collects."""
+    arguments: tuple[str, ...] = ()
+    """Its other command-line arguments."""
+    directory: str = "."
+    """Its working directory, which is a real one."""
+    imports_from_directory: bool = False
+    """Whether that directory is on the search path, as with `python -m pytest`."""
+
+
 class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """The table `[test]`: a function drives the scenario. The run ends when it returns, and `duration_ns` is its timeout."""
 
@@ -86,7 +106,11 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """The seed of the example. It takes effect when the test function begins; until then only that of the scenario counts."""
     latency_ns: int = 0
     """The latency of all direct links from then on. With 0 they keep theirs."""
+    max_stall_ns: int | None = None
+    """If set, a search only stalls the peer of the test, each time for at most so long. No other peer gets a fault."""
     services: dict[str, ServiceDecl] = {}
+    pytest: PytestDecl | None = None
+    """If set, the peer runs an existing test, and only pytest decides whether it fails."""
 
     def service_by_peer(self) -> dict[str, str]:
         """Return the name of the service of each replica."""

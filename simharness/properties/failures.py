@@ -1,9 +1,11 @@
 """Describes a failing example, and how to replay it."""
 
+import ast
 import re
 import shlex
 from collections.abc import Sequence
 from functools import cache
+from operator import attrgetter
 from textwrap import shorten
 from typing import Any, Final
 
@@ -17,12 +19,12 @@ from simharness.model.disk import interrupted_call_note
 from simharness.model.execution import DEFAULT_LIMITS, Limits
 from simharness.model.interactions import Site
 from simharness.model.kind import PeerFacts
-from simharness.model.mutations import as_table, kind_of
+from simharness.model.mutations import Stall, as_table, kind_of
 from simharness.model.program_events import PROCESS_KINDS, PROGRAM_FAILED, failure_title, program_report
 from simharness.model.records import CALL_INTERRUPTED, EventRecord, Record
 from simharness.model.safe_repr import file_and_line, printable, responsible_frame, without_controls
 from simharness.model.scenario import PeerDecl, Scenario, mutation_counts
-from simharness.model.service_test import TEST_PEER
+from simharness.model.service_test import DEFAULT_STALL_MS, TEST_ARGUMENT, TEST_PEER
 from simharness.model.units import NS_PER_MS
 from simharness.properties.session_options import Options, Session, short
 from simharness.properties.steps.code import example_code
@@ -173,6 +175,7 @@ def describe(failure: Failure, session: Session, history: Sequence[str] = (), *,
         *(f"  {line}" for line in (*_error_lines(replayed), *failure.evidence)),
         *(("", *_as_python(failure, replayed, file), "") if has_steps else ()),
         *([*(f"  {line}" for line in history), ""] if history else []),
+        *_needed_stalls(failure),
         f"scenario: {file}  ({size}, seed {scenario.seed})",
         *([f"runtime:  {failure.runtime}"] if failure.runtime else []),
         *([_KNOWN.format(failure.known_from)] if failure.known_from else []),
@@ -182,6 +185,20 @@ def describe(failure: Failure, session: Session, history: Sequence[str] = (), *,
         *(f"look at:  {line}" for line in look_lines(failure, session, has_page=has_page)),
     ]
     return without_controls("\n".join(lines))
+
+
+def _needed_stalls(failure: Failure) -> list[str]:
+    """Return a line if an existing test needs no stall to fail, or a longer one than the default."""
+    scenario = failure.scenario
+    if scenario.test is None or scenario.test.pytest is None or not failure.shown_by_file:
+        return []
+    faults = [*scenario.mutations, *(fault.mutation for fault in scenario.triggered)]
+    longest = max((fault for fault in faults if isinstance(fault, Stall)), key=attrgetter("delay_ns"), default=None)
+    if longest is None:
+        return ["note:     the test fails without any stall"]
+    pause_ms = -(-longest.delay_ns // NS_PER_MS)
+    length = f"{'' if longest.line else 'up to '}{pause_ms} ms"
+    return [f"note:     the failure needs a pause of {length}"] if pause_ms > DEFAULT_STALL_MS else []
 
 
 def _how_to_shrink_more(file: str, session: Session) -> list[str]:
@@ -244,6 +261,10 @@ def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
     options = failure.options or session.options
     if options.seconds and failure.examples:  # a slower machine would not reach the example in that time
         options = msgspec.structs.replace(options, seconds=None, examples=failure.examples)
+    if (test := failure.scenario.test) is not None and test.pytest is not None:
+        name = ast.literal_eval(test.arguments[TEST_ARGUMENT])
+        node = f"{test.pytest.file}::{name}" if name else test.pytest.file
+        return (shlex.join(("pytest", node, *options.simulate, *options.words())),)
     search = shlex.join(("pytest", failure.test_id, *options.words()))
     return *run, with_hash_seed(search, failure.hash_seeds if failure.shown_by_file else ())
 

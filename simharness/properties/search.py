@@ -80,6 +80,8 @@ class Searchable:
     """For reports on a service test: the runtime that was chosen for it, and why."""
     update_saved: Callable[[Scenario], Scenario] = lambda scenario: scenario
     """Brings the scenario of a known failure up to date, before it runs again."""
+    keeps_snapshots: bool = False
+    """Whether the next search may have the same start. Its caller then drops the snapshots."""
 
     def required(self, injected: Iterable[str]) -> tuple[str, ...]:
         """Return the counters that must not stay zero, given the kinds of faults that were injected.
@@ -240,6 +242,8 @@ def run_examples(test: Searchable) -> None:
     try:
         _run_to_end(_as_hypothesis_test(example, test, chosen))
     finally:
+        if not test.keeps_snapshots:
+            drop_snapshots()
         session.workers.forget()
 
 
@@ -251,8 +255,6 @@ def _run_to_end(loop: Callable[[], object]) -> None:
     except _SearchEnded as end:
         if end.error is not None:
             raise end.error from None
-    finally:
-        drop_snapshots()
 
 
 def _is_list_done(stats: PropertyStats, examples_before: int, chosen: SearchSettings) -> bool:

@@ -102,6 +102,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """The seed of the searches that get no other; None lets Hypothesis choose. It has no option."""
     hypothesis_profile: str = ""
     """`--hypothesis-profile`."""
+    simulate: tuple[str, ...] = ()
+    """`--simulate`, with the options that an existing test runs under; empty without it."""
     artefacts: str = ROOT
     """The output directory, as messages show it."""
     directory: str = "."

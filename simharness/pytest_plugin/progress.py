@@ -59,6 +59,7 @@ class TerminalObserver(Observer):
         self._shrink = self._clock.add_task("", total=100)
         self._name = ""
         """The running property."""
+        self._shows_steps = True
         self._steps: set[str] = set()
         """The steps of its programs that were shown. Empty if it has no programs."""
         self._is_first_example = True
@@ -68,8 +69,9 @@ class TerminalObserver(Observer):
         self._at_line_start = False
         """Whether the last line of a log is ours, and complete. pytest leaves its own lines open."""
 
-    def begin(self, name: str) -> None:
-        """Prepare for the search of a property."""
+    def begin(self, name: str, *, shows_steps: bool = True) -> None:
+        """Prepare for the search of a property. Hundreds of short searches would fill a log with their steps."""
+        self._shows_steps = shows_steps
         self._name, self._steps, self._is_first_example, self._at_line_start = name, set(), True, False
 
     def end(self) -> None:
@@ -84,7 +86,7 @@ class TerminalObserver(Observer):
 
     def step(self, text: str, in_each_run: bool) -> None:  # noqa: FBT001  # a `Listener`
         """Show a slow step of programs, such as a set-up. Those of each run are shown in the first example only."""
-        if text and text not in self._steps and (self._is_first_example or not in_each_run):
+        if text and self._shows_steps and text not in self._steps and (self._is_first_example or not in_each_run):
             self._steps.add(text)
             self._show(f"{self._name}: {text}", is_due=True)
 

@@ -15,7 +15,11 @@ REPORTED: Final = "_simharness"
 """The attribute of a test report that holds the summaries of the properties that ran."""
 
 
+ENV: Final = "simharness_env"
+"""The configuration option with the variables that an existing test gets in its peer."""
 SENT_SEED: Final = "simharness_seed"
+SERVICES: Final = "simharness_services"
+"""The configuration option that names the servers of existing tests."""
 SHRINK_SECONDS: Final = 60
 """The default limit. A small protocol shrinks in seconds; with real servers the limit of runs alone allows many minutes."""
 _MAX_DIGITS: Final = 12
@@ -30,6 +34,8 @@ def _count(text: str, minimum: int = 1) -> int:
 
 
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
+    "--simulate": {"action": "store_true", "help": "run the selected tests in the simulator, under many schedules"},
+    "--sim-stall-ms": {"metavar": "N", "type": _count, "help": "the longest stall of --simulate (default: 20)"},
     "--sim-profile": {"metavar": "NAME", "help": "size of the search: fix, dev, ci or nightly (default: dev)"},
     "--sim-seconds": {"metavar": "N", "type": _count, "help": "search each property for N seconds of real time"},
     "--sim-examples": {"metavar": "N", "type": _count, "help": "run N examples of each property"},

@@ -17,6 +17,7 @@ from simharness.model.interactions import Site
 from simharness.model.links import LinkOverrides, LinkRef
 from simharness.model.mutations import MUTATION_TYPES, in_file
 from simharness.model.scenario import LinkDecl, MeshDecl
+from simharness.model.service_test import PytestDecl
 from simharness.model.units import PPM, U64_MAX
 from simharness.scenario.error_text import key_shown, type_word, unknown
 
@@ -172,6 +173,8 @@ def _field(name: str, annotation: Any) -> Field:  # noqa: C901  # one case for e
         return Field(name, of_type(bool))
     if annotation is Site:
         return Field(name, _table(Site), lambda value: Site(**value))
+    if annotation is PytestDecl:
+        return Field(name, _table(PytestDecl), lambda value: msgspec.convert(value, PytestDecl))
     match get_origin(annotation), get_args(annotation):
         case origin, options if origin is Literal:
             also = _ALSO_SPELLED.get(name, {})

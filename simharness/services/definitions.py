@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from difflib import get_close_matches
 from graphlib import CycleError, TopologicalSorter
 from inspect import Parameter, isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature, unwrap
+from itertools import product
 from os import PathLike
 from types import FunctionType
 from typing import Any, Final, Literal, get_args
@@ -33,7 +34,7 @@ _RESTARTS: Final = get_args(RestartPolicy)
 class Service:
     """The description of one service. `sim.service` and the presets return it, and `sim.system` takes it.
 
-    Its fields are the arguments of `sim.service`.
+    Its fields are the arguments of `sim.service`, and `usual_port`.
 
     Example:
         >>> def memcached(**options) -> sim.Service:  # a custom preset
@@ -48,12 +49,15 @@ class Service:
     ready: Ready
     ready_seconds: int
     after: tuple[str, ...]
+    ports: tuple[int, ...]
     replicas: int
     restart: RestartPolicy
     faults: bool
     executable: bool
     install: str
     settings: Mapping[str, Any]
+    usual_port: int | None = None
+    """The port of a preset. `pytest --simulate` publishes it, unless the service has `ports`."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -162,6 +166,7 @@ def service(
     *,
     ready: Ready = None,
     after: str | Sequence[str] = (),
+    ports: Sequence[int] = (),
     replicas: int = 1,
     env: Env | None = None,
     env_file: str | PathLike[str] | None = None,
@@ -181,6 +186,7 @@ def service(
         ready: A TCP port that accepts connections, a text in the output, or a function that gets the host name and returns true.
             With None, the service is ready once it has started.
         after: The services that are ready before this one starts.
+        ports: TCP ports that the test function also reaches at its own `localhost`. Other services use the host name.
         replicas: The number of copies. They are called `NAME-1`, `NAME-2` and so on, and `NAME` resolves to all of them.
         env: Environment variables, in addition to those of the system.
         env_file: A file with lines `NAME=value`. `env` wins over it.
@@ -208,12 +214,14 @@ def service(
     is_function = callable(ready) and not iscoroutinefunction(ready)
     _require(is_ready or is_function, "ready", "a port, a text of the output, or a plain function of the host name")
     _require(type(replicas) is int and replicas > 0, "replicas", "an integer of at least 1")
+    are_ports = isinstance(ports, list | tuple) and all(type(port) is int and port in _PORTS for port in ports)
+    _require(are_ports, "ports", "a list of port numbers, such as [5432]")
     _require(type(ready_seconds) is int and ready_seconds > 0, "ready_seconds", "an integer of at least 1")
     _require(restart in _RESTARTS, "restart", f"one of {', '.join(_RESTARTS)}")
     _require(isinstance(faults, bool), "faults", "True or False; `world.faults` chooses the kinds")
     for name in settings:
         if name not in _SETTINGS:
-            near = get_close_matches(_COMPOSE_NAMES.get(name, name), [*_SETTINGS, *Service.__annotations__], 1)
+            near = get_close_matches(_COMPOSE_NAMES.get(name, name), [*_SETTINGS, *signature(service).parameters], 1)
             rule = f"unknown option. Did you mean {near[0]}?" if near else "unknown option; see `help(sim.service)`"
             raise ArgumentError(f"sim.service({name})", rule)
     return Service(
@@ -224,6 +232,7 @@ def service(
         ready=ready,
         ready_seconds=ready_seconds,
         after=as_tuple(after, "after"),
+        ports=tuple(ports),
         replicas=replicas,
         restart=restart,
         faults=faults,
@@ -268,7 +277,7 @@ def system(
         services: The results of `service`, `postgres`, `redis` or `etcd`. A test of a library has none.
 
     Raises:
-        InputError: If a name is invalid or unknown, or if `after` has a cycle.
+        InputError: If a name is invalid or unknown, if `after` has a cycle, or if one of `ports` belongs to two peers.
 
     Example:
         >>> shop = sim.system(
@@ -297,6 +306,7 @@ def system(
         _require(is_valid_id(name), name, f"a host name: {ID_RULE}", "sim.system")
         for other in value.after:
             _require(other in services, f"{name}.after", f"among {', '.join(services)}, not {other!r}", "sim.system")
+    _check_ports(services)
     try:
         TopologicalSorter({name: value.after for name, value in services.items()}).prepare()
     except CycleError as error:
@@ -311,6 +321,16 @@ def system(
         prepare=prepare,
         shared_starts=shared_starts,
     )
+
+
+def _check_ports(services: Mapping[str, Service]) -> None:
+    owners: dict[int, str] = {}
+    for name, value in services.items():
+        for peer, port in product(replica_ids(name, value.replicas), value.ports):
+            if port in owners:
+                rule = f"{owners[port]} and {peer} both publish port {port}. Only one peer can have a port of localhost"
+                raise ArgumentError(f"sim.system({name}.ports)", rule)
+            owners[port] = peer
 
 
 def _test_peer(settings: Mapping[str, Any]) -> Service:

@@ -180,7 +180,8 @@ class FaultsAtSites(FaultPlan):
         return findings
 
     def _begin_block(self, block: Mapping[str, Any]) -> None:
-        self._exposed, self._schedules = block["peers"], {}
+        test = self._run.base.test
+        self._exposed, self._schedules = block["peers"] if test is None or test.max_stall_ns is None else [], {}
         self._kinds = [kind for kind in block["faults"] if self._exposed and FAULTS[kind].possible(self._state())]
         if not self._kinds or self._run.has_ended:
             return

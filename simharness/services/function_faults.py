@@ -73,23 +73,29 @@ class FunctionFaults(FaultPlan):
         # One fault serves all blocks: it lasts to the end of the run, and the peer does not stall between its blocks.
         if not allowed or self._has_stalls:
             return
+        if (longest_ns := self._run.base.test and self._run.base.test.max_stall_ns) is not None:
+            if STALL in allowed and self._draws(_KINDS_ALONE) is not None:
+                self._stall(longest_ns, _TOTAL_ALONE_MS)
+            return
         kind = self._draws(_KINDS_ALONE if is_alone else _KINDS_AS_CLIENT)
         if kind is not None and kind not in allowed:
             kind = allowed[0]
-        if kind == STALL:
-            self._stall(is_alone=is_alone)
+        if kind == STALL and is_alone:
+            self._stall(self._draws(_STALLS_MS) * NS_PER_MS, _TOTAL_ALONE_MS)
+        elif kind == STALL:
+            self._stall(_STALL_AS_CLIENT_MS * NS_PER_MS, _TOTAL_AS_CLIENT_MS)
         elif kind == PEER_PAUSE:
             self._pauses = WorkSchedule(self._draws)
 
-    def _stall(self, *, is_alone: bool) -> None:
+    def _stall(self, longest_ns: int, total_ms: int) -> None:
         run, self._has_stalls = self._run, True
         stall = Stall(
             at_ns=run.now_ns,
             peer=TEST_PEER,
             duration_ns=max(1, run.base.duration_ns - run.now_ns),
-            delay_ns=(self._draws(_STALLS_MS) if is_alone else _STALL_AS_CLIENT_MS) * NS_PER_MS,
+            delay_ns=longest_ns,
             prob_ppm=self._draws(_STALL_PPM),
-            total_ns=(_TOTAL_ALONE_MS if is_alone else _TOTAL_AS_CLIENT_MS) * NS_PER_MS,
+            total_ns=total_ms * NS_PER_MS,
         )
         run.inject(stall)
 

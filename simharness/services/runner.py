@@ -119,9 +119,13 @@ def main() -> None:
     STALL_GATE.is_open = False  # the world opens it
     set_hypothesis_home_dir(".hypothesis")  # the default is a directory of the template
     declared = call(GetTest(), ServiceTestDecl)
+    global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it
+    if declared.pytest is not None:
+        from simharness.services.existing_tests_peer import run_session  # noqa: PLC0415  # other tests need less of pytest
+
+        run_session(declared.pytest, global_random.begin_example)
     module_name, _, name = declared.function.partition(":")
     sys.meta_path.insert(0, _RewritingFinder(module_name))
-    global_random = _GlobalRandom()  # before the module can call `random.seed`, or bind it
     module = importlib.import_module(module_name)
     test = getattr(module, name).service_test
     record(TEST_IMPORTED, system=test.system.outline())

@@ -22,7 +22,7 @@ from simharness.processes.net.names import service_of
 from simharness.processes.traced.command import find_program
 from simharness.properties.strategies import declare_peers, ints, links, seeds
 from simharness.services.arguments import argument_text, require_plain_arguments
-from simharness.services.definitions import Service, ServiceTest, as_tuple, words_of
+from simharness.services.definitions import Service, ServiceSystem, ServiceTest, as_tuple, words_of
 from simharness.services.runtime import Runtime, as_program, choose_runtime
 
 _RUNNER_IMPORTS: Final = ["_pytest.assertion.rewrite", "simharness.properties._hypothesis", "simharness.services.world"]
@@ -71,7 +71,7 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
         UnavailableError: If the server of a preset is not installed.
     """
     system, resolved = test.system, _resolve(test)
-    peers, services = _peers(test, resolved), _services(test)
+    peers, services = _peers(system, resolved.configs, resolved.runtime), services_of(system)
     function = f"{resolved.module}:{test.bound_name()}"
     require_plain_arguments(test, arguments)
 
@@ -96,10 +96,23 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
 
 def with_current_system(test: ServiceTest, saved: Scenario) -> Scenario:
     """Return a saved scenario with the commands and settings that the test has now. The fix of a failure may be in them."""
-    peers = _peers(test, _resolve(test))
+    _, configs, runtime = _resolve(test)
+    peers = _peers(test.system, configs, runtime)
     if saved.test is None or {peer.id for peer in saved.peers} != {peer.id for peer in peers}:
         return saved  # its faults may name a peer that is gone, and the runner rejects it
-    return replace(saved, peers=peers, test=replace(saved.test, services=_services(test)))
+    return replace(saved, peers=peers, test=replace(saved.test, services=services_of(test.system)))
+
+
+def peers_of_pytest(system: ServiceSystem, runtime: Runtime) -> tuple[PeerDecl, ...]:
+    """Return the peers of an existing test. Threads run in their usual order until a stall changes it.
+
+    Raises:
+        InputError: If a command is missing, or a setting is wrong.
+        UnavailableError: If the server of a preset is not installed.
+    """
+    folder = Path.cwd()
+    configs = _configs(system, {"python_path": []}, folder, folder, [], ["simharness.services.existing_tests_peer"])
+    return _peers(system, configs, runtime)
 
 
 def runtime_of(test: ServiceTest) -> Runtime:
@@ -121,36 +134,46 @@ def _resolve(test: ServiceTest) -> _Resolved:
     module = ".".join(file.relative_to(root).with_suffix("").parts)
     shared = {"python_path": _python_path(root), "thread_order": "drawn"}
     module_search.extend_search_path(shared["python_path"])
-    env = _read_env(system.env_file, file.parent) | dict(system.env)
-    configs: dict[str, dict[str, Any]] = {
-        peer: shared | _config(service, peer, system.peers(name), env, file.parent, root)
-        for name, service in system.services.items()
-        for peer in system.peers(name)
-    }
-    own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), env, file.parent, root)
-    configs[TEST_PEER] = own | {
-        # The runner does not read the name of the module. It tells the template which packages to import ahead.
-        "command": ["python", "-m", RUNNER, module],
-        "preload": [*_RUNNER_IMPORTS, *as_tuple(own.get("preload", ()), "preload")],
-    }
+    # The runner does not read the name of the module. It tells the template which packages to import ahead.
+    configs = _configs(system, shared, file.parent, root, [module], [])
     forced = [name for name, service in {**system.services, TEST_PEER: system.test}.items() if service.executable]
     return _Resolved(module, configs, choose_runtime(configs, forced, root))
 
 
-def _peers(test: ServiceTest, resolved: _Resolved) -> tuple[PeerDecl, ...]:
-    _, configs, runtime = resolved
+def _configs(
+    system: ServiceSystem, shared: dict[str, Any], folder: Path, root: Path, arguments: list[str], preload: list[str]
+) -> dict[str, dict[str, Any]]:
+    """Return the settings of all peers as executables. `arguments` and `preload` are those of the runner."""
+    env = _read_env(system.env_file, folder) | dict(system.env)
+    configs: dict[str, dict[str, Any]] = {
+        peer: shared | _config(service, peer, system.peers(name), env, folder, root)
+        for name, service in system.services.items()
+        for peer in system.peers(name)
+    }
+    own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), env, folder, root)
+    if published := {peer: list(service.ports) for peer, service in system.by_peer.items() if service.ports}:
+        own["forwarded_ports"] = published
+    configs[TEST_PEER] = own | {
+        "command": ["python", "-m", RUNNER, *arguments],
+        "preload": [*_RUNNER_IMPORTS, *preload, *as_tuple(own.get("preload", ()), "preload")],
+    }
+    return configs
+
+
+def _peers(system: ServiceSystem, configs: dict[str, dict[str, Any]], runtime: Runtime) -> tuple[PeerDecl, ...]:
     if runtime.kind == PROGRAM_KIND:
         configs = {peer: as_program(config) for peer, config in configs.items()}
     else:
-        for peer, service in test.system.by_peer.items():
+        for peer, service in system.by_peer.items():
             _require_command(peer, service, configs[peer])
     return _declare({peer: (runtime.kind, config) for peer, config in configs.items()})
 
 
-def _services(test: ServiceTest) -> dict[str, ServiceDecl]:
+def services_of(system: ServiceSystem) -> dict[str, ServiceDecl]:
+    """Return the services of a system as the table `[test]` has them."""
     return {
         name: ServiceDecl(replicas=service.replicas, restart=service.restart)
-        for name, service in test.system.services.items()
+        for name, service in system.services.items()
     }
 
 

@@ -111,6 +111,17 @@ def test_a_line_has_one_name_wherever_it_is_installed(file: str, tmp_path) -> No
         assert label_of(SourceLine(str(path), 1, "get")) == f"{file} in get: take()"
 
 
+def test_excluded_code_has_no_points_but_its_callees_have() -> None:
+    """So a test stalls, but not pytest and its plugins."""
+    always = replace(OFTEN, at_ns=S // 2, delay_ns=1_000, prob_ppm=1_000_000)
+    ran = run("excluded_code:main", mutations=(always,))
+    places = {event["line"].partition(":")[0] for event in ran.of("a", "ProgramStalled")}
+    assert not ran.failures()
+    assert {place for place in places if ".py in " in place} == {
+        f"excluded_code.py in {function}" for function in ("main", "_test", "_async_test")
+    }
+
+
 def test_threads_are_watched_only_during_the_fault() -> None:
     """So a run without stalls pays nothing."""
     never = replace(OFTEN, at_ns=S // 2, duration_ns=S, prob_ppm=0)

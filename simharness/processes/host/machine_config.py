@@ -28,3 +28,5 @@ class MachineConfig(msgspec.Struct):
     """How long a thread may compute in real time without waiting."""
     max_busy_calls: Annotated[int, msgspec.Meta(ge=1)] = 250_000
     """How many system calls the peer may make in a burst. Each virtual second allows a fiftieth of them more."""
+    forwarded_ports: dict[str, list[Annotated[int, msgspec.Meta(ge=1, le=65_535)]]] | None = None
+    """Other peers, each with those of its TCP ports that this peer reaches at `localhost`."""

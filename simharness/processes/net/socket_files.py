@@ -127,18 +127,24 @@ class StreamSocket(InternetSocket):
         self.is_connect_pending = False
         """Whether no call of `connect` has yet told how the last attempt ended. Reading SO_ERROR does not count."""
         self._reads_no_more = False
+        self._forwarded_from: str | None = None
+        """The address of this machine that the program has connected to, if the connection goes to another machine."""
 
     @property
     def local(self) -> Endpoint:
         """The socket's own address."""
-        return super().local if self.connection is None else self.connection.local
+        return super().local if self.connection is None else self._shown(self.connection.local)
 
     @property
     def remote(self) -> Endpoint:
         """The address of the other side."""
         if self.connection is None or self.connection.state is not TcpState.OPEN:
             raise failure(errno.ENOTCONN)
-        return self.connection.remote
+        return self._shown(self.connection.remote)
+
+    def _shown(self, end: Endpoint) -> Endpoint:
+        """Return an end of the connection as the program sees it."""
+        return end if self._forwarded_from is None else Endpoint(self._forwarded_from, end.port)
 
     def bind(self, local: Endpoint) -> None:
         """Bind to a port. One that an earlier connection still has needs SO_REUSEADDR."""
@@ -223,7 +229,9 @@ class StreamSocket(InternetSocket):
             return
         if self.listener is not None or self.connection is not None:
             raise failure(errno.EISCONN)
-        self.connection = self.stack.connect(self._bound(), _destination(remote))
+        remote = _destination(remote)
+        self.connection = self.stack.connect(self._bound(), remote)
+        self._forwarded_from = None if self.connection.remote == remote else remote.address
         self.is_connect_pending = True
         self.apply_options()
         self.stack.on_change()

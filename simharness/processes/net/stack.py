@@ -6,7 +6,7 @@ there and takes no time.
 
 import errno
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from simharness.processes.net.bound_ports import DatagramPort, Listener, PortTable
@@ -52,6 +52,7 @@ class Stack:
         """Sockets call it when they may have made another socket of the machine ready."""
         self._now_ns = now_ns
         self._connections: dict[tuple[Endpoint, Endpoint], Connection] = {}
+        self._forwarded: dict[int, Endpoint] = {}
         self._dropped_until_ns: dict[tuple[Endpoint, Endpoint], int] = {}
         self._on_first_loss: dict[tuple[Endpoint, Endpoint], Callable[[], None]] = {}
         self._listeners: dict[Endpoint, Listener] = {}
@@ -62,11 +63,23 @@ class Stack:
         self._is_delivering = False
 
     @classmethod
-    def of_process(cls, peer: str, peers: Iterable[str], now_ns: int, seed: int) -> "Stack":
-        """Return the network of a new process. The seed chooses the size of its segments."""
+    def of_process(
+        cls, peer: str, peers: Iterable[str], now_ns: int, seed: int, forwarded_ports: Mapping[str, Sequence[int]]
+    ) -> "Stack":
+        """Return the network of a new process. The seed chooses the size of its segments.
+
+        `forwarded_ports` has other peers, each with those of its TCP ports that the process reaches on its own machine.
+        """
         stack = cls(peer, peers, now_ns)
         stack.segment_size = (ETHERNET_DATA, ETHERNET_DATA, MIN_DATA)[seed % 3]
+        for other, ports in forwarded_ports.items():
+            for port in ports:
+                stack._forward(port, other)
         return stack
+
+    def _forward(self, port: int, peer: str) -> None:
+        self.tcp_ports.bind(Endpoint(ANY_OF_BOTH, port), shared=False)  # a listener there would get no connection
+        self._forwarded[port] = Endpoint(self.names.address_of[peer], port)
 
     # --- the process's side ------------------------------------------------------------------------------------------
 
@@ -171,12 +184,14 @@ class Stack:
     # --- the sockets' side -------------------------------------------------------------------------------------------
 
     def connect(self, local: Endpoint, remote: Endpoint) -> Connection:
-        """Start a connection. Its `state` shows the progress.
+        """Start a connection. Its `state` shows the progress. One to a forwarded port has the addresses of the two machines.
 
         Raises:
             OSError: ENETUNREACH, if no machine has the address; EADDRNOTAVAIL, if the connection exists.
         """
         local = Endpoint(self._source_address(local.address, remote.address), local.port)
+        if self._is_local(remote.address) and remote.port in self._forwarded:
+            local, remote = Endpoint(self.address, local.port), self._forwarded[remote.port]
         earlier = self._connections.get((local, remote))
         if earlier is not None and earlier.state is not TcpState.CLOSED:  # a closed one stays until the end of the turn
             raise failure(errno.EADDRNOTAVAIL)

@@ -91,6 +91,7 @@ class ProgramHost(MachineHost):
             project=project,
             python_path=tuple(map(os.path.abspath, config["python_path"])),
             debug_at_ns=self._debug_at_ns(),
+            forwarded_ports=config.get("forwarded_ports", {}),
         )
         self._process.channel.send(start)
         return [data_lost_event(losses)] if losses else []

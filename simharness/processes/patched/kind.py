@@ -19,7 +19,7 @@ from simharness.model.program_events import (
 )
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.machine_config import MachineConfig
-from simharness.processes.host.machine_host import MachineKind, check_real_paths
+from simharness.processes.host.machine_host import MachineKind, check_forwarded_ports, check_real_paths
 from simharness.processes.host.module_search import (
     SEARCHED,
     ProgramImports,
@@ -60,11 +60,10 @@ class ProgramKind(MachineKind):
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check the names and paths in a `kind_config`, without importing the program."""
-        del facts
         if sys.platform not in _PLATFORMS:
             rule = f"programs run on Linux and macOS only, not on {sys.platform}. Use a Linux container or a virtual machine"
             return Validated({}, (ConfigError("kind", rule),))
-        return Validated.of(config, _errors(config))
+        return Validated.of(config, [*_errors(config), *check_forwarded_ports(config, facts)])
 
     def new(self, context: HostContext) -> Host:
         """Build the host of one process. The process starts with `start`."""

@@ -91,7 +91,9 @@ class Program:
         """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""
         start = _decode_start(channel.receive())
         object_hashes.start_program()
-        stack = Stack.of_process(start.peer, start.peers, start.now_ns - start.boot_ns, start.seed)
+        stack = Stack.of_process(
+            start.peer, start.peers, start.now_ns - start.boot_ns, start.seed, start.forwarded_ports
+        )
         networking.install(stack)
         KERNEL.socket_faults = SocketFaults(self.log.add)
         self._turns = Turns(channel, stack, self.log, self.arcs, self._deliver_from_scenario, -start.boot_ns)

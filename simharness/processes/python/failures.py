@@ -3,7 +3,7 @@
 import asyncio
 import traceback
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import ClassVar, Final
 
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse, Symptom, symptom_field
 from simharness.processes.host.event_log import EventLog
@@ -22,7 +22,11 @@ _HELD: Final = "_simharness_held"
 class Failures:
     """The failures of one process."""
 
+    of_process: ClassVar["Failures"]
+    """The instance of this process."""
+
     def __init__(self, log: EventLog) -> None:
+        Failures.of_process = self
         self._log = log
         self.tolerate: Sequence[str] = ()
         """The setting `tolerate`: names of exception classes, signatures, and `deadlock`."""
@@ -69,6 +73,13 @@ class Failures:
             **symptom_field(_symptom(cause)),
         )
         self.after_error(cause, self._log.text(signature))
+
+    def add_verdict(self, summary: str, text: str, error: BaseException | None) -> None:
+        """Record that pytest has failed an existing test, with its text. Some failures have no error, such as a strict `xfail`."""
+        signature = self._log.text("Failed" if error is None else _signature(error, ()))
+        self._log.add(PROGRAM_FAILED, error=summary, signature=signature, traceback=text, is_verdict=True)
+        if error is not None:
+            self.after_error(error, signature)
 
     def add_logged_error(self, error: BaseException, at: Sequence[SourceLine] = ()) -> None:
         """Record an error that is handled and whose traceback is written, once. It fails nothing, but a Pass lists it."""

@@ -12,6 +12,7 @@ import ctypes
 import dis
 import sys
 from abc import ABC, abstractmethod
+from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 from types import FrameType
@@ -37,26 +38,48 @@ _HIDDEN_FILES: Final = ("/processes/python/object_hashes.py", "/processes/traced
 _PACKAGE: Final = Path(__file__).parents[2]
 _TEST_API: Final = f"{_PACKAGE}/services/"
 """The runner of a test function, and `world`. As the standard library, they have no points, but the code that they call has."""
-_TEST_TOOLS: Final = (f"{_PACKAGE}/", "/site-packages/hypothesis/", "/site-packages/_pytest/")
+_TEST_TOOLS: Final = ("/site-packages/hypothesis/", "/site-packages/_pytest/")
 """What a test function calls to draw and to check. It is not under test, so each call is one step."""
 _REPLACES_C: Final = ("_PySimpleQueue.",)
 """Python code of the standard library that only a simulated program runs. A real one has a class of C there."""
 _MAX_BARE_TURNS: Final = 16
 """So many turns of loops in a row are points, until there is another point. Else a long computation would take all stalls."""
 _store_locals: Final = ctypes.pythonapi.PyFrame_LocalsToFast if sys.version_info < (3, 13) else None
+_excluded: Final[list[str]] = []
+"""The paths given to `exclude`, each with a slash at its end."""
+
+
+def exclude(prefixes: Iterable[str | Path]) -> None:
+    """Give the code in these files or folders no points. As with the standard library, the code that it calls keeps its points.
+
+    Call this before that code runs, with absolute paths as in `__file__`. The stand-ins of the simulator stay one step each.
+    """
+    _excluded.extend(f"{Path(prefix)}/" for prefix in prefixes)
+    for cached in (_is_excluded, _sort_of, is_program):
+        cached.cache_clear()
+
+
+@cache
+def _is_excluded(file: str) -> bool:
+    return f"{file}/".startswith(tuple(_excluded)) and not file.startswith(f"{_PACKAGE}/")
 
 
 @cache
 def _sort_of(file: str) -> int:
     if file.startswith("<frozen importlib") or file.endswith(_HIDDEN_FILES):
         return _HIDDEN
-    if file.startswith(_TEST_API) or SourceLine(file, 0, "").origin is CodeOrigin.STANDARD_LIBRARY:
+    if (
+        file.startswith(_TEST_API)
+        or _is_excluded(file)
+        or SourceLine(file, 0, "").origin is CodeOrigin.STANDARD_LIBRARY
+    ):
         return _STANDARD
-    return _STAND_IN if any(folder in file for folder in _TEST_TOOLS) else _PROGRAM
+    return _STAND_IN if any(folder in file for folder in (f"{_PACKAGE}/", *_TEST_TOOLS)) else _PROGRAM
 
 
 @cache
-def _is_program(file: str) -> bool:
+def is_program(file: str) -> bool:
+    """Tell whether the code of a file has points."""
     return _sort_of(file) == _PROGRAM
 
 
@@ -144,7 +167,7 @@ class StallPoints(ABC):
     """Finds the points at which the threads and event loops of a process can stall."""
 
     def __init__(self) -> None:
-        self._calls = CallWatch(_is_program, running_profiler)
+        self._calls = CallWatch(is_program, running_profiler)
 
     def start_watching(self, stack: list[FrameType]) -> None:
         """Visit the points of the running thread, which has these frames."""
@@ -175,10 +198,12 @@ class StallPoints(ABC):
         if isinstance(task, asyncio.Task):
             stack = [SourceLine.of(frame) for frame in waiters.await_chain(task.get_coro())]
             own = [line for line in stack if line.origin < CodeOrigin.STANDARD_LIBRARY]
+            own = [line for line in own if not _is_excluded(line.file)] or own
             line = (own or stack or [_start_of(getattr(task.get_coro(), "cr_code", None))])[-1]
         else:
             line = _start_of(getattr(callback, "__code__", None))
-        self.visit(line, loop=loop)
+        if not _is_excluded(line.file):
+            self.visit(line, loop=loop)
 
     @abstractmethod
     def may_stall(self) -> bool:

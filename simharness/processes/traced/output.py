@@ -38,12 +38,15 @@ class Output:
         shows_output: bool = False,
         tolerated: bool = False,
         symptom: Symptom | None = None,
+        **fields: object,
     ) -> None:
-        """Record a failure. `name` is what the setting `tolerate` calls it."""
+        """Record a failure. `name` is what the setting `tolerate` calls it. Its event also gets the `fields`."""
         lines = [f"{summary}. Its last output:", *[f"  {line}" for line in self._log.last_lines]]
         details = self._log.text("\n".join(lines)) if shows_output and self._log.last_lines else ""
         kind = PROGRAM_ERROR_TOLERATED if tolerated or name in self._tolerate else PROGRAM_FAILED
-        self._log.add(kind, error=summary, signature=name, traceback=details, tolerate=name, **symptom_field(symptom))
+        self._log.add(
+            kind, error=summary, signature=name, traceback=details, tolerate=name, **symptom_field(symptom), **fields
+        )
 
 
 def trace_call(thread: Thread) -> None:

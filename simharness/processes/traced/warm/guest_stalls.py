@@ -9,7 +9,7 @@ from types import FrameType
 from typing import Any, Final
 
 from simharness.processes.python import frames, stall_points, waiters
-from simharness.processes.python.frames import CodeOrigin, SourceLine
+from simharness.processes.python.frames import SourceLine
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.processes.python.thread_tracing import trace_function
 from simharness.processes.traced.guest import request
@@ -74,7 +74,7 @@ class GuestStalls(stall_points.StallPoints):
             caller.f_trace, caller.f_trace_opcodes = trace_function(), False
         self.start_watching(stack)
         # No profile function is told of the end of a call that has begun without it.
-        if line is not None and caller is frame and line.origin < CodeOrigin.STANDARD_LIBRARY:
+        if line is not None and caller is frame and stall_points.is_program(line.file):
             self.visit(line, profiled=frame)
 
     def may_stall(self) -> bool:

@@ -1,0 +1,137 @@
+"""Turns an existing test of pytest into a service test without a `World` (ruling SV18). Its peer runs pytest."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import cache
+from typing import Final
+
+import pytest
+from hypothesis import strategies as st
+from msgspec import structs
+
+from simharness.model.errors import UnavailableError
+from simharness.model.links import LinkPolicy
+from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_FAILED, PROGRAM_KIND, is_verdict, program_output
+from simharness.model.records import EventRecord
+from simharness.model.scenario import MeshDecl, Scenario
+from simharness.model.service_test import (
+    TEST_ARGUMENT,
+    TEST_REJECTED,
+    TEST_RETURNED,
+    PytestDecl,
+    Rejection,
+    ServiceTestDecl,
+)
+from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.processes.traced.tracer_process import tracer
+from simharness.properties.search import Searchable, search
+from simharness.properties.settings import OwnSettings
+from simharness.properties.strategies import seeds
+from simharness.run import Run
+from simharness.services.definitions import ServiceSystem
+from simharness.services.runtime import Runtime
+from simharness.services.scenarios import peers_of_pytest, services_of
+from simharness.services.search import Events, Examples, searchable_of
+
+DEFAULT_EXAMPLES: Final = 30
+"""A suite has hundreds of tests, and each has far fewer sites than a system of services."""
+_LINK: Final = LinkPolicy(latency_ns=NS_PER_MS)
+"""Tests expect their servers on the same machine."""
+
+
+class CannotSimulate(pytest.skip.Exception):  # type: ignore[misc, name-defined]  # as a skip, it ends a search at once
+    """An existing test has no verdict in the simulation. The pytest plugin reports it as not simulated."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ExistingTest:
+    """One test of a session of pytest."""
+
+    name: str
+    """Its node id, after the name of its file."""
+    session: PytestDecl
+    system: ServiceSystem
+    max_stall_ns: int
+
+
+def search_existing(test: ExistingTest, on_unexpected_pass: Callable[[str], object]) -> None:
+    """Run a test without faults, then under stalls. `on_unexpected_pass` gets the reason of an `xfail` marker that has passed.
+
+    Raises:
+        PropertyFailedError: If an example fails.
+        CannotSimulate: If the test has no verdict without faults.
+    """
+    __tracebackhide__ = True
+
+    def check(run: Run, events: Events) -> None:
+        if not (run.scenario.mutations or run.scenario.triggered) and (reason := _why_no_verdict(run)):
+            raise CannotSimulate(reason)
+        for event in events[TEST_REJECTED]:
+            if Rejection(event["cause"]) is Rejection.NOT_RUN:
+                raise CannotSimulate(event["reason"])
+        for event in events[TEST_RETURNED]:
+            if "xfail" in event:
+                on_unexpected_pass(event["xfail"])
+
+    search(_searchable(test, check))
+
+
+def _why_no_verdict(run: Run) -> str:
+    """Return why the peer has given no verdict: the run was aborted, the test hangs or has exited, or a service has failed."""
+    if run.abort is not None:
+        return str(run.abort)
+    events = (record.event for record in run.records if isinstance(record, EventRecord))
+    first = next((event for event in events if event["kind"] == PROGRAM_FAILED), None)
+    return "" if first is None or is_verdict(first) else program_output(first) or ""
+
+
+@cache
+def _runtime() -> Runtime:
+    try:
+        tracer()
+    except UnavailableError as error:
+        return Runtime(PROGRAM_KIND, str(error))
+    return Runtime(EXECUTABLE_KIND, "an existing test may start processes")
+
+
+def _searchable(test: ExistingTest, check: Callable[[Run, Events], None]) -> Searchable:
+    runtime, name = _runtime(), test.name.partition("[")[0].rpartition("::")[2]
+    name = "".join(char if char.isascii() and char.isalnum() else "_" for char in name) or "test"
+    declared = ServiceTestDecl(
+        function="pytest:main",
+        arguments={TEST_ARGUMENT: repr(test.name)},
+        max_stall_ns=test.max_stall_ns,
+        services=services_of(test.system),
+        pytest=test.session,
+    )
+    # The start is the same for all tests of a file, so they share its snapshot.
+    base = Scenario(
+        name=name,
+        seed=0,
+        duration_ns=test.system.timeout_seconds * NS_PER_S,
+        default_link=_LINK,
+        peers=peers_of_pytest(test.system, runtime),
+        meshes=(MeshDecl(),),
+        test=declared,
+    )
+
+    def with_seed(seed: int) -> Scenario:
+        return structs.replace(base, test=structs.replace(declared, seed=seed))
+
+    def update_saved(saved: Scenario) -> Scenario:
+        if saved.test is None or [peer.id for peer in saved.peers] != [peer.id for peer in base.peers]:
+            return saved
+        return structs.replace(saved, peers=base.peers, test=with_seed(saved.test.seed).test)
+
+    examples = Examples(
+        name=name,
+        function=name,
+        system=test.system,
+        scenarios=st.builds(with_seed, seeds()),
+        kind=runtime.kind,
+        check=check,
+        goals={},
+        needs_effect=False,  # a test with one thread has one schedule
+    )
+    own = OwnSettings(values={"max_examples": DEFAULT_EXAMPLES})
+    return replace(searchable_of(examples, own, runtime, update_saved), keeps_snapshots=True)

@@ -1,0 +1,176 @@
+"""`pytest --simulate` runs existing tests in a peer (ruling SV18). A session is slow, so each has many cases."""
+
+import os
+import re
+import shlex
+import subprocess
+from xml.etree import ElementTree as ET
+
+import pytest
+
+from simharness.pytest_plugin.inner_options import inner_arguments
+from tests.properties.running import project, pytest_command, run_pytest
+
+CONFTEST = """
+import pytest
+from _pytest.runner import runtestprotocol
+
+def pytest_addoption(parser):
+    parser.addoption("--flavour")
+
+def pytest_runtest_setup(item):
+    item.fixturenames  # only the original test has them
+
+def pytest_runtest_protocol(item, nextitem):
+    "Repeats a failed test, as plugins for flaky tests do."
+    if any(report.failed for report in runtestprotocol(item, nextitem=nextitem, log=False)):
+        runtestprotocol(item, nextitem=nextitem)
+    return True
+
+@pytest.fixture
+def broken_teardown():
+    yield
+    raise RuntimeError("in teardown")
+"""
+CASES = """
+import asyncio, ctypes, os, subprocess, sys, threading, unittest
+import pytest
+from hypothesis import given, settings, strategies as st
+
+calls = []
+
+def passed_doctest():
+    '''
+    >>> 1 + 1
+    2
+    '''
+
+@pytest.mark.parametrize("number", [1], ids=["a b::c"])
+def test_passed_with_settings(number, request, tmp_path, cache):
+    assert (request.config.getoption("--flavour"), os.environ["FIXED"], os.environ["PASSED_ON"]) == ("red", "1", "2")
+    assert "PEER" in os.environ and "LEFT_OUT" not in os.environ and os.path.exists("pytest.ini")
+    cache.set("key", number)
+    assert subprocess.run([sys.executable, "-c", "import conftest; conftest.missing"]).returncode == 1
+
+@settings(max_examples=3)
+@given(st.integers())
+def test_passed_given(number): pass
+
+class TestUnit(unittest.IsolatedAsyncioTestCase):
+    async def test_passed_async(self):
+        await asyncio.sleep(100)
+
+    def test_failed_subtest(self):
+        with self.subTest():
+            self.fail()
+
+@pytest.mark.skipif("PEER" in os.environ, reason="in the peer")
+def test_skipped(): pass
+
+@pytest.mark.xfail
+def test_xfail(): assert False
+
+@pytest.mark.xfail
+def test_xpass(): pass
+
+@pytest.mark.xfail(strict=True)
+def test_failed_strictly(): pass
+
+def test_failed_teardown(broken_teardown): pass
+
+def test_failed_once():
+    calls.append(1)
+    assert len(calls) > 1
+
+def test_not_exits(): os._exit(0)
+def test_not_ends_pytest(): pytest.exit("enough", returncode=0)
+def test_not_hangs(): threading.Event().wait()
+def test_not_writes(): open("file", "w")
+def test_not_unknown_call(): ctypes.CDLL(None).mq_open(b"/queue", 0)
+
+if "PEER" not in os.environ:
+    def test_not_collected(): pass
+"""
+INI = """
+[pytest]
+filterwarnings = error
+addopts = --doctest-modules --junitxml=report.xml
+simharness_env =
+    FIXED=1
+    PASSED_ON
+"""
+RACE = """
+import threading, time
+
+def test_race():
+    results = []
+    def work():
+        results.append(1)
+    threading.Thread(target=work).start()
+    time.sleep(0.03)
+    assert results
+"""
+OUTCOMES = {"passed": "PASSED", "failed": "FAILED", "skipped": "SKIPPED", "xfail": "XFAIL", "xpass": "XPASS"}
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_each_test_has_the_outcome_of_its_peer_or_is_not_simulated(tmp_path):
+    project(tmp_path, conftest=CONFTEST, test_cases=CASES).joinpath("pytest.ini").write_text(INI)
+    words = ["--simulate", "--sim-examples=1", "--sim-shrink-seconds=0", "-v", "--flavour", "red", "test_cases.py"]
+    command = [word for word in pytest_command(*words) if word not in ("-p", "no:cacheprovider")]
+    env = {"PASSED_ON": "2", "LEFT_OUT": "3", "PYTHONDONTWRITEBYTECODE": "1"}
+    done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
+    found = dict(
+        re.findall(r"^test_cases.py::\S*?test_(?:cases\.)?(\w+).*? ([A-Z][A-Z ]*[A-Z])\b", done.stdout, re.MULTILINE)
+    )
+    names = re.findall(r"def (?:test_)?((?:passed|failed|skipped|xfail|xpass|not)\w*)", CASES)
+    assert found == {name: OUTCOMES.get(name.partition("_")[0], "NOT SIMULATED") for name in names}, done.stdout
+    assert done.returncode == 1
+    assert "4 failed, 4 passed, 1 skipped, 1 xfailed, 1 xpassed, 6 not simulated" in done.stdout
+    assert "5 tests passed in one run without faults; no schedule was tried" in done.stdout
+    assert "the test fails without any stall" in done.stdout
+    assert len(ET.parse(tmp_path / "report.xml").findall(".//failure")) == 10  # noqa: S314  # our own file
+    assert not tmp_path.joinpath("__pycache__").exists()
+
+
+@pytest.mark.slow
+def test_a_failure_names_its_line_and_its_pause_and_replays_in_a_debugger(tmp_path):
+    project(tmp_path, test_race=RACE)
+    done = run_pytest(tmp_path, "--simulate", "--sim-stall-ms=500", "--hypothesis-seed=1", "--sim-jobs=1")
+    report = done.stdout.partition("_ test_race _")[2]
+    assert "E       assert []" in report, done.stdout
+    assert re.search(r"faults:\n.*test_race.py:\d+", report)
+    assert 30 <= int(re.search(r"needs a pause of (\d+) ms", report)[1]) <= 500
+    (scenario,) = tmp_path.glob(".simharness/failures/*/scenario.toml")
+    assert str(tmp_path) not in scenario.read_text()
+    (replay,) = re.findall(r"replay: +pytest (.*)", report)
+    command = pytest_command(*shlex.split(replay), "--pdb")
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:  # noqa: PTH123  # descriptors
+        keys.write(b"p 'results', results\nc\n")
+        again = subprocess.run(command, cwd=tmp_path, stdin=stdin, capture_output=True, text=True, check=False)
+    assert "known:    found earlier" in again.stdout
+    assert "('results', [])" in again.stdout
+
+
+@pytest.mark.parametrize(
+    ("words", "inner"),
+    [
+        ("-xvk slow -n 2 --junitxml out.xml --lf --pdb tests --simulate --sim-examples 3", "-v"),
+        (
+            "-q -p no:doctest -o a=b -Werror --import-mode importlib",
+            "-p no:doctest -o a=b -W error --import-mode=importlib",
+        ),
+        ("--confcutdir {}/tests", "--confcutdir=tests"),
+    ],
+)
+def test_the_peer_gets_no_option_that_selects_distributes_or_reports(tmp_path, monkeypatch, words, inner):
+    project(tmp_path).joinpath("tests").mkdir()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
+    config = pytest.Config.fromdictargs({}, words.format(tmp_path).split())
+    try:
+        assert inner_arguments(config) == inner.split()
+    finally:
+        config._ensure_unconfigure()
