@@ -108,7 +108,8 @@ def test_race():
         results.append(1)
     threading.Thread(target=work).start()
     time.sleep(0.03)
-    assert results
+    seen = list(results)
+    assert seen
 """
 OUTCOMES = {"passed": "PASSED", "failed": "FAILED", "skipped": "SKIPPED", "xfail": "XFAIL", "xpass": "XPASS"}
 
@@ -148,10 +149,10 @@ def test_a_failure_names_its_line_and_its_pause_and_replays_in_a_debugger(tmp_pa
     command = pytest_command(*shlex.split(replay), "--pdb")
     keyboard, terminal = os.openpty()
     with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:  # noqa: PTH123  # descriptors
-        keys.write(b"p 'results', results\nc\n")
+        keys.write(b"p 'seen', seen\nc\n")
         again = subprocess.run(command, cwd=tmp_path, stdin=stdin, capture_output=True, text=True, check=False)
     assert "known:    found earlier" in again.stdout
-    assert "('results', [])" in again.stdout
+    assert "('seen', [])" in again.stdout
 
 
 @pytest.mark.parametrize(
