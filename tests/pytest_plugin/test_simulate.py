@@ -152,7 +152,7 @@ def test_a_failure_names_its_line_and_its_pause_and_replays_in_a_debugger(tmp_pa
         keys.write(b"p 'seen', seen\nc\n")
         again = subprocess.run(command, cwd=tmp_path, stdin=stdin, capture_output=True, text=True, check=False)
     assert "known:    found earlier" in again.stdout
-    assert "('seen', [])" in again.stdout
+    assert "('seen', [])" in again.stderr
 
 
 @pytest.mark.parametrize(
