@@ -19,20 +19,38 @@ from simharness.processes.python.stall_points import StallPoints, label_of, runn
 
 
 class ProgramStalls(StallPoints):
-    """The stalls of one process. Until the first fault is added, nothing is watched."""
+    """The stalls of one process. Until the first fault or `begin_preemption`, nothing is watched."""
 
     def __init__(self, scheduler: ThreadScheduler, log: EventLog, faults: StallFaults) -> None:
         super().__init__()
         self._scheduler, self._log, self._faults = scheduler, log, faults
+        self._watches_loops = self._wants_preemption = False
 
     def add(self, faults: Sequence[Stall], origin_ns: int) -> None:
         """Begin faults. `origin_ns` is the steady time at the start of the run."""
-        if self._scheduler.on_resume is None:
+        if not self._watches_loops:
+            self._watches_loops = True
             self._scheduler.on_resume = self.watch_thread
             self.watch_loops()
         self._calls.resume()
         for fault in faults:
             self._faults.add(fault, origin_ns)
+
+    def begin_preemption(self) -> None:
+        """Watch the threads whenever there are two."""
+        self._wants_preemption, self._scheduler.on_resume = True, self.watch_thread
+
+    def preempts(self) -> bool:
+        """Tell whether `begin_preemption` is in effect."""
+        return self._wants_preemption and self._scheduler.thread_count > 1
+
+    def now_ns(self) -> int:
+        """Return the steady time."""
+        return self._scheduler.now_ns()
+
+    def sleep(self, duration_ns: int) -> None:
+        """Suspend the running thread."""
+        self._scheduler.block(lambda: False, self.now_ns() + duration_ns)
 
     def _is_active(self) -> bool:
         lasts = self._faults.is_active(self._scheduler.time_source.now_ns)
@@ -41,6 +59,7 @@ class ProgramStalls(StallPoints):
     def watch_thread(self) -> None:
         """Start or stop to watch the running thread. If the only thread runs an event loop, the stalls of the loop are enough."""
         is_wanted = self._is_active() and (self._scheduler.thread_count > 1 or asyncio._get_running_loop() is None)
+        is_wanted |= self.preempts()
         if is_wanted and sys.getprofile() is None:
             self.start_watching(frames.frames_of(sys._getframe(1)))  # with this frame, the list would be in a cycle
         elif not is_wanted and running_profiler() is not None:

@@ -8,16 +8,25 @@ import sys
 from collections.abc import Callable, Mapping
 from functools import cache
 from types import CodeType, FrameType
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 CALLS: Final = frozenset(code for name, code in dis.opmap.items() if name in {"CALL", "CALL_KW", "CALL_FUNCTION_EX"})
 _JUMPS_BACK: Final = frozenset(
     code for name, code in dis.opmap.items() if "JUMP_BACKWARD" in name and name != "JUMP_BACKWARD_NO_INTERRUPT"
 )
 """The instructions that repeat a loop. CPython can switch threads there, but not in the hidden loop of an `await`."""
+_NEXT_ITEM: Final = (dis.opmap["FOR_ITER"], dis.opmap["GET_ANEXT"])
+"""The first instructions of `for` and `async for`."""
 _MONITORING: Final[Any] = getattr(sys, "monitoring", None)
 _TOOL: Final = 4
 """An id of `sys.monitoring` that is not reserved for debuggers, coverage or profilers."""
+
+
+class Loop(NamedTuple):
+    """The place to which a loop jumps back."""
+
+    line: int
+    is_while: bool
 
 
 class CallListener(Protocol):
@@ -29,15 +38,24 @@ class CallListener(Protocol):
     def after_call(self, frame: FrameType) -> None:
         """Note that the last call of a frame has returned. This may be repeated, or left out for a function of Python."""
 
-    def after_jump_back(self, frame: FrameType, line: int) -> None:
-        """Note that a loop of a frame begins another turn, at this line."""
+    def after_jump_back(self, frame: FrameType, loop: Loop) -> None:
+        """Note that a loop of a frame begins another turn."""
 
 
 @cache
-def _loop_heads(code: CodeType) -> Mapping[int, int]:
-    """Return the line of each instruction to which a loop jumps back, by its offset."""
+def _loop_heads(code: CodeType) -> Mapping[int, Loop]:
+    """Return the loops, by the offset of the instruction to which they jump back."""
     heads = [step.argval for step in dis.get_instructions(code) if step.opcode in _JUMPS_BACK]
-    return {head: line or 0 for head in heads for start, end, line in code.co_lines() if start <= head < end}
+    return {
+        head: Loop(line or 0, _opcode_at(code, head) not in _NEXT_ITEM)
+        for head in heads
+        for start, end, line in code.co_lines()
+        if start <= head < end
+    }
+
+
+def _opcode_at(code: CodeType, offset: int) -> int:
+    return next(opcode for opcode in code.co_code[offset::2] if opcode != dis.EXTENDED_ARG)
 
 
 @cache

@@ -5,6 +5,8 @@ A program computes in almost no virtual time. Without stalls, no thread is inter
 A thread can stall where CPython hands the GIL over: at the start of a function, after a call, and when a loop repeats. The
 standard library and the stand-ins are one step each, as a system call is. An event loop can stall after each callback, so the
 order of callbacks stays.
+
+The same watch can preempt a thread that spins (`preempt_loops`).
 """
 
 import asyncio
@@ -19,7 +21,7 @@ from types import FrameType
 from typing import Any, Final
 
 from simharness.processes.python import waiters
-from simharness.processes.python.call_watch import CALLS, CallWatch
+from simharness.processes.python.call_watch import CALLS, CallWatch, Loop
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 
 _NS: Final = 1_000_000_000
@@ -44,9 +46,24 @@ _REPLACES_C: Final = ("_PySimpleQueue.",)
 """Python code of the standard library that only a simulated program runs. A real one has a class of C there."""
 _MAX_BARE_TURNS: Final = 16
 """So many turns of loops in a row are points, until there is another point. Else a long computation would take all stalls."""
+_SPIN_TURNS: Final = 1_000
+"""A thread spins if so many turns of `while` loops take no virtual time. A `for` loop nearly always ends by itself."""
+_SWITCH_INTERVAL_NS: Final = 5_000_000
+"""How long a thread that spins then sleeps. It is the default of `sys.getswitchinterval`."""
 _store_locals: Final = ctypes.pythonapi.PyFrame_LocalsToFast if sys.version_info < (3, 13) else None
 _excluded: Final[list[str]] = []
 """The paths given to `exclude`, each with a slash at its end."""
+_of_process: Final[list["StallPoints"]] = []
+"""The one instance of this process, if it is a peer."""
+
+
+def preempt_loops() -> None:
+    """Let other threads run and time pass while a thread spins, as in `while not done: pass`.
+
+    Call this in a peer, before it starts threads. They are then watched even without a fault, which makes their code slower.
+    """
+    (points,) = _of_process
+    points.begin_preemption()
 
 
 def exclude(prefixes: Iterable[str | Path]) -> None:
@@ -115,7 +132,9 @@ class _Profiler:
         """The frame of the program that has called a function of C last, until that returns."""
         self._call: tuple[FrameType, int] | None = None
         """The frame and line of a running call that has not given a point yet."""
-        self._bare_turns = 0
+        self._bare_turns = self._while_turns = 0
+        self._checked_ns: int | None = None
+        """The steady time of the last check for spinning."""
 
     def before_call(self, frame: FrameType) -> None:
         if self._step is None:
@@ -125,10 +144,23 @@ class _Profiler:
         if self._call is not None and self._call[0] is frame:
             self._visit(SourceLine(frame.f_code.co_filename, self._call[1] or 0, frame.f_code.co_qualname), frame)
 
-    def after_jump_back(self, frame: FrameType, line: int) -> None:
-        if self._step is None and self._bare_turns < _MAX_BARE_TURNS:
+    def after_jump_back(self, frame: FrameType, loop: Loop) -> None:
+        if self._step is not None:
+            return
+        if self._bare_turns < _MAX_BARE_TURNS:
             self._bare_turns += 1
-            self._stalls.visit(SourceLine(frame.f_code.co_filename, line, frame.f_code.co_qualname), profiled=frame)
+            line = SourceLine(frame.f_code.co_filename, loop.line, frame.f_code.co_qualname)
+            self._stalls.visit(line, profiled=frame)
+        if loop.is_while:
+            self._while_turns += 1
+            if not self._while_turns % _SPIN_TURNS and self._stalls.preempts():
+                self._sleep_if_spinning(frame)
+
+    def _sleep_if_spinning(self, profiled: FrameType) -> None:
+        if self._stalls.now_ns() == self._checked_ns:
+            store_locals(profiled)
+            self._stalls.sleep(_SWITCH_INTERVAL_NS)
+        self._checked_ns = self._stalls.now_ns()
 
     def _visit(self, line: SourceLine, profiled: FrameType) -> None:
         self._call, self._bare_turns = None, 0
@@ -168,6 +200,7 @@ class StallPoints(ABC):
 
     def __init__(self) -> None:
         self._calls = CallWatch(is_program, running_profiler)
+        _of_process[:] = [self]
 
     def start_watching(self, stack: list[FrameType]) -> None:
         """Visit the points of the running thread, which has these frames."""
@@ -204,6 +237,22 @@ class StallPoints(ABC):
             line = _start_of(getattr(callback, "__code__", None))
         if not _is_excluded(line.file):
             self.visit(line, loop=loop)
+
+    @abstractmethod
+    def begin_preemption(self) -> None:
+        """Watch the threads as soon as there are two, also without a fault."""
+
+    @abstractmethod
+    def preempts(self) -> bool:
+        """Tell whether `begin_preemption` is in effect."""
+
+    @abstractmethod
+    def now_ns(self) -> int:
+        """Return the steady time. Unlike a reading of a clock, this takes no time."""
+
+    @abstractmethod
+    def sleep(self, duration_ns: int) -> None:
+        """Suspend the running thread. The handlers of signals run meanwhile."""
 
     @abstractmethod
     def may_stall(self) -> bool:

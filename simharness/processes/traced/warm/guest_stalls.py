@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from simharness.processes.python import frames, stall_points, waiters
 from simharness.processes.python.frames import SourceLine
+from simharness.processes.python.hooks import before
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.processes.python.thread_tracing import trace_function
 from simharness.processes.traced.guest import request
@@ -23,11 +24,11 @@ _TRACE_FUNCTION: Final = ctypes.PYFUNCTYPE(
 
 
 class GuestStalls(stall_points.StallPoints):
-    """The stalls of one process. Until `begin`, nothing is watched."""
+    """The stalls of one process. Until `begin` or `begin_preemption`, nothing is watched."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._is_active = self._watches_loops = False
+        self._is_active = self._watches_loops = self._preempts = False
         self._in_calls: dict[int, tuple[FrameType, SourceLine]] = {}
         """Where each thread was at `begin`, until it runs again."""
         self._c_function = _TRACE_FUNCTION(self._on_first_event_in_c)
@@ -77,13 +78,35 @@ class GuestStalls(stall_points.StallPoints):
         if line is not None and caller is frame and stall_points.is_program(line.file):
             self.visit(line, profiled=frame)
 
+    def begin_preemption(self) -> None:
+        """Watch all threads from the start of the second one on."""
+        before(threading.Thread, "start", self._before_thread_start)
+
+    def _before_thread_start(self, *_: object) -> None:
+        self._preempts = True
+        threading.settrace(self._on_first_event)
+        if sys.getprofile() is None:
+            self.start_watching(frames.frames_of(sys._getframe(1)))
+
+    def preempts(self) -> bool:
+        """Tell whether `begin_preemption` is in effect."""
+        return self._preempts
+
+    def now_ns(self) -> int:
+        """Return the steady time."""
+        return int(request("now_ns"))
+
+    def sleep(self, duration_ns: int) -> None:
+        """Suspend the running thread."""
+        sleep(duration_ns / _NS)
+
     def may_stall(self) -> bool:
         """Tell whether a fault lasted at the last point."""
         return self._is_active
 
     def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
         """Ask the tracer. If the only thread runs an event loop of asyncio, the stalls of the loop are enough."""
-        if not STALL_GATE.is_open:
+        if not STALL_GATE.is_open or (self._preempts and not self._is_active):
             return
         is_single = len(threading._active) == 1  # type: ignore[attr-defined]  # `active_count` would take a lock
         if loop is None and is_single and isinstance(asyncio._get_running_loop(), asyncio.BaseEventLoop):
@@ -92,8 +115,9 @@ class GuestStalls(stall_points.StallPoints):
         longest_ns = request("visit", label)
         if longest_ns is None:
             self._is_active = False
-            threading.settrace(trace_function())
-            self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=True)
+            if not self._preempts:
+                threading.settrace(trace_function())
+                self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=True)
         elif longest_ns:
             timers_ns = None if loop is None else stall_points.timers_of(loop, monotonic_ns() + longest_ns)
             name = waiters.name_of(
@@ -101,4 +125,4 @@ class GuestStalls(stall_points.StallPoints):
             )
             delay_ns = request("stall", {"thread": name, "line": label, "code": line.quoted()}, timers_ns)
             stall_points.store_locals(profiled)
-            sleep(delay_ns / _NS)
+            self.sleep(delay_ns)
