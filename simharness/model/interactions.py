@@ -19,12 +19,20 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     """A class of interactions: who does what to whom. Replicas, connections and values make no difference."""
 
     service: str
-    type: Literal["connect", "request", "reply", "change", "changed"]
-    """`change` is just before a change of a file. `changed` is after the last change, before the packets that follow it."""
+    type: Literal["connect", "request", "reply", "change", "changed", "line"]
+    """`change` is just before a change of a file. `changed` is after the last change, before the packets that follow it.
+
+    A `line` of code is a site only for stalls. It has no interactions, so no fault can follow it.
+    """
     other: str
     """The service at the other side. For a file it is the service itself."""
     summary: str
     """The request without its values, such as `UPDATE orders` or `PUT /orders/*`. A reply has that of its request."""
+
+    @classmethod
+    def of_line(cls, peer: str, line: str) -> "Site":
+        """Return the site of a line at which a peer can stall. `line` is as in `Stall`."""
+        return cls(service=peer, type="line", other=peer, summary=line)
 
     @property
     def is_file(self) -> bool:
@@ -40,6 +48,8 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
 
     def __str__(self) -> str:
         """Return a text for people, such as `db to worker: reply to COMMIT`."""
+        if self.type == "line":
+            return self.summary
         if self.is_file:
             return f"{self.service}: {'done with ' if self.type == 'changed' else ''}{self.summary}"
         what = {"connect": "connect to ", "request": "", "reply": "reply to "}[self.type]

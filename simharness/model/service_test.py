@@ -34,6 +34,8 @@ FAULTS_BEGAN: Final = "FaultsBegan"
 FAULTS_ENDED: Final = "FaultsEnded"
 EVENTS_READ: Final = "EventsRead"
 """The event of the first call of `world.events` for the kind `of`. That kind must occur in some example."""
+LINES_VISITED: Final = "LinesVisited"
+"""The event with the `lines` at which a test with `max_stall_ns` could have stalled. Each is a `VisitedLine`."""
 
 MISTAKES: Final = (
     *(AssertionError, AttributeError, IndexError, KeyError, NameError, NotImplementedError),
@@ -67,8 +69,21 @@ def is_test_event(kind: str) -> bool:
         FAULTS_BEGAN,
         FAULTS_ENDED,
         EVENTS_READ,
+        LINES_VISITED,
         INTERACTION,
     )
+
+
+class VisitedLine(msgspec.Struct, kw_only=True):
+    """A line at which the peer of a test could have stalled."""
+
+    line: str
+    """As `Stall.line` has it."""
+    visits: int = 0
+    is_own: bool
+    """Whether it belongs to the test or its project, and not to an installed package."""
+    is_concurrent: bool = False
+    """Whether it was reached beside another thread, or by an event loop."""
 
 
 RestartPolicy = Literal["on-failure", "always", "no"]

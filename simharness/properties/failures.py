@@ -114,7 +114,12 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def sites(self) -> tuple[Site, ...]:
         """The sites at which its scenario has faults."""
-        return tuple(dict.fromkeys(fault.after.site.listed for fault in self.scenario.triggered if fault.after.site))
+        scenario = self.scenario
+        sites = [fault.after.site.listed for fault in scenario.triggered if fault.after.site]
+        if scenario.test is not None and scenario.test.max_stall_ns is not None:
+            stalls = [fault for fault in scenario.mutations if isinstance(fault, Stall)]
+            sites += [Site.of_line(stall.peer, stall.line) for stall in stalls if stall.line]
+        return tuple(dict.fromkeys(sites))
 
     @property
     def shown_by_file(self) -> bool:

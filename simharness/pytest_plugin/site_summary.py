@@ -2,7 +2,7 @@
 
 import msgspec
 
-from simharness.properties.faults.site_list import Rank, SiteList
+from simharness.properties.faults.site_list import Outcome, Rank, SiteList
 
 
 class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -22,6 +22,8 @@ class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
     unlisted_sites: int
     shared_starts: int
     """0 if each example had its own start."""
+    has_lines: bool = False
+    """Whether the sites are lines at which the test can stall."""
     copies: int = 0
     """The examples that began from the snapshot of an earlier one."""
     processes: int = 1
@@ -35,7 +37,9 @@ class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
         if not self.pairs:
             return [f"{first} No site was found for a single fault."]
         tried = f"Tried {_share(self.tried, self.pairs)} single faults at {_count(self.sites, 'site')}"
-        if self.pairs_at_writes:
+        if self.has_lines:
+            tried = f"Tried a stall at {_share(self.tried, self.pairs)} {'line' if self.pairs == 1 else 'lines'}"
+        elif self.pairs_at_writes:
             tried += f", and {_share(self.tried_at_writes, self.pairs_at_writes)} at writes"
         lines = [f"{first} {tried}."]
         if self.unreached:
@@ -80,6 +84,7 @@ def summarize_sites(name: str, sites: SiteList) -> SiteSummary:
         tried_at_writes=sum(bool(entry.tried_in) for entry in at_writes),
         unlisted_sites=len(sites.unlisted),
         shared_starts=len(sites.shared_starts),
+        has_lines=any(entry.pair.outcome is Outcome.STALLS for entry in sites),
         copies=sites.copies,
         processes=sites.processes,
     )

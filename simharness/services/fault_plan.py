@@ -41,7 +41,7 @@ from simharness.properties.simulation import Simulation
 from simharness.properties.strategies import POOL, logarithmic
 from simharness.run import Run, kinds_of
 from simharness.services import world
-from simharness.services.outcomes import WAYS, End, rank_of, ways_at
+from simharness.services.outcomes import AT_LINE, WAYS, End, rank_of, ways_at
 from simharness.services.planner import Aim, Assignment, Findings, Sighting
 
 SERVICE_FAULTS: Final = Faults(kinds=world.FAULTS, duration_ms=logarithmic(100, 10_000))
@@ -180,8 +180,7 @@ class FaultsAtSites(FaultPlan):
         return findings
 
     def _begin_block(self, block: Mapping[str, Any]) -> None:
-        test = self._run.base.test
-        self._exposed, self._schedules = block["peers"] if test is None or test.max_stall_ns is None else [], {}
+        self._exposed, self._schedules = block["peers"], {}
         self._kinds = [kind for kind in block["faults"] if self._exposed and FAULTS[kind].possible(self._state())]
         if not self._kinds or self._run.has_ended:
             return
@@ -191,7 +190,7 @@ class FaultsAtSites(FaultPlan):
         if not self._assignment.has_random_faults:
             return
         # A stall, or a wrong clock, is no outcome of a site. Such a fault should cover the work, so it begins with the block.
-        others = [kind for kind in self._kinds if all(kind != way.kind for _, way in WAYS)]
+        others = [kind for kind in self._kinds if all(kind != way.kind for _, way in WAYS if way != AT_LINE)]
         if not self._assignment.aims:  # else the example might have no fault at all
             self._inject_random(None, self._draws.pick(self._kinds))
         elif others:

@@ -1,20 +1,26 @@
-"""The fault plan of the test function itself: stalls and pauses of its peer (ruling SV10)."""
+"""The fault plans of the test function itself: stalls and pauses of its peer (ruling SV10)."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+import msgspec
 from hypothesis import strategies as st
 
 from simharness.model.fault_names import PEER_PAUSE, STALL
+from simharness.model.interactions import Site
 from simharness.model.mutations import PeerPause, Stall
-from simharness.model.records import EventRecord
-from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
-from simharness.model.units import NS_PER_MS
+from simharness.model.program_events import PROGRAM_STALLED
+from simharness.model.records import EventRecord, Record
+from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, LINES_VISITED, TEST_PEER, VisitedLine
+from simharness.model.units import NS_PER_MS, PPM
 from simharness.properties._hypothesis import Draws
 from simharness.properties.faults.allowed import Faults
 from simharness.properties.faults.plan import FaultPlan
+from simharness.properties.faults.site_list import Outcome, Pair
 from simharness.properties.faults.while_working import WorkSchedule
 from simharness.properties.simulation import Simulation
+from simharness.services.outcomes import AT_LINE, rank_of_line
+from simharness.services.planner import Assignment, Findings, Sighting
 
 _TOTAL_ALONE_MS: Final = 4_000
 """How long faults may delay a function that is all there is to hit. That is less than the usual timeout of five seconds."""
@@ -30,6 +36,19 @@ _KINDS_AS_CLIENT: Final = st.sampled_from((None, STALL))
 _STALLS_MS: Final = Faults().stall_ms
 _STALL_PPM: Final = st.sampled_from((300_000, 100_000, 30_000, 200_000, 300_000, 100_000, 30_000, 10_000, 3_000, 1_000))
 """Many functions have only some dozen points. The low chances are for those with many thousands."""
+_MAX_PPM: Final = 300_000
+_MEAN_STALLS: Final = (4, 16, 64)
+"""How many random stalls an example should have, once its number of points is known. So `MAX_STALLS` last to its end."""
+
+
+def _events_of_test(records: Iterable[Record]) -> list[Mapping[str, Any]]:
+    return [item.event for item in records if isinstance(item, EventRecord) and item.host_id == TEST_PEER]
+
+
+def _stall_from_now(run: Simulation, delay_ns: int, **fields: Any) -> None:
+    """Inject a fault that lasts to the end of the run. The peer does not stall between its blocks."""
+    left_ns = max(1, run.base.duration_ns - run.now_ns)
+    run.inject(Stall(at_ns=run.now_ns, peer=TEST_PEER, duration_ns=left_ns, delay_ns=delay_ns, **fields))
 
 
 class FunctionFaults(FaultPlan):
@@ -59,8 +78,7 @@ class FunctionFaults(FaultPlan):
         new, self._seen = run.records[self._seen :], len(run.records)
         if run.has_ended:
             return
-        events = [item.event for item in new if isinstance(item, EventRecord) and item.host_id == TEST_PEER]
-        edges = [event for event in events if event["kind"] in (FAULTS_BEGAN, FAULTS_ENDED)]
+        edges = [event for event in _events_of_test(new) if event["kind"] in (FAULTS_BEGAN, FAULTS_ENDED)]
         if edges:
             self._pauses = None
             if edges[-1]["kind"] == FAULTS_BEGAN:
@@ -73,10 +91,6 @@ class FunctionFaults(FaultPlan):
         # One fault serves all blocks: it lasts to the end of the run, and the peer does not stall between its blocks.
         if not allowed or self._has_stalls:
             return
-        if (longest_ns := self._run.base.test and self._run.base.test.max_stall_ns) is not None:
-            if STALL in allowed and self._draws(_KINDS_ALONE) is not None:
-                self._stall(longest_ns, _TOTAL_ALONE_MS)
-            return
         kind = self._draws(_KINDS_ALONE if is_alone else _KINDS_AS_CLIENT)
         if kind is not None and kind not in allowed:
             kind = allowed[0]
@@ -88,19 +102,64 @@ class FunctionFaults(FaultPlan):
             self._pauses = WorkSchedule(self._draws)
 
     def _stall(self, longest_ns: int, total_ms: int) -> None:
-        run, self._has_stalls = self._run, True
-        stall = Stall(
-            at_ns=run.now_ns,
-            peer=TEST_PEER,
-            duration_ns=max(1, run.base.duration_ns - run.now_ns),
-            delay_ns=longest_ns,
-            prob_ppm=self._draws(_STALL_PPM),
-            total_ns=total_ms * NS_PER_MS,
-        )
-        run.inject(stall)
+        self._has_stalls = True
+        _stall_from_now(self._run, longest_ns, prob_ppm=self._draws(_STALL_PPM), total_ns=total_ms * NS_PER_MS)
 
     def _pause(self) -> None:
         if length_ms := min(self._draws(_PAUSES_MS), self._pause_left_ms):
             self._pause_left_ms -= length_ms
             self._paused_until_ns = self._run.now_ns + length_ms * NS_PER_MS
             self._run.inject(PeerPause(at_ns=self._run.now_ns, peer=TEST_PEER, duration_ns=length_ms * NS_PER_MS))
+
+
+class StallsAtLines(FaultPlan):
+    """The only plan of a test with `max_stall_ns`. Its sites are the lines at which its peer can stall."""
+
+    def __init__(self, run: Simulation, draws: Draws, assignment: Assignment, max_stall_ns: int) -> None:
+        super().__init__(run)
+        self._draws, self._assignment, self._max_stall_ns = draws, assignment, max_stall_ns
+        self._has_begun, self._seen = False, 0
+
+    def advance(self, to_ns: int) -> None:
+        """Run one instant at a time until the first block that allows stalls, and inject them all there.
+
+        Raises:
+            EngineAbort: If the run is aborted.
+        """
+        run = self._run
+        while not (self._has_begun or run.has_ended) and run.next_ns < to_ns:
+            run.advance(run.next_ns + 1)
+            events, self._seen = _events_of_test(run.records[self._seen :]), len(run.records)
+            self._has_begun = any(event["kind"] == FAULTS_BEGAN and STALL in event["own_faults"] for event in events)
+            if self._has_begun and not run.has_ended:
+                self._inject()
+        run.advance(to_ns)
+
+    def _inject(self) -> None:
+        run, draws, assignment, length_ns = self._run, self._draws, self._assignment, self._max_stall_ns
+        left_ns = _TOTAL_ALONE_MS * NS_PER_MS
+        aims = {aim.pair.site.summary: aim for aim in assignment.aims}
+        for line, aim in [*aims.items()][: max(1, left_ns // length_ns)]:
+            _stall_from_now(run, length_ns, line=line, nth=1 + draws.pick(range(aim.visits)))
+            left_ns -= length_ns
+        if assignment.has_random_faults and left_ns > 0:
+            points = assignment.visits
+            ppm = min(_MAX_PPM, max(1, draws.pick(_MEAN_STALLS) * PPM // points)) if points else draws(_STALL_PPM)
+            _stall_from_now(run, length_ns, prob_ppm=ppm, total_ns=left_ns)
+
+    def findings(self, records: Iterable[Record]) -> Findings:
+        """Return what the finished run has shown. A line counts as tried only after a stall of the full length."""
+        findings, lines = Findings(), list[VisitedLine]()
+        for event in _events_of_test(records):
+            if event["kind"] == LINES_VISITED:
+                lines += msgspec.convert(event["lines"], list[VisitedLine])
+            elif event["kind"] == PROGRAM_STALLED:
+                findings.has_effect = True
+                if event["delay_ns"] == self._max_stall_ns:
+                    findings.tried.append(Pair(Site.of_line(TEST_PEER, event["line"]), Outcome.STALLS))
+        for line in sorted(lines, key=rank_of_line):  # a full list leaves out the last ones
+            site = Site.of_line(TEST_PEER, line.line)
+            findings.visits[site] = line.visits
+            sighting = Sighting(rank_of_line(line), is_after_fault=False, after=None)
+            findings.seen[Pair(site, Outcome.STALLS), AT_LINE] = sighting
+        return findings

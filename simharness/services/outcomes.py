@@ -14,8 +14,10 @@ from simharness.model.fault_names import (
     PROCESS_EXIT,
     PROCESS_SIGNAL,
     RESTART,
+    STALL,
 )
 from simharness.model.interactions import Interaction
+from simharness.model.service_test import VisitedLine
 from simharness.properties.faults.site_list import Outcome, Pair, Rank
 
 
@@ -38,6 +40,7 @@ class Way(NamedTuple):
 
 
 _SENDER, _RECEIVER = End.SENDER, End.RECEIVER
+AT_LINE: Final = Way("line", STALL, _SENDER)
 _WAYS: Final[Mapping[Outcome, tuple[Way, ...]]] = {
     Outcome.REPLY_LOST: (
         Way("reply", CONNECTION_RESET, _RECEIVER),
@@ -85,6 +88,7 @@ _WAYS: Final[Mapping[Outcome, tuple[Way, ...]]] = {
     ),
     # The reply still arrives. So the caller relies on a write that may be lost, and no reset tells it of the restart.
     Outcome.OTHER_LOSES_POWER: (Way("reply", RESTART, _SENDER), Way("request", RESTART, _RECEIVER)),
+    Outcome.STALLS: (AT_LINE,),
 }
 """The first way that a block allows is tried first. The others follow when the pair has its next turns."""
 WAYS: Final = tuple([(outcome, way) for outcome, ways in _WAYS.items() for way in ways])
@@ -102,6 +106,13 @@ def rank_of(visit: Interaction) -> Rank:
     if visit.writes != "no":
         return Rank.WRITE
     return Rank.HANDSHAKE if visit.is_routine else Rank.READ
+
+
+def rank_of_line(line: VisitedLine) -> Rank:
+    """Return the rank of a line at which a test can stall."""
+    if not line.is_concurrent:
+        return Rank.LONE_LINE
+    return Rank.OWN_LINE if line.is_own else Rank.LIBRARY_LINE
 
 
 def ways_at(visit: Interaction, kinds: Collection[str], exposed: Collection[str]) -> list[tuple[Pair, Way]]:

@@ -19,11 +19,13 @@ from contextlib import closing
 from types import CodeType
 from typing import Any
 
+import msgspec
 from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
 from hypothesis.configuration import set_hypothesis_home_dir
 
 from simharness.model.plain_values import decode
 from simharness.model.service_test import (
+    LINES_VISITED,
     TEST_BEGAN,
     TEST_IMPORTED,
     TEST_REJECTED,
@@ -114,11 +116,18 @@ class _GlobalRandom:
             random.seed()  # from the random bytes of the system, which now depend on the example
 
 
+def _record_return() -> None:
+    if STALL_GATE.visited is not None:
+        record(LINES_VISITED, lines=msgspec.to_builtins([*STALL_GATE.visited.values()]))
+    record(TEST_RETURNED)
+
+
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     STALL_GATE.is_open = False  # the world opens it
     set_hypothesis_home_dir(".hypothesis")  # the default is a directory of the template
     declared = call(GetTest(), ServiceTestDecl)
+    STALL_GATE.visited = None if declared.max_stall_ns is None else {}
     global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it
     if declared.pytest is not None:
         from simharness.services.existing_tests_peer import run_session  # noqa: PLC0415  # other tests need less of pytest
@@ -162,7 +171,7 @@ def main() -> None:
     if result is not None:
         raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")
     world._check_blocks()  # noqa: SLF001  # as above
-    atexit.register(record, TEST_RETURNED)  # Python first waits for the threads of the test, which may still fail
+    atexit.register(_record_return)  # Python first waits for the threads of the test, which may still fail
 
 
 if __name__ == "__main__":

@@ -8,7 +8,14 @@ from simharness.properties.faults.site_list import Entry, Outcome, Pair, Rank
 from simharness.properties.session_options import PropertyStats
 from simharness.view.templating import render
 
-_HEADINGS: Final = {Rank.WRITE: "Writes", Rank.READ: "Reads", Rank.HANDSHAKE: "Handshakes"}
+_HEADINGS: Final = {
+    Rank.WRITE: "Writes",
+    Rank.READ: "Reads",
+    Rank.HANDSHAKE: "Handshakes",
+    Rank.OWN_LINE: "Lines of the project",
+    Rank.LIBRARY_LINE: "Lines of libraries",
+    Rank.LONE_LINE: "Lines without other threads or tasks",
+}
 
 
 class Cell(NamedTuple):

@@ -74,6 +74,7 @@ class ProgramStalls(StallPoints):
         if not self._is_active():
             return
         label = label_of(line)
+        STALL_GATE.count(label, line, is_concurrent=loop is not None or self._scheduler.thread_count > 1)
         if (hit := self._faults.visit(label)) is None:
             return
         now_ns = self._scheduler.now_ns()

@@ -112,6 +112,7 @@ class GuestStalls(stall_points.StallPoints):
         if loop is None and is_single and isinstance(asyncio._get_running_loop(), asyncio.BaseEventLoop):
             return
         label = stall_points.label_of(line)
+        STALL_GATE.count(label, line, is_concurrent=loop is not None or not is_single)
         longest_ns = request("visit", label)
         if longest_ns is None:
             self._is_active = False

@@ -1,0 +1,67 @@
+"""The lines at which a test with `max_stall_ns` can stall are the sites of its search (rulings SV7 and SV10)."""
+
+from functools import partial
+
+import pytest
+
+import simharness as sim
+from simharness.model.interactions import Site
+from simharness.model.mutations import Stall
+from simharness.model.service_test import ServiceTestDecl
+from simharness.model.units import NS_PER_MS
+from simharness.properties.faults.site_list import Rank
+from simharness.pytest_plugin.site_summary import summarize_sites
+from simharness.scenario.emit import emit
+from simharness.services.example_job import ExampleJob
+from tests.services.apps import stalled_lines
+from tests.services.test_false_alarms import require_tracer
+from tests.services.test_fault_plan import search_of
+
+pytestmark = pytest.mark.slow
+
+MAX_STALL_NS = 20 * NS_PER_MS
+RACE = 'stalled_lines.py in race_once: state.setdefault("first", 1)'
+
+
+@pytest.fixture(autouse=True)
+def _short_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        "simharness.services.scenarios.ServiceTestDecl", partial(ServiceTestDecl, max_stall_ns=MAX_STALL_NS)
+    )
+
+
+@pytest.mark.parametrize("name", ["races", "races_traced"])
+def test_a_line_with_one_visit_stalls_for_the_full_length(name: str, tmp_path) -> None:
+    if name.endswith("traced"):
+        require_tracer()
+    _, failure = search_of(getattr(stalled_lines, name))
+    assert failure is not None
+    assert Site.of_line("test", RACE) in failure.sites
+    file = tmp_path / "saved.toml"
+    file.write_text(emit(failure.scenario))
+    trace = sim.simulate(file).trace
+    assert RACE in [stall.event["line"] for stall in trace.of_kind("ProgramStalled")]
+    assert "[1] != [1]" in trace.of_kind("ProgramFailed")[0].event["error"]
+
+
+def test_a_search_tries_each_line(monkeypatch: pytest.MonkeyPatch) -> None:
+    faults, run = {}, ExampleJob.__call__
+
+    def noting(job, kinds):
+        finished = run(job, kinds)
+        faults[job.fault_seed] = finished.run.scenario.mutations
+        return finished
+
+    monkeypatch.setattr(ExampleJob, "__call__", noting)
+    sites, failure = search_of(stalled_lines.passes)
+    assert failure is None
+    ranks = {entry.pair.site.summary: entry.rank for entry in sites}
+    assert (ranks[RACE], ranks["stalled_lines.py in prepare: str(number)"]) == (Rank.OWN_LINE, Rank.LONE_LINE)
+    assert summarize_sites("passes", sites).lines()[0].endswith(f"Tried a stall at all {len(sites)} lines.")
+    assert faults.pop(None) == ()
+    stalls = [fault for drawn in faults.values() for fault in drawn]
+    assert {(type(fault), fault.delay_ns) for fault in stalls} == {(Stall, MAX_STALL_NS)}
+    # There are about 600 points. At a rate that ignores this, the 200 stalls of a fault may end before the threads begin.
+    rates = {fault.prob_ppm for fault in stalls if fault.line is None}
+    assert rates
+    assert all(5_000 < rate < 110_000 for rate in rates)
