@@ -24,7 +24,6 @@ from simharness.model.service_test import (
     TEST_BEGAN,
     TEST_PEER,
     TEST_REJECTED,
-    TEST_RETURNED,
     PytestDecl,
     Rejection,
 )
@@ -37,7 +36,7 @@ from simharness.pytest_plugin import plugin
 from simharness.pytest_plugin.inner_options import reset_outer_options, run_once
 from simharness.pytest_plugin.local_servers import services_of_config
 from simharness.services.definitions import system
-from simharness.services.world import World, call, record
+from simharness.services.world import World, call, record, record_return
 
 _RUNNERS: Final = ("pytest", "_pytest", "pluggy", "hypothesis")
 
@@ -58,6 +57,7 @@ def run_session(declared: PytestDecl, begin_example: Callable[[], None]) -> NoRe
         declared.file,
     ]
     sys.argv[:] = ["pytest", *arguments]
+    stall_points.preempt_loops()
     session = _Session(begin_example)
     status = pytest.main(arguments, plugins=[session])
     session.reject(
@@ -185,7 +185,7 @@ class _Session:
         if not calls:
             self.reject(Rejection.NOT_RUN, "a plugin has kept pytest from calling the test")
         self._close_gate()
-        record(TEST_RETURNED, **({"xfail": calls[0].wasxfail} if hasattr(calls[0], "wasxfail") else {}))
+        record_return(**({"xfail": calls[0].wasxfail} if hasattr(calls[0], "wasxfail") else {}))
         _wait_for_end()
 
     def reject(self, cause: Rejection, reason: str) -> NoReturn:

@@ -19,17 +19,14 @@ from contextlib import closing
 from types import CodeType
 from typing import Any
 
-import msgspec
 from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
 from hypothesis.configuration import set_hypothesis_home_dir
 
 from simharness.model.plain_values import decode
 from simharness.model.service_test import (
-    LINES_VISITED,
     TEST_BEGAN,
     TEST_IMPORTED,
     TEST_REJECTED,
-    TEST_RETURNED,
     Rejection,
     ServiceTestDecl,
 )
@@ -38,7 +35,7 @@ from simharness.processes.python.hooks import before
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.properties._hypothesis import aimed_draws
 from simharness.services.rejections import rejection_of
-from simharness.services.world import World, call, record
+from simharness.services.world import World, call, record, record_return
 
 
 class _RewritingLoader(importlib.machinery.SourceFileLoader):
@@ -116,12 +113,6 @@ class _GlobalRandom:
             random.seed()  # from the random bytes of the system, which now depend on the example
 
 
-def _record_return() -> None:
-    if STALL_GATE.visited is not None:
-        record(LINES_VISITED, lines=msgspec.to_builtins([*STALL_GATE.visited.values()]))
-    record(TEST_RETURNED)
-
-
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     STALL_GATE.is_open = False  # the world opens it
@@ -171,7 +162,7 @@ def main() -> None:
     if result is not None:
         raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")
     world._check_blocks()  # noqa: SLF001  # as above
-    atexit.register(_record_return)  # Python first waits for the threads of the test, which may still fail
+    atexit.register(record_return)  # Python first waits for the threads of the test, which may still fail
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Runs the tests of a project once with plain pytest and once with `pytest --simulate`, and compares the outcomes.
 
-`python -m tests.benchmarks.existing_suites FOLDER [--every N] [--examples N] [-- OPTION...]` needs an environment with the project and
-its plugins. The options go to pytest. The exit status is 1 if an outcome differs, or if no test passes.
+`python -m tests.benchmarks.existing_suites FOLDER [--every N] [--examples N] [-- OPTION...]` needs an environment with the
+project and its plugins. The options go to pytest. The exit status is 1 if an outcome differs, or if no test passes.
 Processor seconds leave out the processes that nothing waits for, such as the copies of a snapshot. So real seconds are printed too.
 """
 
@@ -47,7 +47,7 @@ class Session(NamedTuple):
 def read_results(report: Path) -> dict[str, Result]:
     """Return the result of each test. An error of a fixture counts as a failure, as it does under `--simulate`."""
     results: dict[str, Result] = {}
-    for case in ET.parse(report).iter("testcase"):
+    for case in ET.parse(report).iter("testcase"):  # noqa: S314  # our own file
         name, outcome, message = f"{case.get('classname')}::{case.get('name')}", "passed", ""
         for child in case:
             if child.tag in ("failure", "error"):
