@@ -12,6 +12,8 @@ TEST_PEER: Final = "test"
 RUNNER: Final = "simharness.services.runner"
 """The module that this peer runs. It asks the orchestrator for the table `[test]`."""
 
+INNER_SESSION: Final = "simharness.pytest_plugin.inner_session"
+"""The module whose function `run_session` runs an existing test."""
 TEST_ARGUMENT: Final = "test"
 """The only argument of an existing test: its node id, after the name of its file."""
 DEFAULT_STALL_MS: Final = 20

@@ -1,7 +1,7 @@
 """The search for a failure, which is the same for a property and for a service test."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
@@ -80,8 +80,8 @@ class Searchable:
     """For reports on a service test: the runtime that was chosen for it, and why."""
     update_saved: Callable[[Scenario], Scenario] = lambda scenario: scenario
     """Brings the scenario of a known failure up to date, before it runs again."""
-    keeps_snapshots: bool = False
-    """Whether the next search may have the same start. Its caller then drops the snapshots."""
+    start: Hashable | None = None
+    """Searches with equal values have the same start. They share its snapshot, and the second runs that check it."""
 
     def required(self, injected: Iterable[str]) -> tuple[str, ...]:
         """Return the counters that must not stay zero, given the kinds of faults that were injected.
@@ -207,6 +207,7 @@ def run_examples(test: Searchable) -> None:
         prints_blob=chosen.prints_blob,
         machine=test.class_name,
         runtime=test.runtime,
+        start=test.start,
     )
     stats = session.stats(test.name)
     run_example, has_failed = test.runner(judge, chosen), False
@@ -242,7 +243,7 @@ def run_examples(test: Searchable) -> None:
     try:
         _run_to_end(_as_hypothesis_test(example, test, chosen))
     finally:
-        if not test.keeps_snapshots:
+        if test.start is None:
             drop_snapshots()
         session.workers.forget()
 

@@ -1,7 +1,7 @@
 """The options and results of one test session. The pytest plugin sets it, and `current` returns it."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import cached_property
@@ -229,6 +229,8 @@ class Session:
         """Tells whether the `xfail` marker of the running test expects an error. None if no marker names one."""
         self.applied_overrides: set[int] = set()
         """The bugs and options that the running test has set in a peer, as indices of `Overrides.settings`."""
+        self.checked_starts: set[tuple[Hashable, bool]] = set()
+        """Starts of several searches that have had a second run, each with whether the first run has reused a snapshot."""
         self._by_name: dict[str, dict[str, PropertyStats]] = {}
 
     @cached_property

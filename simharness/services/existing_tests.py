@@ -1,7 +1,7 @@
 """Turns an existing test of pytest into a service test without a `World` (ruling SV18). Its peer runs pytest."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache
 from typing import Final
 
@@ -15,6 +15,7 @@ from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_FAILED, PRO
 from simharness.model.records import EventRecord
 from simharness.model.scenario import MeshDecl, Scenario
 from simharness.model.service_test import (
+    INNER_SESSION,
     TEST_ARGUMENT,
     TEST_REJECTED,
     TEST_RETURNED,
@@ -22,7 +23,7 @@ from simharness.model.service_test import (
     Rejection,
     ServiceTestDecl,
 )
-from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.model.units import NS_PER_S
 from simharness.processes.traced.tracer_process import tracer
 from simharness.properties.search import Searchable, search
 from simharness.properties.settings import OwnSettings
@@ -35,7 +36,7 @@ from simharness.services.search import Events, Examples, searchable_of
 
 DEFAULT_EXAMPLES: Final = 30
 """A suite has hundreds of tests, and each has far fewer sites than a system of services."""
-_LINK: Final = LinkPolicy(latency_ns=NS_PER_MS)
+_LINK: Final = LinkPolicy(latency_ns=25_000)
 """Tests expect their servers on the same machine."""
 
 
@@ -98,7 +99,7 @@ def _searchable(test: ExistingTest, check: Callable[[Run, Events], None]) -> Sea
     runtime, name = _runtime(), test.name.partition("[")[0].rpartition("::")[2]
     name = "".join(char if char.isascii() and char.isalnum() else "_" for char in name) or "test"
     declared = ServiceTestDecl(
-        function="pytest:main",
+        function=f"{INNER_SESSION}:run_session",
         arguments={TEST_ARGUMENT: repr(test.name)},
         max_stall_ns=test.max_stall_ns,
         services=services_of(test.system),
@@ -132,6 +133,7 @@ def _searchable(test: ExistingTest, check: Callable[[Run, Events], None]) -> Sea
         check=check,
         goals={},
         needs_effect=False,  # a test with one thread has one schedule
+        start=test.session,
     )
     own = OwnSettings(values={"max_examples": DEFAULT_EXAMPLES})
-    return replace(searchable_of(examples, own, runtime, update_saved), keeps_snapshots=True)
+    return searchable_of(examples, own, runtime, update_saved)

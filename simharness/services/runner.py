@@ -120,11 +120,10 @@ def main() -> None:
     declared = call(GetTest(), ServiceTestDecl)
     STALL_GATE.visited = None if declared.max_stall_ns is None else {}
     global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it
-    if declared.pytest is not None:
-        from simharness.services.existing_tests_peer import run_session  # noqa: PLC0415  # other tests need less of pytest
-
-        run_session(declared.pytest, global_random.begin_example)
     module_name, _, name = declared.function.partition(":")
+    if declared.pytest is not None:
+        getattr(importlib.import_module(module_name), name)(declared.pytest, global_random.begin_example)
+        return
     sys.meta_path.insert(0, _RewritingFinder(module_name))
     module = importlib.import_module(module_name)
     test = getattr(module, name).service_test

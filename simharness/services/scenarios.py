@@ -15,7 +15,7 @@ from simharness.model.errors import ArgumentError, InputError, Problem, Scenario
 from simharness.model.links import LinkPolicy
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.model.service_test import RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
+from simharness.model.service_test import INNER_SESSION, RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.processes.host import module_search
 from simharness.processes.net.names import service_of
@@ -111,7 +111,7 @@ def peers_of_pytest(system: ServiceSystem, runtime: Runtime) -> tuple[PeerDecl, 
         UnavailableError: If the server of a preset is not installed.
     """
     folder = Path.cwd()
-    configs = _configs(system, {"python_path": []}, folder, folder, [], ["simharness.services.existing_tests_peer"])
+    configs = _configs(system, {"python_path": []}, folder, folder, [], [INNER_SESSION])
     return _peers(system, configs, runtime)
 
 
