@@ -119,6 +119,11 @@ def label_of(line: SourceLine) -> str:
     return line.quoted().replace(f"at {line} in ", f"{line.file.rpartition('/')[2]} in ", 1)
 
 
+def _if_traced(frame: FrameType) -> FrameType | None:
+    """Return the frame for `store_locals`. Under `sys.monitoring` there is none: its `f_locals` may be old."""
+    return frame if sys.version_info < (3, 12) else None
+
+
 class _Profiler:
     """The profile function of one thread. It finds the points at which the thread can stall."""
 
@@ -142,7 +147,8 @@ class _Profiler:
 
     def after_call(self, frame: FrameType) -> None:
         if self._call is not None and self._call[0] is frame:
-            self._visit(SourceLine(frame.f_code.co_filename, self._call[1] or 0, frame.f_code.co_qualname), frame)
+            line = SourceLine(frame.f_code.co_filename, self._call[1] or 0, frame.f_code.co_qualname)
+            self._visit(line, _if_traced(frame))
 
     def after_jump_back(self, frame: FrameType, loop: Loop) -> None:
         if self._step is not None:
@@ -150,19 +156,19 @@ class _Profiler:
         if self._bare_turns < _MAX_BARE_TURNS:
             self._bare_turns += 1
             line = SourceLine(frame.f_code.co_filename, loop.line, frame.f_code.co_qualname)
-            self._stalls.visit(line, profiled=frame)
+            self._stalls.visit(line, profiled=_if_traced(frame))
         if loop.is_while:
             self._while_turns += 1
             if not self._while_turns % _SPIN_TURNS and self._stalls.preempts():
-                self._sleep_if_spinning(frame)
+                self._sleep_if_spinning(_if_traced(frame))
 
-    def _sleep_if_spinning(self, profiled: FrameType) -> None:
+    def _sleep_if_spinning(self, profiled: FrameType | None) -> None:
         if self._stalls.now_ns() == self._checked_ns:
             store_locals(profiled)
             self._stalls.sleep(_SWITCH_INTERVAL_NS)
         self._checked_ns = self._stalls.now_ns()
 
-    def _visit(self, line: SourceLine, profiled: FrameType) -> None:
+    def _visit(self, line: SourceLine, profiled: FrameType | None) -> None:
         self._call, self._bare_turns = None, 0
         self._stalls.visit(line, profiled=profiled)
 
