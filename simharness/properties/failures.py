@@ -50,6 +50,9 @@ _CAN_SHRINK_MORE: Final = "note:     shrinking stopped early. To go on: simharne
 _SHRINK_SECONDS: Final = (
     "          Only pytest shrinks drawn values too. To give it more than {} s, {}raise --sim-shrink-seconds"
 )
+_MISSING_IN_PEER: Final = (
+    "note:     if it needs a server on localhost or a variable, list it in `simharness_services` or `simharness_env`"
+)
 _KNOWN: Final = (
     "known:    found earlier; this is the saved file, with the settings, arguments, faults and assertions of that time.\n"
     "          The seed below is that of the search that found it.\n"
@@ -200,7 +203,7 @@ def _needed_stalls(failure: Failure) -> list[str]:
     faults = [*scenario.mutations, *(fault.mutation for fault in scenario.triggered)]
     longest = max((fault for fault in faults if isinstance(fault, Stall)), key=attrgetter("delay_ns"), default=None)
     if longest is None:
-        return ["note:     the test fails without any stall"]
+        return ["note:     the test fails without any stall", _MISSING_IN_PEER]
     pause_ms = -(-longest.delay_ns // NS_PER_MS)
     length = f"{'' if longest.line else 'up to '}{pause_ms} ms"
     return [f"note:     the failure needs a pause of {length}"] if pause_ms > DEFAULT_STALL_MS else []

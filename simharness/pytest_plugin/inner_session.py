@@ -34,8 +34,7 @@ from simharness.processes.python.failures import Failures
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.pytest_plugin import plugin
 from simharness.pytest_plugin.inner_options import reset_outer_options, run_once
-from simharness.pytest_plugin.local_servers import services_of_config
-from simharness.services.definitions import system
+from simharness.pytest_plugin.local_servers import system_of_config
 from simharness.services.world import World, call, record, record_return
 
 _RUNNERS: Final = ("pytest", "_pytest", "pluggy", "hypothesis")
@@ -80,7 +79,7 @@ class _Session:
     def pytest_load_initial_conftests(self, early_config: pytest.Config) -> Generator[None, None, None]:
         """Start the services before a conftest.py can use them. pytest-cov would begin to measure here."""
         reset_outer_options(early_config, early_config.known_args_namespace)
-        self._world = World(system(**services_of_config(early_config)))  # type: ignore[arg-type]  # all are services
+        self._world = World(system_of_config(early_config, {}))
         self._world._start_all()  # noqa: SLF001  # no API for users
         try:
             return (yield)

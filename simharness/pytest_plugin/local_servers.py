@@ -1,18 +1,25 @@
 """Reads the configuration option `simharness_services`: the servers that existing tests expect on `localhost`."""
 
+from collections.abc import Mapping
 from dataclasses import replace
+from inspect import getfullargspec
+from typing import Final
 
 import pytest
 
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import InputError
 from simharness.pytest_plugin.session_state import SERVICES
-from simharness.services.definitions import Service, system
+from simharness.services.definitions import Service, ServiceSystem, system
 from simharness.services.presets import PRESETS
 
+_KEYWORDS: Final = getfullargspec(system).kwonlyargs
 
-def services_of_config(config: pytest.Config) -> dict[str, Service]:
-    """Return the services that the configuration names, by host name. A preset without `ports` publishes its usual port.
+
+def system_of_config(config: pytest.Config, env: Mapping[str, str]) -> ServiceSystem:
+    """Return the services that the configuration names. `env` has the variables of the test, and wins over those of presets.
+
+    A preset without `ports` publishes its usual port.
 
     Raises:
         UsageError: If an entry is wrong, or if the services do not form a system.
@@ -22,14 +29,16 @@ def services_of_config(config: pytest.Config) -> dict[str, Service]:
         name = entry.rpartition(":")[2]
         if name in services:
             raise pytest.UsageError(f"{SERVICES}: two entries have the name {name!r}. Remove or rename one")
+        if name in _KEYWORDS:
+            raise pytest.UsageError(f"{SERVICES}: {entry!r}: {name!r} is an option of `sim.system`. Rename the service")
         service = _load(entry, config)
         ports = service.ports or (() if service.usual_port is None else (service.usual_port,))
         services[name] = replace(service, ports=ports)
+        env = {**service.client_env, **env}
     try:
-        system(**services)  # type: ignore[arg-type]  # it checks the names
+        return system(test={"env": env}, **services)  # type: ignore[arg-type]  # no name is a keyword
     except InputError as error:
         raise pytest.UsageError(f"{SERVICES}: {error}") from None
-    return services
 
 
 def _load(entry: str, config: pytest.Config) -> Service:
@@ -41,6 +50,7 @@ def _load(entry: str, config: pytest.Config) -> Service:
     try:
         with pytest.MonkeyPatch.context() as patch:
             patch.syspath_prepend(config.rootpath)  # an entry means the same from each working directory
+            patch.chdir(config.rootpath)
             service = load_reference(entry, installed_only=True)
     except InputError as error:
         raise pytest.UsageError(f"{SERVICES}: {entry!r} {error.problems[0].rule}") from None

@@ -16,9 +16,8 @@ from simharness.model.units import NS_PER_MS
 from simharness.properties.machine import SimulationMachine
 from simharness.pytest_plugin.collect import ScenarioItem
 from simharness.pytest_plugin.inner_options import inner_arguments, run_once
-from simharness.pytest_plugin.local_servers import services_of_config
+from simharness.pytest_plugin.local_servers import system_of_config
 from simharness.pytest_plugin.session_state import ENV, option, service_test_of
-from simharness.services.definitions import system
 from simharness.services.existing_tests import CannotSimulate, ExistingTest, search_existing
 
 NOT_SIMULATED: Final = "not simulated"
@@ -48,17 +47,13 @@ class SimulatedItem(pytest.Item):
         """Return the location of the original test."""
         return self.original.reportinfo()
 
-    def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
-        """Describe the failure. A traceback appears only for bugs in simharness."""
-        return str(excinfo.value) if isinstance(excinfo.value, RefusedError) else super().repr_failure(excinfo, style)
-
 
 class Simulate:
     """The hooks of `--simulate`."""
 
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
-        self._system = system(test={"env": _variables(config)}, **services_of_config(config))  # type: ignore[arg-type]  # all are services
+        self._system = system_of_config(config, _variables(config))
         self._directory = config.invocation_params.dir
         # Collection adds more folders, which the inner session adds too.
         self._imports_from_directory = any(Path(entry).resolve() == self._directory for entry in sys.path)
@@ -91,6 +86,7 @@ class Simulate:
                 imports_from_directory=self._imports_from_directory,
             ),
             system=self._system,
+            root=self._config.rootpath,
             max_stall_ns=(option(self._config, "--sim-stall-ms") or DEFAULT_STALL_MS) * NS_PER_MS,
         )
         # The settings of the project hold for its test, which has them in the peer. They are not meant for the search.
@@ -112,7 +108,9 @@ class Simulate:
         report = yield
         if not isinstance(item, SimulatedItem) or call.when != "call":
             return report
-        if call.excinfo is not None and isinstance(call.excinfo.value, CannotSimulate | UnavailableError):
+        if call.excinfo is not None and isinstance(
+            call.excinfo.value, CannotSimulate | UnavailableError | RefusedError
+        ):
             report.outcome, report.longrepr = "failed", without_controls(f"{NOT_SIMULATED}: {call.excinfo.value}")
             setattr(report, _IS_NOT_SIMULATED, True)
         elif report.passed and item.unexpected_pass is not None:

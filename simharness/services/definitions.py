@@ -34,7 +34,7 @@ _RESTARTS: Final = get_args(RestartPolicy)
 class Service:
     """The description of one service. `sim.service` and the presets return it, and `sim.system` takes it.
 
-    Its fields are the arguments of `sim.service`, and `usual_port`.
+    Its fields are the arguments of `sim.service`, `usual_port` and `client_env`.
 
     Example:
         >>> def memcached(**options) -> sim.Service:  # a custom preset
@@ -58,6 +58,8 @@ class Service:
     settings: Mapping[str, Any]
     usual_port: int | None = None
     """The port of a preset. `pytest --simulate` publishes it, unless the service has `ports`."""
+    client_env: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """Variables that lead the clients of a preset to `localhost`. `pytest --simulate` sets them for the test."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

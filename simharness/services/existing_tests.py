@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
+from pathlib import Path
 from typing import Final
 
 import pytest
@@ -52,6 +53,8 @@ class ExistingTest:
     """Its node id, after the name of its file."""
     session: PytestDecl
     system: ServiceSystem
+    root: Path
+    """Where the relative paths of its services start."""
     max_stall_ns: int
 
 
@@ -111,7 +114,7 @@ def _searchable(test: ExistingTest, check: Callable[[Run, Events], None]) -> Sea
         seed=0,
         duration_ns=test.system.timeout_seconds * NS_PER_S,
         default_link=_LINK,
-        peers=peers_of_pytest(test.system, runtime),
+        peers=peers_of_pytest(test.system, test.root, runtime),
         meshes=(MeshDecl(),),
         test=declared,
     )

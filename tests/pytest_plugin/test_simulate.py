@@ -131,6 +131,7 @@ def test_each_test_has_the_outcome_of_its_peer_or_is_not_simulated(tmp_path):
     assert "4 failed, 4 passed, 1 skipped, 1 xfailed, 1 xpassed, 6 not simulated" in done.stdout
     assert "5 tests passed in one run without faults; no schedule was tried" in done.stdout
     assert "the test fails without any stall" in done.stdout
+    assert "list it in `simharness_services`" in done.stdout
     assert len(ET.parse(tmp_path / "report.xml").findall(".//failure")) == 10  # noqa: S314  # our own file
     assert not tmp_path.joinpath("__pycache__").exists()
 
