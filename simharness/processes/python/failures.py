@@ -5,6 +5,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Final
 
+from simharness.model.error_marks import ErrorMark, add_mark, has_mark
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse, Symptom, symptom_field
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import frames
@@ -12,11 +13,6 @@ from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.python.outage_errors import is_disk_error, is_exit_after_bug, is_outage_error
 
 _UNREAD: Final = " (unread)"
-_RECORDED: Final = "_simharness_recorded"
-"""Marks an error that has an event. A list of such errors would keep their frames, and the sockets in them, alive."""
-_LISTED: Final = "_simharness_listed"
-"""Marks an error that was caught and logged. It still fails the run if it is raised again and not handled."""
-_HELD: Final = "_simharness_held"
 
 
 class Failures:
@@ -36,7 +32,7 @@ class Failures:
     def mark_held(self, error: BaseException) -> None:
         """Note that the program is stopped with an unread error. An error after the end of the run is not marked."""
         if not self._log.is_closed:
-            vars(error)[_HELD] = True
+            add_mark(error, ErrorMark.HELD)
 
     def add_error(
         self,
@@ -54,9 +50,9 @@ class Failures:
             at: Its stack, if it has no traceback. Or the line that has started the code of its traceback.
             tolerated: Tolerate it, whatever the setting says.
         """
-        if _RECORDED in vars(error):
+        if has_mark(error, ErrorMark.RECORDED):
             return
-        vars(error)[_RECORDED] = True
+        add_mark(error, ErrorMark.RECORDED)
         causes = _leaf_exceptions(error)
         fatal = [cause for cause in causes if not self._tolerates(cause, at)]
         bugs = [cause for cause in fatal if _symptom(cause) is None]
@@ -83,8 +79,8 @@ class Failures:
 
     def add_logged_error(self, error: BaseException, at: Sequence[SourceLine] = ()) -> None:
         """Record an error that is handled and whose traceback is written, once. It fails nothing, but a Pass lists it."""
-        if _RECORDED not in vars(error) and _LISTED not in vars(error):
-            vars(error)[_LISTED] = True
+        if not has_mark(error, ErrorMark.RECORDED) and not has_mark(error, ErrorMark.LISTED):
+            add_mark(error, ErrorMark.LISTED)
             summary = "".join(traceback.format_exception_only(error)).strip()
             signature = _signature(_leaf_exceptions(error)[0], at)
             text = _traceback(error, at)
@@ -138,7 +134,7 @@ def _comes_from_held(error: BaseException | None, visited: set[int]) -> bool:
     visited.add(id(error))
     # Not `__context__`: a handler may try again, and fail only because the program runs alone.
     sources = (error.__cause__, *_leaf_exceptions(error))
-    return _HELD in vars(error) or any(_comes_from_held(source, visited) for source in sources)
+    return has_mark(error, ErrorMark.HELD) or any(_comes_from_held(source, visited) for source in sources)
 
 
 def _leaf_exceptions(error: BaseException) -> list[BaseException]:
