@@ -1,5 +1,7 @@
 """A change of a file that an ordinary user could not make fails as on Linux, and is recorded (ruling Z1)."""
 
+import os
+
 import pytest
 
 from simharness.model.errors import UnavailableError
@@ -26,6 +28,18 @@ def test_each_change_fails_with_the_error_of_linux(run_app) -> None:
     ran, expected = run_app("main"), [(path, error) for path, error, _ in unprivileged.CHANGES]
     assert ran.printed() == [error for _, error in expected]
     assert sorted((event["path"], event["error"]) for event in ran.of("a", "ProgramWriteRefused")) == sorted(expected)
+
+
+def test_modes_apply_also_if_root_runs_the_test(run_app) -> None:
+    assert run_app("modes").printed() == [*["EACCES"] * 7, "False False True"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory away")
+def test_root_still_reaches_the_private_directory_of_another_user(tmp_path) -> None:
+    tmp_path.joinpath("private.py").write_text("def main(): print('imported')")
+    os.chown(tmp_path, 1234, 1234)
+    tmp_path.chmod(0o700)
+    assert run({"a": {"entry": "private:main", "python_path": [str(tmp_path)]}}).printed() == ["imported"]
 
 
 def test_libraries_fall_back_and_stay_deterministic(run_app) -> None:

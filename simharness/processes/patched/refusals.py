@@ -15,7 +15,7 @@ from posix import getcwd
 from types import ModuleType
 from typing import Any, Final, NoReturn
 
-from simharness.processes.host import confinement
+from simharness.processes.host import capabilities, confinement
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.host.permissions import Need, refusal_of
 from simharness.processes.host.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
@@ -194,6 +194,7 @@ def confine_peer(start: ProgramStart, channel: Channel, log: EventLog, add_error
         return refusal.code
 
     confinement.restrict_writes(start.writable)
+    capabilities.drop_overrides(start.project, start.writable)
     GUARD.linux_error = linux_error
     GUARD.start(start.writable, stop, lambda error: add_error(error, at=stack()))
 

@@ -39,6 +39,29 @@ def main():
             print(errno.errorcode[error.errno])
 
 
+def modes():
+    """Print the result of each use of files whose modes forbid it."""
+    for name in ("read_only", "closed"):
+        os.mkdir(name)
+        open(f"{name}/file", "w").close()
+    open("secret", "w").close()
+    os.chmod("read_only", 0o500), os.chmod("closed", 0), os.chmod("secret", 0)
+    for use in (
+        lambda: open("secret"),
+        lambda: open("secret", "w"),
+        lambda: open("read_only/new", "w"),
+        lambda: os.remove("read_only/file"),
+        lambda: os.listdir("closed"),
+        lambda: os.stat("closed/file"),
+        lambda: os.utime("closed/file"),
+    ):
+        try:
+            print(use())
+        except OSError as error:
+            print(errno.errorcode[error.errno])
+    print(os.access("secret", os.R_OK), os.access("closed/file", os.F_OK), os.access("read_only/file", os.W_OK))
+
+
 def libraries():
     try:
         sqlite3.connect(f"/var/lib/{NEW}.db")

@@ -5,9 +5,11 @@ import os
 import posixpath
 import re
 import stat
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
+from simharness.processes.host.capabilities import without_overrides
 from simharness.processes.host.system_calls import WRITE_FLAGS, PathArgument, need_of_open
 from simharness.processes.host.write_access import DEVICES, Change
 from simharness.processes.net.errors import failure
@@ -72,6 +74,12 @@ def _last(no_follow: int) -> Change:
 
 def _locate(thread: Thread, directory: int, address: int, no_follow: int = 0) -> Location:
     return thread.machine.files.locate(thread, thread.read_text(address), directory, _last(no_follow))
+
+
+def _status(thread: Thread, real: str, *, follows: bool = True) -> os.stat_result:
+    """Return the real status of a file. Like the guest, the tracer must be allowed to pass its private directories."""
+    with without_overrides() if thread.machine.files.is_private(real) else nullcontext():
+        return os.stat(real, follow_symlinks=follows)  # noqa: PTH116  # faster
 
 
 def _arguments_for(thread: Thread, index: int, location: Location) -> list[int]:
@@ -216,7 +224,7 @@ def _status_of_changed(thread: Thread) -> os.stat_result:
     target = _changed_files(thread, thread.arguments)[0]
     if thread.call_name == "fchown" or (thread.call_name == "utimensat" and not thread.arguments[1]):
         return os.stat(f"fd/{as_int(thread.arguments[0])}", dir_fd=thread.process.directory)
-    return os.lstat(target)
+    return _status(thread, target, follows=False)
 
 
 @handles("chown", "lchown", "fchown", "fchownat")
@@ -390,7 +398,7 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
     )
     if not location.is_private and not location.is_rewritten:
         return _stat_real(thread, location.real, address, follows=not flags & AT_SYMLINK_NOFOLLOW)
-    status = os.stat(location.real, follow_symlinks=not flags & AT_SYMLINK_NOFOLLOW)  # noqa: PTH116  # faster
+    status = _status(thread, location.real, follows=not flags & AT_SYMLINK_NOFOLLOW)
     simulated = _simulated_status(thread, status)
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
         simulated.size = len(os.fsencode(_link_text(thread, location.real)))
@@ -473,7 +481,7 @@ def _simulated_status(thread: Thread, status: os.stat_result) -> Stat:
 @handles("statfs", "fstatfs")
 def _statfs(thread: Thread, file: int, address: int) -> Outcome:
     if thread.call_name == "statfs":
-        os.stat(_locate(thread, AT_FDCWD, file).real)  # noqa: PTH116  # as above
+        _status(thread, _locate(thread, AT_FDCWD, file).real)
     _FILE_SYSTEM.write(thread, address)
     return 0
 
@@ -484,7 +492,7 @@ def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: I
     location = _locate(thread, directory, address, not follows)
     if not location.is_private and not location.is_rewritten and not mode & os.W_OK:
         return RUN_FREE
-    rights = os.stat(location.real, follow_symlinks=follows).st_mode >> _OWNER_SHIFT  # noqa: PTH116  # as above
+    rights = _status(thread, location.real, follows=follows).st_mode >> _OWNER_SHIFT
     writable = (*DEVICES, *thread.machine.start.template.writable)
     if mode & os.W_OK and not location.is_private and not location.real.startswith(writable):
         return -errno.EACCES
