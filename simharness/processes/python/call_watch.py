@@ -17,6 +17,8 @@ _JUMPS_BACK: Final = frozenset(
 """The instructions that repeat a loop. CPython can switch threads there, but not in the hidden loop of an `await`."""
 _NEXT_ITEM: Final = (dis.opmap["FOR_ITER"], dis.opmap["GET_ANEXT"])
 """The first instructions of `for` and `async for`."""
+_EFFECTS: Final = ("STORE_", "DELETE_", "POP_TOP")
+"""How the names of the instructions begin that end an assignment, a `del`, or an expression that is a statement."""
 _MONITORING: Final[Any] = getattr(sys, "monitoring", None)
 _TOOL: Final = 4
 """An id of `sys.monitoring` that is not reserved for debuggers, coverage or profilers."""
@@ -27,6 +29,8 @@ class Loop(NamedTuple):
 
     line: int
     is_while: bool
+    is_empty: bool
+    """Whether it only tests conditions: it stores nothing, and has no call as a statement."""
 
 
 class CallListener(Protocol):
@@ -45,10 +49,12 @@ class CallListener(Protocol):
 @cache
 def _loop_heads(code: CodeType) -> Mapping[int, Loop]:
     """Return the loops, by the offset of the instruction to which they jump back."""
-    heads = [step.argval for step in dis.get_instructions(code) if step.opcode in _JUMPS_BACK]
+    steps = list(dis.get_instructions(code))
+    last_jumps = {step.argval: step.offset for step in steps if step.opcode in _JUMPS_BACK}
+    effects = [step.offset for step in steps if step.opname.startswith(_EFFECTS)]
     return {
-        head: Loop(line or 0, _opcode_at(code, head) not in _NEXT_ITEM)
-        for head in heads
+        head: Loop(line or 0, _opcode_at(code, head) not in _NEXT_ITEM, not any(head <= at < jump for at in effects))
+        for head, jump in last_jumps.items()
         for start, end, line in code.co_lines()
         if start <= head < end
     }

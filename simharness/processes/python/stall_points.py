@@ -49,7 +49,11 @@ _MAX_BARE_TURNS: Final = 16
 _SPIN_TURNS: Final = 1_000
 """A thread spins if so many turns of `while` loops take no virtual time. A `for` loop nearly always ends by itself."""
 _SWITCH_INTERVAL_NS: Final = 5_000_000
-"""How long a thread that spins then sleeps. It is the default of `sys.getswitchinterval`."""
+"""How long a thread then sleeps in an empty loop, which waits for something. It is the default of `sys.getswitchinterval`."""
+_COMPUTING_NS: Final = 50 * _SPIN_TURNS
+"""How long it sleeps in any other loop. Real turns are hardly faster, so a computation does not miss a timeout by this."""
+_MAX_SPIN_SLEEPS: Final = 2_000
+"""After so many sleeps in a row the thread keeps running. A loop without end then aborts the run, and does not take hours."""
 _store_locals: Final = ctypes.pythonapi.PyFrame_LocalsToFast if sys.version_info < (3, 13) else None
 _excluded: Final[list[str]] = []
 """The paths given to `exclude`, each with a slash at its end."""
@@ -137,7 +141,7 @@ class _Profiler:
         """The frame of the program that has called a function of C last, until that returns."""
         self._call: tuple[FrameType, int] | None = None
         """The frame and line of a running call that has not given a point yet."""
-        self._bare_turns = self._while_turns = 0
+        self._bare_turns = self._while_turns = self._spin_sleeps = 0
         self._checked_ns: int | None = None
         """The steady time of the last check for spinning."""
 
@@ -160,12 +164,15 @@ class _Profiler:
         if loop.is_while:
             self._while_turns += 1
             if not self._while_turns % _SPIN_TURNS and self._stalls.preempts():
-                self._sleep_if_spinning(_if_traced(frame))
+                self._sleep_if_spinning(_if_traced(frame), loop)
 
-    def _sleep_if_spinning(self, profiled: FrameType | None) -> None:
-        if self._stalls.now_ns() == self._checked_ns:
+    def _sleep_if_spinning(self, profiled: FrameType | None, loop: Loop) -> None:
+        if self._stalls.now_ns() != self._checked_ns:
+            self._spin_sleeps = 0
+        elif self._spin_sleeps < _MAX_SPIN_SLEEPS:
+            self._spin_sleeps += 1
             store_locals(profiled)
-            self._stalls.sleep(_SWITCH_INTERVAL_NS)
+            self._stalls.sleep(_SWITCH_INTERVAL_NS if loop.is_empty else _COMPUTING_NS)
         self._checked_ns = self._stalls.now_ns()
 
     def _visit(self, line: SourceLine, profiled: FrameType | None) -> None:
