@@ -111,6 +111,35 @@ def test_race():
     seen = list(results)
     assert seen
 """
+WITHOUT_TRACING = """
+import os
+
+if "PEER" not in os.environ:
+    from simharness.model.errors import UnavailableError
+    from simharness.services import existing_tests
+
+    def refuse():
+        raise UnavailableError("ptrace is denied")
+
+    existing_tests.tracer = refuse
+"""
+IN_A_PROGRAM = """
+import os, subprocess, threading
+
+def test_fixtures(tmp_path, cache, capfd):
+    tmp_path.joinpath("file").write_text("text")
+    cache.set("key", 1)
+    print("a")
+    os.write(1, b"b")
+    assert capfd.readouterr().out == "a\\nb"
+    event = threading.Event()
+    threading.Timer(0.01, event.set).start()
+    while not event.is_set():
+        pass
+
+def test_process():
+    subprocess.run(["true"])
+"""
 OUTCOMES = {"passed": "PASSED", "failed": "FAILED", "skipped": "SKIPPED", "xfail": "XFAIL", "xpass": "XPASS"}
 
 
@@ -154,6 +183,17 @@ def test_a_failure_names_its_line_and_its_pause_and_replays_in_a_debugger(tmp_pa
         again = subprocess.run(command, cwd=tmp_path, stdin=stdin, capture_output=True, text=True, check=False)
     assert "known:    found earlier" in again.stdout
     assert "('seen', [])" in again.stderr
+
+
+@pytest.mark.slow
+def test_without_tracing_the_peer_is_a_program(tmp_path):
+    project(tmp_path, conftest=WITHOUT_TRACING, test_cases=IN_A_PROGRAM)
+    command = pytest_command("--simulate", "--sim-examples=3", "--sim-jobs=1")
+    command = [word for word in command if word not in ("-p", "no:cacheprovider")]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "1 passed, 1 not simulated" in done.stdout, done.stdout
+    assert "test_process\n  subprocess.Popen('true') is not simulated" in done.stdout
+    assert "runtime: program, because ptrace is denied" in done.stdout
 
 
 @pytest.mark.parametrize(

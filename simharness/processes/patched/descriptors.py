@@ -295,6 +295,9 @@ _BY_DESCRIPTOR: Final = (
 
 _SYSTEM_WRITE: Final = posix.write
 _SYSTEM_SYNC: Final = posix.fsync
+_SYSTEM_STATUS: Final = posix.fstat
+_OWN_STREAMS: Final = [posix.stat(file) for file in (1, 2, os.devnull) if os.path.exists(file)]  # noqa: PTH110  # descriptors
+"""The files of the descriptors 1 and 2 until a program redirects them. /dev/null always counts, because it may be one."""
 
 
 def _sync_outside(fd: Any) -> None:
@@ -304,9 +307,12 @@ def _sync_outside(fd: Any) -> None:
 
 
 def _write_outside(fd: int, data: Any, /) -> int:
-    """Write to a descriptor of the system. Data for standard output or error is recorded like printed text."""
-    stream: Any = {1: sys.__stdout__, 2: sys.__stderr__}.get(fd)
-    return _SYSTEM_WRITE(fd, data) if stream is None else stream.buffer.write(data)
+    """Write to a descriptor of the system. Data for standard output or error is recorded, unless `dup2` has redirected it."""
+    if fd not in {1, 2} or not any(os.path.samestat(_SYSTEM_STATUS(fd), status) for status in _OWN_STREAMS):
+        return _SYSTEM_WRITE(fd, data)
+    stream: Any = sys.__stdout__ if fd == 1 else sys.__stderr__
+    written: int = stream.buffer.write(data)
+    return written
 
 
 def install() -> None:  # noqa: C901  # it counts the branches of the inner functions  # it counts the branches of the inner functions
