@@ -2,6 +2,8 @@
 
 import pytest
 
+from simharness.model.errors import EngineAbort
+from tests.processes import running
 from tests.processes.runtimes import Run
 
 
@@ -17,3 +19,9 @@ def test_a_loop_that_waits_for_another_thread_ends(run: Run, spinner: str) -> No
 def test_a_computation_takes_no_longer_than_in_reality(run: Run) -> None:
     (ms,) = run("spinning:computes").printed()
     assert 1 <= int(ms) <= 10
+
+
+@pytest.mark.slow
+def test_a_loop_without_end_aborts_the_run() -> None:
+    with pytest.raises(EngineAbort, match="turn_seconds"):
+        running.run("spinning:never_ends", turn_seconds=1, seconds=1)

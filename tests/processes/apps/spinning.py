@@ -62,3 +62,11 @@ def computes():
         done.set()
 
     beside(count, done.wait)
+
+
+def never_ends():
+    stall_points.preempt_loops()
+    stall_points._MAX_SPIN_SLEEPS = 3
+    threading.Timer(1, print).start()
+    while True:
+        pass
