@@ -12,13 +12,12 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
-from simharness.model.error_marks import ErrorMark, add_mark, has_mark
-
 _FROM_OUTSIDE: Final = (
     *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2),
     *(signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF, signal.SIGXCPU),
 )
 """The signals with which a user, a CI system or a timer of real time ends a test."""
+_MARK: Final = "_simharness_is_from_signal"
 _RUNNER_EXCEPTIONS: Final[ContextVar[tuple[type[BaseException], ...]]] = ContextVar("simharness_runner", default=())
 _IS_GUARDED: Final = ContextVar("simharness_is_guarded", default=False)
 
@@ -37,9 +36,7 @@ def is_interrupt(error: BaseException) -> bool:
     The type alone does not tell: `pytest.fail` is an error in a host, and an interrupt in the alarm of pytest-timeout.
     """
     return (
-        isinstance(error, (KeyboardInterrupt, *_RUNNER_EXCEPTIONS.get()))
-        or has_mark(error, ErrorMark.FROM_SIGNAL)
-        or is_quit(error)
+        isinstance(error, (KeyboardInterrupt, *_RUNNER_EXCEPTIONS.get())) or _MARK in error.__dict__ or is_quit(error)
     )
 
 
@@ -95,5 +92,5 @@ def _call_handler(handler: Callable[[int, Any], object], number: int, frame: obj
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001  # the end of the block raises it again
-        add_mark(error, ErrorMark.FROM_SIGNAL)
+        setattr(error, _MARK, True)
         raise _HandlerRaised(error) from None

@@ -22,6 +22,7 @@ from simharness.processes.net.socket_files import InternetSocket
 from simharness.processes.patched.file_times import FILE_TIMES
 from simharness.processes.patched.kernel import KERNEL, Pipe, PipeEnd, wait_and_write, wait_for
 from simharness.processes.patched.system_files import simulated_content
+from simharness.processes.python import real
 
 _CHUNK: Final = 65_536
 _FIONREAD: Final = 0x541B
@@ -295,8 +296,7 @@ _BY_DESCRIPTOR: Final = (
 
 _SYSTEM_WRITE: Final = posix.write
 _SYSTEM_SYNC: Final = posix.fsync
-_SYSTEM_STATUS: Final = posix.fstat
-_OWN_STREAMS: Final = [posix.stat(file) for file in (1, 2, os.devnull) if os.path.exists(file)]  # noqa: PTH110  # descriptors
+_OWN_STREAMS: Final = [real.stat(file) for file in (1, 2, os.devnull) if os.path.exists(file)]  # noqa: PTH110  # descriptors
 """The files of the descriptors 1 and 2 until a program redirects them. /dev/null always counts, because it may be one."""
 
 
@@ -308,7 +308,7 @@ def _sync_outside(fd: Any) -> None:
 
 def _write_outside(fd: int, data: Any, /) -> int:
     """Write to a descriptor of the system. Data for standard output or error is recorded, unless `dup2` has redirected it."""
-    if fd not in {1, 2} or not any(os.path.samestat(_SYSTEM_STATUS(fd), status) for status in _OWN_STREAMS):
+    if fd not in {1, 2} or not any(os.path.samestat(real.fstat(fd), status) for status in _OWN_STREAMS):
         return _SYSTEM_WRITE(fd, data)
     stream: Any = sys.__stdout__ if fd == 1 else sys.__stderr__
     written: int = stream.buffer.write(data)

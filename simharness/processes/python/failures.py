@@ -5,10 +5,10 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Final
 
-from simharness.model.error_marks import ErrorMark, add_mark, has_mark
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse, Symptom, symptom_field
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import frames
+from simharness.processes.python.error_marks import ErrorMark, add_mark, has_mark
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.python.outage_errors import is_disk_error, is_exit_after_bug, is_outage_error
 

@@ -2,7 +2,7 @@
 
 from _socket import socket
 from os import _exit as exit_process
-from os import fork, fstat, getpid, kill, listdir, waitpid
+from os import fork, fstat, getpid, kill, listdir, stat, waitpid
 from os import open as open_descriptor
 from sys import _current_frames as current_frames
 from time import time_ns
@@ -17,6 +17,7 @@ __all__ = [
     "listdir",
     "open_descriptor",
     "socket",
+    "stat",
     "time_ns",
     "waitpid",
 ]

@@ -17,8 +17,6 @@ class ErrorMark(enum.Enum):
     """It was caught and logged. It still fails the run if it is raised again and not handled."""
     HELD = enum.auto()
     """It was unread when its program was stopped."""
-    FROM_SIGNAL = enum.auto()
-    """A signal handler has raised it."""
 
 
 class _Attributes(dict[str, Any]):
