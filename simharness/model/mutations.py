@@ -277,6 +277,8 @@ class Stall(_Mutation, frozen=True, kw_only=True, tag="stall"):
     """Which point on that line is the stall, counted from `at_ns`. None for the first."""
     total_ns: int | None = None
     """The drawn stalls of one process get shorter, so that together they last at most this long. None for no limit."""
+    exclusive: bool = False
+    """With `line`: points do not count while another stall of the process lasts, so all other threads run during this one."""
 
 
 class ProcessExit(_Mutation, frozen=True, kw_only=True, tag="process_exit"):

@@ -488,6 +488,8 @@ def _check_stall(values: dict[str, Any], complain: Complain) -> None:
         complain("line", "is empty; copy the `line` of an event ProgramStalled")
     elif "nth" in values and "line" not in values:
         complain("nth", "counts the points on a line; give `line` in place of `prob_ppm`, or remove it")
+    elif values.get("exclusive") and "line" not in values:
+        complain("exclusive", "applies to a single stall; give `line` in place of `prob_ppm`, or remove it")
 
 
 def _check_clock(values: dict[str, Any], complain: Complain) -> None:

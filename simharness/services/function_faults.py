@@ -139,8 +139,10 @@ class StallsAtLines(FaultPlan):
         run, draws, assignment, length_ns = self._run, self._draws, self._assignment, self._max_stall_ns
         left_ns = _TOTAL_ALONE_MS * NS_PER_MS
         aims = {aim.pair.site.summary: aim for aim in assignment.aims}
+        # Stalls of two threads at the same time can cancel each other. Only examples with random stalls try that.
+        exclusive = not assignment.has_random_faults
         for line, aim in [*aims.items()][: max(1, left_ns // length_ns)]:
-            _stall_from_now(run, length_ns, line=line, nth=1 + draws.pick(range(aim.visits)))
+            _stall_from_now(run, length_ns, line=line, nth=1 + draws.pick(range(aim.visits)), exclusive=exclusive)
             left_ns -= length_ns
         if assignment.has_random_faults and left_ns > 0:
             points = assignment.visits

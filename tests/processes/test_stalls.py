@@ -168,3 +168,16 @@ def test_a_stall_counts_as_an_effect() -> None:
     stats, error = explore(machine("lost_update", "locked", max_examples=8), twice=True)
     assert error is None
     assert stats.counters["stall"] > 0
+
+
+@pytest.mark.parametrize(
+    ("exclusive", "printed"),
+    [(False, ["first 1", "second 1", "second 4"]), (True, ["second 0", "first 1", "second 4"])],
+)
+def test_an_exclusive_stall_does_not_begin_during_another(printed: list[str], *, exclusive: bool) -> None:
+    """PG10: it waits for a later point on its line."""
+    stalls = [
+        Stall(at_ns=0, peer="a", duration_ns=10**10, delay_ns=10**9, line=line, exclusive=exclusive)
+        for line in (f'stalling.py in {name}: str("{name}")' for name in ("first", "second"))
+    ]
+    assert run("stalling:two_sleepers", mutations=tuple(stalls)).printed() == printed

@@ -164,3 +164,21 @@ def profile_function():
     for _ in range(3):
         print(sys.getprofile() is not None)
         time.sleep(1)
+
+
+def two_sleepers():
+    """Print the time at which each of two threads gets past its line."""
+    began = time.monotonic()
+
+    def first():
+        str("first")
+        print("first", round(time.monotonic() - began))
+
+    def second():
+        for _ in range(2):
+            str("second")
+            print("second", round(time.monotonic() - began))
+            time.sleep(3)
+
+    threading.Thread(target=first).start()
+    threading.Thread(target=second).start()
