@@ -140,6 +140,18 @@ def test_fixtures(tmp_path, cache, capfd):
 def test_process():
     subprocess.run(["true"])
 """
+LINES = """
+import pytest
+
+@pytest.fixture
+def fixture():
+    str("setup")
+    yield
+    str("teardown")
+
+def test_lines(fixture):
+    str("call")
+"""
 OUTCOMES = {"passed": "PASSED", "failed": "FAILED", "skipped": "SKIPPED", "xfail": "XFAIL", "xpass": "XPASS"}
 
 
@@ -163,6 +175,14 @@ def test_each_test_has_the_outcome_of_its_peer_or_is_not_simulated(tmp_path):
     assert "list it in `simharness_services`" in done.stdout
     assert len(ET.parse(tmp_path / "report.xml").findall(".//failure")) == 10  # noqa: S314  # our own file
     assert not tmp_path.joinpath("__pycache__").exists()
+
+
+@pytest.mark.slow
+def test_stalls_fall_in_the_test_and_its_fixtures_and_nowhere_else(tmp_path):
+    project(tmp_path, test_lines=LINES)
+    done = run_pytest(tmp_path, "--simulate", "--sim-examples=8", "--hypothesis-seed=1", "--sim-jobs=1")
+    # The three calls, and the start of each function. The fixture starts again at its `yield`.
+    assert "1 test passed under stalls, in 8 runs. Tried a stall at 6 of 6 lines" in done.stdout, done.stdout
 
 
 @pytest.mark.slow

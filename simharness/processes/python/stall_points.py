@@ -38,8 +38,8 @@ _PROGRAM, _STANDARD, _STAND_IN, _HIDDEN = range(4)
 """Sorts of code. Hidden code runs where a real program has no call, or only if a module was not preloaded."""
 _HIDDEN_FILES: Final = ("/processes/python/object_hashes.py", "/processes/traced/warm/process.py")
 _PACKAGE: Final = Path(__file__).parents[2]
-_TEST_API: Final = f"{_PACKAGE}/services/"
-"""The runner of a test function, and `world`. As the standard library, they have no points, but the code that they call has."""
+_TEST_API: Final = (f"{_PACKAGE}/services/", f"{_PACKAGE}/pytest_plugin/")
+"""The runners of tests, and `world`. As the standard library, they have no points, but the code that they call has."""
 _TEST_TOOLS: Final = ("/site-packages/hypothesis/", "/site-packages/_pytest/")
 """What a test function calls to draw and to check. It is not under test, so each call is one step."""
 _REPLACES_C: Final = ("_PySimpleQueue.",)
