@@ -132,9 +132,9 @@ def test_fixtures(tmp_path, cache, capfd):
     print("a")
     os.write(1, b"b")
     assert capfd.readouterr().out == "a\\nb"
-    event = threading.Event()
-    threading.Timer(0.01, event.set).start()
-    while not event.is_set():
+    done = []
+    threading.Timer(0.01, done.append, [1]).start()
+    while not done:
         pass
 
 def test_process():
