@@ -78,6 +78,13 @@ def passes_with_faults_by_hand(world):
     assert 4.9 < time.monotonic() - began < 7
 
 
+@sim.test(sim.system(api=counter(ports=[80])))
+def passes_with_a_published_port(world):
+    assert get(host="localhost")["peer"] == "api"
+    world.kill("api")
+    assert fails(host="localhost")
+
+
 @sim.test(ONE)
 def passes_with_long_events(world):
     world.concurrently(get, ["add"] * 4)
