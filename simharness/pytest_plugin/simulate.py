@@ -86,7 +86,7 @@ class Simulate:
                 imports_from_directory=self._imports_from_directory,
             ),
             system=self._system,
-            root=self._config.rootpath,
+            root=str(self._config.rootpath),
             max_stall_ns=(option(self._config, "--sim-stall-ms") or DEFAULT_STALL_MS) * NS_PER_MS,
         )
         # The settings of the project hold for its test, which has them in the peer. They are not meant for the search.

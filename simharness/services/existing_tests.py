@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
-from pathlib import Path
 from typing import Final
 
 import pytest
@@ -53,7 +52,7 @@ class ExistingTest:
     """Its node id, after the name of its file."""
     session: PytestDecl
     system: ServiceSystem
-    root: Path
+    root: str
     """Where the relative paths of its services start."""
     max_stall_ns: int
 

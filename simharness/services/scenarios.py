@@ -103,15 +103,16 @@ def with_current_system(test: ServiceTest, saved: Scenario) -> Scenario:
     return replace(saved, peers=peers, test=replace(saved.test, services=services_of(test.system)))
 
 
-def peers_of_pytest(system: ServiceSystem, root: Path, runtime: Runtime) -> tuple[PeerDecl, ...]:
+def peers_of_pytest(system: ServiceSystem, folder: str, runtime: Runtime) -> tuple[PeerDecl, ...]:
     """Return the peers of an existing test. Threads run in their usual order until a stall changes it.
 
-    The services find their files and modules from `root`. The test finds its modules as pytest does.
+    The services find their files and modules from `folder`. The test finds its modules as pytest does.
 
     Raises:
         InputError: If a command is missing, or a setting is wrong.
         UnavailableError: If the server of a preset is not installed, or if a service needs the tracer and there is none.
     """
+    root = Path(folder)
     configs = _configs(system, {"python_path": _python_path(root)}, root, root, [], [INNER_SESSION])
     configs[TEST_PEER]["python_path"] = []
     if runtime.kind == PROGRAM_KIND:

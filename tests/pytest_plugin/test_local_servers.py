@@ -54,7 +54,7 @@ def test_a_wrong_entry_is_a_usage_error(pytestconfig, monkeypatch, entries, erro
 def test_a_server_needs_the_tracer(monkeypatch):
     monkeypatch.setattr(sys, "path", [*sys.path])
     with pytest.raises(UnavailableError, match=r"redis-server.*no tracer"):
-        peers_of_pytest(sim.system(cache=cache), Path.cwd(), Runtime(PROGRAM_KIND, "no tracer"))
+        peers_of_pytest(sim.system(cache=cache), str(Path.cwd()), Runtime(PROGRAM_KIND, "no tracer"))
 
 
 @pytest.mark.slow
