@@ -5,6 +5,7 @@ import json
 import pickle
 import socket
 import sqlite3
+from contextlib import closing
 from urllib.error import HTTPError
 
 import pytest
@@ -96,8 +97,8 @@ def recovers(recovery, *args):
 
 
 def wrong_column():
-    with pytest.raises(sqlite3.OperationalError) as raised:
-        sqlite3.connect(":memory:").execute("select missing")
+    with closing(sqlite3.connect(":memory:")) as database, pytest.raises(sqlite3.OperationalError) as raised:
+        database.execute("select missing")
     return raised.value
 
 
