@@ -1,13 +1,15 @@
 """Runs an existing test in the peer `test`, in a real session of pytest (ruling SV18).
 
 The session starts and collects the file of the test. Only then does it learn which test to run, so all share that start. The run
-ends with the test. So the session never ends, and no plugin writes its report.
+ends at the first failure, or when the session has ended and Python has waited for the threads of the test.
 """
 
 import ast
+import atexit
 import io
 import os
 import sys
+import traceback
 from collections.abc import Callable, Generator, Iterator
 from importlib.util import find_spec
 from pathlib import Path
@@ -40,7 +42,7 @@ from simharness.services.world import World, call, record, record_return
 _RUNNERS: Final = ("pytest", "_pytest", "pluggy", "hypothesis")
 
 
-def run_session(declared: PytestDecl, begin_example: Callable[[], None]) -> NoReturn:
+def run_session(declared: PytestDecl, begin_example: Callable[[], None]) -> None:
     """Run the test of the example, and report its outcome. `begin_example` is called after the start."""
     own_disk = Path.cwd()
     set_hypothesis_home_dir(own_disk / ".hypothesis")
@@ -58,10 +60,20 @@ def run_session(declared: PytestDecl, begin_example: Callable[[], None]) -> NoRe
     sys.argv[:] = ["pytest", *arguments]
     stall_points.preempt_loops()
     session = _Session(begin_example)
-    status = pytest.main(arguments, plugins=[session])
-    session.reject(
-        Rejection.NOT_RUN, f"pytest has ended with status {int(status)} before the test has. {session.error}"
-    )
+    try:
+        status = pytest.main(arguments, plugins=[session])
+    except Exception as error:  # pytest collects garbage and the errors of threads once more, after its session
+        if session.passed is None:
+            raise
+        text = "".join(traceback.format_exception(error))
+        _fail(f"{type(error).__name__}: {error}", f"error at the end of the session:\n{text}", error)
+    if session.passed is None:
+        reason = f"pytest has ended with status {int(status)} before the test has. {session.error}"
+        session.reject(Rejection.NOT_RUN, reason)
+    if status != pytest.ExitCode.OK:
+        reason = f"the test has passed, but its session has ended with status {int(status)}"
+        _fail(reason, reason, None)
+    atexit.register(record_return, **session.passed)  # Python first waits for the threads, which may never end
 
 
 class _Session:
@@ -74,6 +86,8 @@ class _Session:
         self._reports: list[pytest.TestReport] = []
         self.error = ""
         """Why the session has not collected the test, or has ended early."""
+        self.passed: dict[str, str] | None = None
+        """The fields of the event `TestReturned`, once the test has passed."""
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config: pytest.Config) -> Generator[None, None, None]:
@@ -124,7 +138,7 @@ class _Session:
         self.reject(Rejection.NOT_RUN, f"pytest has an internal error:\n{excrepr}")
 
     @pytest.hookimpl(tryfirst=True)
-    def pytest_runtestloop(self, session: pytest.Session) -> NoReturn:
+    def pytest_runtestloop(self, session: pytest.Session) -> bool:
         """End the start, and run the test of the example."""
         # A stall has a time. With this, it still hits its line if the start takes a few more system calls.
         sleep((NS_PER_S - monotonic_ns() % NS_PER_S) / NS_PER_S)
@@ -138,7 +152,9 @@ class _Session:
         record(TEST_BEGAN, function=name, arguments={})
         self._world._open_block([STALL], [TEST_PEER])  # noqa: SLF001  # as above
         session.config.hook.pytest_runtest_protocol(item=items[0], nextitem=None)
-        self._report_outcome()
+        self._note_outcome()
+        _unregister_installed_plugins(session.config)
+        return True
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> bool:
@@ -171,10 +187,9 @@ class _Session:
         summary = report.longreprtext if crash is None else crash.message
         captured = [f"--- {title} ---\n{text.rstrip()}" for title, text in report.sections]
         phase = [] if report.when == "call" else [f"error at {report.when}:"]
-        Failures.of_process.add_verdict(summary, "\n".join((*phase, report.longreprtext, *captured)), error)
-        _wait_for_end()
+        _fail(summary, "\n".join((*phase, report.longreprtext, *captured)), error)
 
-    def _report_outcome(self) -> NoReturn:
+    def _note_outcome(self) -> None:
         for report in self._reports:
             if report.skipped and hasattr(report, "wasxfail"):
                 self.reject(Rejection.XFAIL, report.wasxfail)
@@ -184,8 +199,7 @@ class _Session:
         if not calls:
             self.reject(Rejection.NOT_RUN, "a plugin has kept pytest from calling the test")
         self._close_gate()
-        record_return(**({"xfail": calls[0].wasxfail} if hasattr(calls[0], "wasxfail") else {}))
-        _wait_for_end()
+        self.passed = {"xfail": calls[0].wasxfail} if hasattr(calls[0], "wasxfail") else {}
 
     def reject(self, cause: Rejection, reason: str) -> NoReturn:
         """End the run without a verdict."""
@@ -197,6 +211,23 @@ class _Session:
         if os.getpid() != self._process:  # a child of the test has returned into pytest, and has no say in the verdict
             os._exit(1)
         STALL_GATE.is_open = False
+
+
+def _unregister_installed_plugins(config: pytest.Config) -> None:
+    """Leave the end of the session to pytest and the project. Other plugins would write reports into a read-only folder."""
+    for _, loaded in config.pluginmanager.list_name_plugin():
+        name = getattr(loaded, "__name__", type(loaded).__module__)
+        if loaded is not None and _is_installed(name) and name.partition(".")[0] not in ("_pytest", "simharness"):
+            config.pluginmanager.unregister(loaded)
+
+
+def _is_installed(module: str) -> bool:
+    return "-packages/" in str(getattr(sys.modules.get(module), "__file__", ""))
+
+
+def _fail(summary: str, text: str, error: BaseException | None) -> NoReturn:
+    Failures.of_process.add_verdict(summary, text, error)
+    _wait_for_end()
 
 
 def _wait_for_end() -> NoReturn:
@@ -214,7 +245,7 @@ def _runner_paths(config: pytest.Config) -> Iterator[str]:
     for loaded, distribution in config.pluginmanager.list_plugin_distinfo():
         name = getattr(loaded, "__name__", type(loaded).__module__)
         # A plugin that is not among the installed packages is the project under test.
-        if "-packages/" in str(getattr(sys.modules.get(name), "__file__", "")):
+        if _is_installed(name):
             modules.append(name.partition(".")[0] if "pytest" in distribution.project_name.lower() else name)
     for spec in filter(None, map(find_spec, modules)):
         yield from spec.submodule_search_locations or [str(spec.origin)]

@@ -1,9 +1,10 @@
 """Turns an existing test of pytest into a service test without a `World` (ruling SV18). Its peer runs pytest."""
 
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache
-from typing import Final
+from typing import Any, Final
 
 import pytest
 from hypothesis import strategies as st
@@ -13,7 +14,7 @@ from simharness.model.errors import UnavailableError
 from simharness.model.links import LinkPolicy
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_FAILED, PROGRAM_KIND, is_verdict, program_output
 from simharness.model.records import EventRecord
-from simharness.model.scenario import MeshDecl, Scenario
+from simharness.model.scenario import MeshDecl, Scenario, faults_of
 from simharness.model.service_test import (
     INNER_SESSION,
     TEST_ARGUMENT,
@@ -66,8 +67,8 @@ def search_existing(test: ExistingTest, on_unexpected_pass: Callable[[str], obje
     """
     __tracebackhide__ = True
 
-    def check(run: Run, events: Events) -> None:
-        if not (run.scenario.mutations or run.scenario.triggered) and (reason := _why_no_verdict(run)):
+    def check(run: Run, events: Events) -> Events:
+        if not faults_of(run.scenario) and (reason := _why_no_verdict(run)):
             raise CannotSimulate(reason)
         for event in events[TEST_REJECTED]:
             if Rejection(event["cause"]) is Rejection.NOT_RUN:
@@ -75,8 +76,18 @@ def search_existing(test: ExistingTest, on_unexpected_pass: Callable[[str], obje
         for event in events[TEST_RETURNED]:
             if "xfail" in event:
                 on_unexpected_pass(event["xfail"])
+        if faults_of(run.scenario):
+            return defaultdict(list, {**events, TEST_REJECTED: [*map(_under_stalls, events[TEST_REJECTED])]})
+        return events
 
     search(_searchable(test, check))
+
+
+def _under_stalls(rejection: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return what a skip or an expected failure means in a test that has passed without stalls."""
+    if Rejection(rejection["cause"]) is Rejection.SKIP:  # it ends only this example, or it would hide later failures
+        return {**rejection, "cause": Rejection.ASSUME.value}
+    return {**rejection, "reason": f"{rejection['reason']} (only under stalls; --runxfail shows the failure)".lstrip()}
 
 
 def _why_no_verdict(run: Run) -> str:
@@ -97,7 +108,7 @@ def _runtime() -> Runtime:
     return Runtime(EXECUTABLE_KIND, "an existing test may start processes")
 
 
-def _searchable(test: ExistingTest, check: Callable[[Run, Events], None]) -> Searchable:
+def _searchable(test: ExistingTest, check: Callable[[Run, Events], Events]) -> Searchable:
     runtime, name = _runtime(), test.name.partition("[")[0].rpartition("::")[2]
     name = "".join(char if char.isascii() and char.isalnum() else "_" for char in name) or "test"
     declared = ServiceTestDecl(

@@ -27,6 +27,10 @@ def pytest_runtest_protocol(item, nextitem):
         runtestprotocol(item, nextitem=nextitem)
     return True
 
+def pytest_sessionfinish(session):
+    if hasattr(session.config, "is_dirty"):
+        session.exitstatus = 1
+
 @pytest.fixture
 def broken_teardown():
     yield
@@ -82,6 +86,15 @@ def test_failed_once():
     calls.append(1)
     assert len(calls) > 1
 
+def test_failed_in_garbage():
+    class Cycle:
+        def __del__(self): 1 / 0
+    cycle = Cycle()
+    cycle.me = cycle
+
+def test_failed_session(request): request.config.is_dirty = True
+
+def test_not_joined(): threading.Thread(target=threading.Event().wait).start()
 def test_not_exits(): os._exit(0)
 def test_not_ends_pytest(): pytest.exit("enough", returncode=0)
 def test_not_hangs(): threading.Event().wait()
@@ -152,6 +165,22 @@ def fixture():
 def test_lines(fixture):
     str("call")
 """
+SLOW_MACHINE = """
+import time, pytest
+
+def is_slow():
+    began = time.monotonic()
+    return time.monotonic() - began > 0.01
+
+def test_skips_or_fails():
+    if is_slow():
+        pytest.skip("slow machine")
+    assert not is_slow()
+
+@pytest.mark.xfail
+def test_known_to_be_flaky():
+    assert not is_slow()
+"""
 OUTCOMES = {"passed": "PASSED", "failed": "FAILED", "skipped": "SKIPPED", "xfail": "XFAIL", "xpass": "XPASS"}
 
 
@@ -169,11 +198,11 @@ def test_each_test_has_the_outcome_of_its_peer_or_is_not_simulated(tmp_path):
     names = re.findall(r"def (?:test_)?((?:passed|failed|skipped|xfail|xpass|not)\w*)", CASES)
     assert found == {name: OUTCOMES.get(name.partition("_")[0], "NOT SIMULATED") for name in names}, done.stdout
     assert done.returncode == 1
-    assert "4 failed, 4 passed, 1 skipped, 1 xfailed, 1 xpassed, 6 not simulated" in done.stdout
+    assert "6 failed, 4 passed, 1 skipped, 1 xfailed, 1 xpassed, 7 not simulated" in done.stdout
     assert "5 tests passed in one run without faults; no schedule was tried" in done.stdout
     assert "the test fails without any stall" in done.stdout
     assert "list it in `simharness_services`" in done.stdout
-    assert len(ET.parse(tmp_path / "report.xml").findall(".//failure")) == 10  # noqa: S314  # our own file
+    assert len(ET.parse(tmp_path / "report.xml").findall(".//failure")) == 13  # noqa: S314  # our own file
     assert not tmp_path.joinpath("__pycache__").exists()
 
 
@@ -183,6 +212,15 @@ def test_stalls_fall_in_the_test_and_its_fixtures_and_nowhere_else(tmp_path):
     done = run_pytest(tmp_path, "--simulate", "--sim-examples=8", "--hypothesis-seed=1", "--sim-jobs=1")
     # The three calls, and the start of each function. The fixture starts again at its `yield`.
     assert "1 test passed under stalls, in 8 runs. Tried a stall at 6 of 6 lines" in done.stdout, done.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_a_skip_under_stalls_does_not_end_the_search(tmp_path):
+    project(tmp_path, test_slow=SLOW_MACHINE)
+    done = run_pytest(tmp_path, "--simulate", "--hypothesis-seed=1", "--sim-shrink-seconds=0", "--sim-jobs=1", "-rx")
+    assert "1 failed, 1 xfailed" in done.stdout, done.stdout
+    assert "(only under stalls; --runxfail shows the failure)" in done.stdout
 
 
 @pytest.mark.slow
