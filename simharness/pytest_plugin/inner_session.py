@@ -6,6 +6,7 @@ ends at the first failure, or when the session has ended and Python has waited f
 
 import ast
 import atexit
+import gc
 import io
 import os
 import sys
@@ -140,6 +141,9 @@ class _Session:
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         """End the start, and run the test of the example."""
+        # pytest collects garbage at its end. In a copy of the snapshot, that would touch and so copy the pages of all objects.
+        gc.collect()
+        gc.freeze()
         # A stall has a time. With this, it still hits its line if the start takes a few more system calls.
         sleep((NS_PER_S - monotonic_ns() % NS_PER_S) / NS_PER_S)
         sources = call(BeginExample(), dict[str, str])
