@@ -128,7 +128,8 @@ class Simulate:
         """List the tests that were not simulated. Those with one reason share it."""
         by_reason: dict[str, list[str]] = {}
         for report in terminalreporter.stats.get(NOT_SIMULATED, ()):
-            by_reason.setdefault(report.longreprtext.removeprefix(f"{NOT_SIMULATED}: "), []).append(report.nodeid)
+            # `longreprtext` would begin with the name of a worker of pytest-xdist.
+            by_reason.setdefault(str(report.longrepr).removeprefix(f"{NOT_SIMULATED}: "), []).append(report.nodeid)
         if by_reason:
             terminalreporter.write_sep("=", NOT_SIMULATED, yellow=True)
         for reason, tests in by_reason.items():
